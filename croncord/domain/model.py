@@ -203,7 +203,7 @@ class WaitCondition(Value, frozen=True, kw_only=True):
 
     job: Annotated[str, msgspec.Meta(max_length=128)] = ""
     date: Literal["same", "previous"] = "same"
-    """For a job: the run's business date, or the business day before it."""
+    """For a job: the run's business date, or the previous one."""
     file: Annotated[str, msgspec.Meta(max_length=4096)] = ""
     """An absolute path, which can contain `*`, `{date}` and `{date:%Y%m%d}`."""
     min_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**50)] = 0
@@ -339,7 +339,9 @@ class JobSpec(Value, frozen=True, kw_only=True):
 
     @property
     def syntax_level(self) -> int:
-        """The feature level from which every node can parse the schedule."""
+        """The feature level from which every node accepts the schedule and the conditions."""
+        if self.waits_for_itself:
+            return 5
         return 4 if any(map(needs_level_4, self.schedule)) else 1
 
     @property
@@ -353,8 +355,16 @@ class JobSpec(Value, frozen=True, kw_only=True):
 
     @property
     def upstream_jobs(self) -> list[str]:
-        """The names in `after` and `wait_for`."""
-        return [*(entry.job for entry in self.after), *self.awaited_jobs]
+        """The names in `after` and `wait_for`, except for a wait for its own previous date."""
+        awaited = (it.job for it in self.wait_for if it.job and not self.is_own_previous(it))
+        return [*(entry.job for entry in self.after), *awaited]
+
+    @property
+    def waits_for_itself(self) -> bool:
+        return any(map(self.is_own_previous, self.wait_for))
+
+    def is_own_previous(self, condition: WaitCondition) -> bool:
+        return condition.job == self.name and condition.date == "previous"
 
     def with_item_source(self, old: Collection[str], new: str) -> "JobSpec":
         """Return the definition with another `for_each.from`, if that is one of the old names."""

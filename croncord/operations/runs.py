@@ -234,7 +234,7 @@ class ConditionView(View, frozen=True, kw_only=True):
     met_by: str
     """The ID of the upstream run, or the path of the file."""
     status: str
-    """Why it is not met. Set only when a single run is requested."""
+    """Why it is not met, only when a single run is requested; or why its date may be incomplete."""
     run: str
     """The upstream run that met it, or that `status` refers to."""
 

@@ -14,6 +14,7 @@ from croncord.schedule.compile import (
     expression_lines,
     next_times,
     normalise,
+    zones_of,
 )
 from croncord.schedule.day_table import Origin
 from croncord.schedule.dialect import ALIASES
@@ -53,4 +54,5 @@ __all__ = [
     "tzdata_version",
     "zone_info",
     "zone_names",
+    "zones_of",
 ]

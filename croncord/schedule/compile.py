@@ -115,6 +115,18 @@ def _normalise(text: str, hash_key: str) -> str:
     return ALIASES.get(word, word)
 
 
+@lru_cache(maxsize=65536)
+def zones_of(exprs: tuple[str, ...], tz: str) -> tuple[str, ...]:
+    """Return the time zones in which the expressions repeat at times of day. Raises ScheduleError."""
+    zones = set()
+    for text in map(normalise, exprs):
+        if is_extended(text):
+            zones.add(parse_extended(text).base.zone or tz)
+        elif not text.startswith("@"):
+            zones.add(tz)
+    return tuple(sorted(zones))
+
+
 def _unknown_word(word: str, rest: str) -> ScheduleError:
     if word == "@reboot":
         return ScheduleError(

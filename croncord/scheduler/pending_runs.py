@@ -297,6 +297,8 @@ class PendingRuns:
         """
         overlap = gates_of(run).overlap
         if overlap == "own_limit":
+            if self._state.earlier_waiting_run(run):
+                return False
             return bool(run.group) or self._backfills.has_turn(run)
         if job.spec.overlap == "allow":
             return True

@@ -1,15 +1,14 @@
 """Computes the dates and the end of new waits, and ends the waits that have expired. Pure."""
 
 from collections.abc import Iterator
-from datetime import date, datetime, timedelta
+from datetime import datetime, timedelta
 from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.jobs.file_pattern import has_date
-from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job, WaitCondition
+from croncord.domain.model import Job
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.domain.runs.gates import gates_of, may_be_for_the_past
@@ -17,6 +16,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay, Wait
 from croncord.errors import ScheduleError
 from croncord.schedule import after_end_seconds
+from croncord.scheduler.awaited_dates import AwaitedDates
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.command import Command
 from croncord.state.state import ClusterState
@@ -40,10 +40,11 @@ def decide_waits(state: ClusterState, facts: PlannerInput, limit: int) -> WaitDe
     plans, failures, commands = [], {}, list[Command]()
     undated = chain(state.waits.new.values(), _with_ended_date(state, now))
     new = (run for run in undated if run.job_id not in facts.postponed)
+    dates = AwaitedDates(state)
     for run in islice(new, limit):
         job = state.job_version(run.job_id, run.job_version)
         try:
-            plans += [_plan(state, job, run, run.wait, now)] if job and run.wait else []
+            plans += [_plan(state, dates, job, run, run.wait, now=now)] if job and run.wait else []
         except ScheduleError as error:  # a time zone that only other nodes know
             failures[run.job_id] = error.message
     if plans:
@@ -78,28 +79,22 @@ def _takes_date_of_file(state: ClusterState, job: Job, run: Run, wait: Wait) -> 
     return bool(wait.missing_files) and not any(has_date(it.file) for it in job.spec.wait_for)
 
 
-def _plan(state: ClusterState, job: Job, run: Run, wait: Wait, now: datetime) -> WaitPlan:
-    own = run.business_date or business_date(job.spec, run.nominal_time)
+def _plan(
+    state: ClusterState, dates: AwaitedDates, job: Job, run: Run, wait: Wait, *, now: datetime
+) -> WaitPlan:
+    own = run.business_date or business_date(job.spec, run.nominal_time, state.level)
     date_ends_at = None
     if _takes_date_of_file(state, job, run, wait):
         own = business_date(job.spec, max(now, run.nominal_time))
         date_ends_at = day_start(job.spec, own + _DAY)
     days: list[AwaitedDay | None] = []
     for wanted, condition in zip(job.spec.wait_for, wait.conditions, strict=True):
-        day = awaited_date(state, job, wanted, own)
-        ends_at = day_start(state.jobs.get(condition.job_id, job).spec, day + _DAY)
-        days.append(AwaitedDay(date=day, ends_at=ends_at) if wanted.job else None)
+        upstream = state.jobs.get(condition.job_id, job)
+        days.append(dates.day_of(job, wanted, upstream, own) if wanted.job else None)
     until = _until(job, run, now)
     return WaitPlan(
         run_id=run.id, business_date=own, days=tuple(days), until=until, date_ends_at=date_ends_at
     )
-
-
-def awaited_date(state: ClusterState, job: Job, condition: WaitCondition, own: date) -> date:
-    """Return the date for which the upstream job must succeed, given the waiting run's own."""
-    if condition.date == "same":
-        return own
-    return Timetable(job, state.calendars).previous_business_day(own) or own - _DAY
 
 
 def _until(job: Job, run: Run, now: datetime) -> datetime | None:

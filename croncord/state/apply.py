@@ -23,7 +23,7 @@ def apply(state: ClusterState, command: Command) -> Outcome:
     if not _FIRST_YEAR <= command.at.year < _END_YEAR:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")
     outcome = _refuse_stale_term(state, command) or command.apply(state)
-    while state.waits.changed or state.group_index.changed:
+    while state.waits.has_changes or state.group_index.changed:
         advance_waits(state, command.at)
         if rows := advance_groups(state, command):
             outcome = replace(outcome, rows=(*outcome.rows, *rows))

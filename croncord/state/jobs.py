@@ -115,7 +115,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
     def store(self, state: ClusterState) -> Outcome[Job]:
         """Make the checked change. This must not reject it: a batch would be half applied."""
         old = state.jobs.get(self.job_id)
-        retimed, spec = self.is_retiming(old), self.spec
+        retimed, spec = self.is_retiming(old), _following_own_rename(state, self.spec, old)
         if old is not None and self.keeps_paused:
             spec = msgspec.structs.replace(spec, paused=old.spec.paused)
         moved = self.move.moved if self.move else None
@@ -203,6 +203,13 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         return [job_event(outcome.value, "saved")]
 
 
+def _following_own_rename(state: ClusterState, spec: JobSpec, old: Job | None) -> JobSpec:
+    """Return the definition of a job that waits for its own previous date, with its new name."""
+    if old is None or not old.spec.waits_for_itself or not state.has(Rule.OWN_PREVIOUS_DATE):
+        return spec
+    return spec.with_upstream_renamed({old.name: spec.name})
+
+
 def _rights(old: Job | None, command: PutJob) -> JobRights:
     """Return the saved job's rights. A suspension outlasts a save that was prepared before it."""
     kept = set(command.spec.upstream_jobs).difference(command.resumes)
@@ -270,7 +277,7 @@ def _is_behind(old: Job, command: PutJob) -> bool:
 
 def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome[Never] | None:
     """Reject name conflicts, references to missing objects and dependency cycles."""
-    spec = command.spec
+    spec = _following_own_rename(state, command.spec, old)
     taken = state.job_named(spec.name)
     if taken is not None and taken.id != command.job_id:
         return refuse(

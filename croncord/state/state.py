@@ -203,8 +203,9 @@ class ClusterState(OpenRuns):
         return name in self._waiters
 
     def downstream_jobs(self, name: str, *, with_suspended: bool = False) -> list[Job]:
-        """Return the jobs that have the name in `after` or `wait_for`, sorted by ID."""
-        job_ids = {*self._after.get(name, ()), *self._waiters.get(name, ())}
+        """Return the other jobs that have the name in `after` or `wait_for`, sorted by ID."""
+        waiters = self._waiters.get(name, set()) - {self._names.get(name)}
+        job_ids = {*self._after.get(name, ()), *waiters}
         jobs = (self.jobs[job_id] for job_id in sorted(job_ids))
         return [job for job in jobs if with_suspended or name not in job.rights.suspended]
 
@@ -310,10 +311,12 @@ class ClusterState(OpenRuns):
         self.jobs[job.id] = job
         self._names[job.name] = job.id
         self._link(job)
+        if old is None or _dependencies(old) != _dependencies(job):
+            self._mark_dependencies(job)
         self.tagged.put(job, old)
         was_due = None if old is None else old.next_due
         if was_due != job.next_due:
-            self.waits.mark_from(job.id, min(filter(None, (was_due, job.next_due))))
+            self.waits.mark(job.id, min(filter(None, (was_due, job.next_due))))
             if was_due is not None:
                 self._due.remove((was_due, job.id))
             if job.next_due is not None:
@@ -330,6 +333,7 @@ class ClusterState(OpenRuns):
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))
         self._unlink(job)
+        self._mark_dependencies(job)
         self.queues.job_changed(job.id)
         self._forget_recent(job.id)
         self.watches.pop(job.id, None)
@@ -435,6 +439,11 @@ class ClusterState(OpenRuns):
         assert not any(run.is_open for run in closed), "recent rows are final"
         assert not self.open_runs.keys() & {run.id for run in closed}, "one row per run"
 
+    def _mark_dependencies(self, job: Job) -> None:
+        """Include the jobs that name it in `after`, which they can do before it exists."""
+        for job_id in (job.id, *self._after.get(job.name, ())):
+            self.waits.mark_dependencies(job_id)
+
     def _link(self, job: Job) -> None:
         if job.spec.paused:
             self.paused_jobs.add(job.id)
@@ -445,11 +454,15 @@ class ClusterState(OpenRuns):
 
     def _unlink(self, job: Job) -> None:
         self.paused_jobs.discard(job.id)
-        for name in job.spec.upstream_jobs:
+        for name in (*job.spec.upstream_jobs, *job.spec.awaited_jobs):
             for index in (self._after, self._waiters):
                 index.get(name, set()).discard(job.id)
                 if not index.get(name):
                     index.pop(name, None)
+
+
+def _dependencies(job: Job) -> tuple[object, ...]:
+    return job.name, job.spec.after, job.rights.suspended
 
 
 @dataclass(frozen=True, eq=False)

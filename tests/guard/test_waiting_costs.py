@@ -15,17 +15,23 @@ pytestmark = pytest.mark.guard
 
 
 async def calls_per_run(waiting: int) -> list[int]:
-    """Count the calls for an unrelated run, and for a failed run of the awaited job."""
+    """Count the calls for an unrelated run, and for failed runs of the awaited job and its upstream."""
     async with planner_backend() as backend:
         backend.state.check = lambda: None
-        await backend.job("load")
+        await backend.job("extract")
+        await backend.job("load", after=["extract"])
         await backend.job("other")
+        for number in range(waiting // 20 + 1):
+            await backend.job(f"feed-{number}")
+            for name in (f"feed-{number}", "load"):
+                await backend.job(f"{number}-after-{name}", wait_for=[{"job": name}])
+                await backend.run(f"{number}-after-{name}")
         await backend.job("report", schedule="* * * * *", wait_for=[{"job": "load"}])
         period = {"since": NOON - timedelta(minutes=waiting), "until": NOON}
         await backend.services.get(BackfillService).start(ADMIN, "report", **period)
         await backend.schedule()
         counts = []
-        for name in ("other", "other", "load"):
+        for name in ("other", "other", "load", "extract"):
             with cProfile.Profile() as profile:
                 await backend.start(name)
                 await backend.end(name, "failed")

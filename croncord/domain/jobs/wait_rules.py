@@ -30,6 +30,11 @@ def wait_errors(spec: JobSpec) -> Iterator[FieldError]:
             problem = "repeats an earlier entry; remove it"
         elif it.file and pattern_problem(it.file):
             problem = pattern_problem(it.file)
+        elif spec.is_own_previous(it) and spec.wait_expired == "skip":
+            problem = (
+                'waits for the job itself, so with wait_expired = "skip" one failure would skip all '
+                'later dates without an alert; use "miss" or "run"'
+            )
         elif it.new and any(other.new for other in spec.wait_for[: number - 1]):
             problem = "sets `new`, which only one entry may; use one job for each stream of files"
         else:

@@ -1,4 +1,4 @@
-"""Business dates: the day of a run's scheduled time on the job's clock.
+"""Business dates: the day of a run's scheduled time in the time zone of its schedule.
 
 The state machine must not use this module, because nodes may have different time zone data.
 """
@@ -9,11 +9,11 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from typing import Final
 
-from croncord.domain.feature_level import Rule
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid, ScheduleError
-from croncord.schedule import zone_info
+from croncord.schedule import zone_info, zones_of
 from croncord.schedule.instants import wall_second
 from croncord.schedule.kinds import to_datetime
 from croncord.schedule.zones import zone
@@ -23,18 +23,26 @@ _YEARS: Final = range(1971, 2199)
 _DAY: Final = timedelta(days=1)
 
 
-def business_date(spec: JobSpec, at: datetime) -> date:
+def date_zone(spec: JobSpec, level: int = LEVEL) -> str:
+    """Return the time zone that all of the job's schedules use, or else the job's."""
+    if not Rule.SCHEDULE_ZONE_DATES.applies_at(level):
+        return spec.timezone
+    zones = zones_of(spec.schedule, spec.timezone)
+    return zones[0] if len(zones) == 1 else spec.timezone
+
+
+def business_date(spec: JobSpec, at: datetime, level: int = LEVEL) -> date:
     """Return the business date of an instant. Raises ScheduleError for an unknown time zone."""
-    local = at.astimezone(zone_info(spec.timezone))
+    local = at.astimezone(zone_info(date_zone(spec, level)))
     day = local.date() if local.time() >= _start_time(spec) else local.date() - _DAY
     # A day that has begun continues when the clock is set back to before its start.
-    return day + _DAY if local.fold and at >= day_start(spec, day + _DAY) else day
+    return day + _DAY if local.fold and at >= day_start(spec, day + _DAY, level) else day
 
 
-def day_start(spec: JobSpec, day: date) -> datetime:
+def day_start(spec: JobSpec, day: date, level: int = LEVEL) -> datetime:
     """Return the first instant at which the job's clock has reached the start of that date."""
     start = datetime.combine(day, _start_time(spec))
-    return to_datetime(wall_second(start, zone(spec.timezone)))
+    return to_datetime(wall_second(start, zone(date_zone(spec, level))))
 
 
 def _start_time(spec: JobSpec) -> time:
@@ -42,18 +50,18 @@ def _start_time(spec: JobSpec) -> time:
 
 
 def date_of_run(run: Run, spec: JobSpec) -> date | None:
-    """Return a run's business date, deriving it for a record that has none."""
-    return run.business_date or _if_zone_is_known(spec, run.nominal_time)
+    """Return a run's business date, deriving it as older releases did for a record that has none."""
+    return run.business_date or _if_zone_is_known(spec, run.nominal_time, Rule.BUSINESS_DATES.level)
 
 
 def date_for_command(level: int, spec: JobSpec, at: datetime) -> date | None:
     """Return the date for a command that creates a run; None below feature level 4."""
-    return _if_zone_is_known(spec, at) if Rule.BUSINESS_DATES.applies_at(level) else None
+    return _if_zone_is_known(spec, at, level) if Rule.BUSINESS_DATES.applies_at(level) else None
 
 
-def _if_zone_is_known(spec: JobSpec, at: datetime) -> date | None:
+def _if_zone_is_known(spec: JobSpec, at: datetime, level: int) -> date | None:
     try:
-        return business_date(spec, at)
+        return business_date(spec, at, level)
     except ScheduleError:  # only other nodes know the zone, which the scheduler reports
         return None
 

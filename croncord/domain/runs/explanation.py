@@ -272,14 +272,22 @@ def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | N
     """Return the clause and the setting for an end that its reason alone would misdescribe."""
     if run.variant == "nothing_after_failure":  # the detail explains it
         return "", "exit_codes.nothing"
-    if run.reason is Reason.WARNING and run.messages.warnings:
-        return f': the script printed the warning "{run.messages.warnings[-1]}"', None
+    if run.reason is Reason.WARNING:
+        return _warning_cause(run)
     if run.reason is Reason.NOTHING_TO_DO and run.state is RunState.SKIPPED:
         return ": an upstream job had nothing to do", "after"
     if run.reason is Reason.NOTHING_TO_DO and run.exit_code is None:
         return ": there was nothing to do, so its branch of the workflow ends", "for_each"
     if spec is not None and forbids_retry(spec.exit_codes, run):
         return ", which is never retried", "exit_codes.no_retry"
+    return None
+
+
+def _warning_cause(run: Run) -> tuple[str, str | None] | None:
+    if run.messages.warnings:
+        return f': the script printed the warning "{run.messages.warnings[-1]}"', None
+    if run.wait and run.wait.warning and run.detail:
+        return ": its inputs may have been incomplete", "wait_for"
     return None
 
 

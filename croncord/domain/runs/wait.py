@@ -2,7 +2,7 @@
 """The progress of a run's `wait_for` conditions."""
 
 import datetime as dt
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -38,6 +38,28 @@ class AwaitedDay(Value, frozen=True, kw_only=True):
 
     date: dt.date
     ends_at: Instant
+    other_ends: Annotated[tuple[tuple[str, Instant], ...], since(5)] = ()
+    """By job ID, the end of the date for the scheduled jobs further upstream with another clock."""
+    is_own: Annotated[bool, since(5)] = False
+    """Whether it is the previous date of the waiting job itself."""
+    is_first: Annotated[bool, since(5)] = False
+    """With `is_own`: the job had no earlier run, so the date need not have one."""
+
+    def end_for(self, job_id: str) -> dt.datetime:
+        return next((at for other, at in self.other_ends if other == job_id), self.ends_at)
+
+
+class FailedRun(Value, frozen=True, kw_only=True):
+    run: str = ""
+    job_id: str = ""
+    """Redaction removes both."""
+
+
+class Evidence(NamedTuple):
+    """What a complete date meets a condition with; see `Condition`."""
+
+    run: str
+    failed: FailedRun | None
 
 
 class Condition(Value, frozen=True, kw_only=True):
@@ -57,6 +79,18 @@ class Condition(Value, frozen=True, kw_only=True):
     """The ID of the upstream run, or the path of the file."""
     found: Annotated[FoundFile | None, since(5)] = None
     """While a repeated `new` file is awaited, the version that was received before."""
+    failed: Annotated[FailedRun | None, since(5)] = None
+    """A run of the date whose work was not repeated, although the condition is met."""
+
+    @property
+    def evidence(self) -> Evidence | None:
+        return Evidence(self.met_by, self.failed) if self.met_at else None
+
+    @property
+    def failure_text(self) -> str:
+        if self.failed is None:
+            return ""
+        return f"{f'run {self.failed.run}' if self.failed.run else 'a run'} did not succeed"
 
     def required_ctime(self, node: str) -> int | None:
         """Return the only version that counts: another node can have its own file at that path."""
@@ -87,6 +121,8 @@ class Wait(Value, frozen=True, kw_only=True):
     """The node that has the files."""
     date_ends_at: Annotated[Instant | None, _SINCE_5] = None
     """When the run gets the next business date, unless it has its files by then."""
+    is_rechecked: Annotated[bool, _SINCE_5] = False
+    """Whether its conditions on jobs can open again until the run is claimed."""
 
     @property
     def files(self) -> tuple[Condition, ...]:
@@ -124,3 +160,12 @@ class Wait(Value, frozen=True, kw_only=True):
     @property
     def expiry_detail(self) -> str:
         return f"still missing: {', '.join(it.text for it in self.conditions if not it.met_at)}"
+
+    @property
+    def warning(self) -> str:
+        """Why a success of the run may lack data; empty if there is no such cause."""
+        causes = [f"the wait expired, {self.expiry_detail}"] if self.end == "expired" else []
+        causes += [
+            f"{it.text} may be incomplete: {it.failure_text}" for it in self.conditions if it.failed
+        ]
+        return "; ".join(causes)

@@ -15,8 +15,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import Job
-from croncord.domain.runs.business_date import business_date, day_start
+from croncord.domain.runs.business_date import date_of_run, day_start
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.outcome import current_runs, event_order
 from croncord.domain.runs.record import Run
@@ -60,6 +61,8 @@ class ResultSearch(LeaderTask):
             runs = [*await self._runs_on(job, day), *redated[job.id]]
             result = self._result(job, day, runs)
             result = known if _lacks_records(known, result, runs) else result
+            if known.has_history and known.successful_run == result.successful_run:
+                result = replace(result, gaps=known.gaps)  # retention may have deleted their runs
             result = replace(result, has_history=True)
             found.append(FoundResult(job_id=job.id, day=day, replaces=known, result=result))
         if changed := tuple(it for it in found if it.result != it.replaces):
@@ -84,7 +87,9 @@ class ResultSearch(LeaderTask):
         _log.warning("could not read the results that runs wait for: %s", error.message)
 
     async def _runs_on(self, job: Job, day: date) -> list[Run]:
-        since, until = day_start(job.spec, day), day_start(job.spec, day + timedelta(days=1))
+        levels = (Rule.BUSINESS_DATES.level, LEVEL)  # older runs can have dates of another zone
+        since = min(day_start(job.spec, day, it) for it in levels)
+        until = max(day_start(job.spec, day + timedelta(days=1), it) for it in levels)
         return await self._read(RunFilter(job_id=job.id, since=since, until=until))
 
     async def _redated_runs(self, job: Job) -> list[Run]:
@@ -97,11 +102,7 @@ class ResultSearch(LeaderTask):
         return list(await self._history.paced_page(where, limit=RUNS_READ_MAX))
 
     def _result(self, job: Job, day: date, candidates: Iterable[Run]) -> DateResult:
-        runs = {
-            run.id: run
-            for run in candidates
-            if day == (run.business_date or business_date(job.spec, run.nominal_time))
-        }.values()
+        runs = {run.id: run for run in candidates if day == date_of_run(run, job.spec)}.values()
         single = [run for run in runs if counts_alone(run)]
         groups = with_group_results(
             _of_whole_groups([run for run in runs if not counts_alone(run)])

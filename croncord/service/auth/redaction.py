@@ -12,7 +12,7 @@ from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Dependency, Job, JobSpec, WaitCondition, join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.wait import Condition
+from croncord.domain.runs.wait import Condition, FailedRun
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
@@ -74,13 +74,22 @@ def redact_wait(state: ClusterState, caller: Caller, run: Run) -> Run:
     """Return the run without the names and runs of the hidden jobs that it waits for."""
     if run.wait is None or sees_all(caller):
         return run
-    conditions = tuple(
-        it if it.file or sees_job_id(state, caller, it.job_id) else Condition(met_at=it.met_at)
-        for it in run.wait.conditions
-    )
+    conditions = tuple(_redact_condition(state, caller, it) for it in run.wait.conditions)
     wait = msgspec.structs.replace(run.wait, conditions=conditions)
-    detail = wait.expiry_detail if run.reason is Reason.WAIT_EXPIRED else run.detail
+    if run.reason is Reason.WAIT_EXPIRED:
+        detail = wait.expiry_detail
+    else:
+        detail = run.detail.replace(run.wait.warning, wait.warning)
     return msgspec.structs.replace(run, wait=wait, detail=detail)
+
+
+def _redact_condition(state: ClusterState, caller: Caller, condition: Condition) -> Condition:
+    failed = condition.failed
+    if not condition.file and not sees_job_id(state, caller, condition.job_id):
+        return Condition(met_at=condition.met_at, failed=FailedRun() if failed else None)
+    if failed and not sees_job_id(state, caller, failed.job_id):
+        return msgspec.structs.replace(condition, failed=FailedRun())
+    return condition
 
 
 def redact_run(state: ClusterState, ledger: RunHistory, caller: Caller, run: Run) -> Run:

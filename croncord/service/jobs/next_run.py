@@ -13,6 +13,7 @@ from croncord.operations.jobs import NextView
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import Obstacle, obstacle_for
+from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.matching_nodes import placement, user_warnings
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
@@ -67,6 +68,7 @@ def explain_job_status(
     *,
     leader: str | None,
     node_reports: Sequence[NodeReport] = (),
+    caller: Caller | None = None,
 ) -> list[Step]:
     """Explain why the job is not running now, or describe its active runs."""
     steps = (
@@ -76,7 +78,11 @@ def explain_job_status(
     )
     steps += _rules(state, job, leader, node_reports)
     runs = sorted(open_runs, key=lambda run: (run.lacks_turn, run.group or run.id, run.shard_index))
-    steps += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_SHOWN]]
+    for run in runs[:_RUNS_SHOWN]:
+        if run.state is RunState.RUNNING:
+            steps.append(_running(run))
+        else:
+            steps.append(waits_for(state, run, now, leader, node_reports, caller=caller))
     if len(runs) > _RUNS_SHOWN:
         steps.append(_plain(f"Showing {_RUNS_SHOWN} of {len(runs)} active runs."))
     if not steps:
@@ -116,19 +122,11 @@ def _rules(
         yield _plain(obstacle.sentence, RULES[obstacle.reason])
 
 
-def _run(
-    state: ClusterState,
-    run: Run,
-    now: datetime,
-    leader: str | None,
-    node_reports: Sequence[NodeReport],
-) -> Step:
-    if run.state is RunState.RUNNING:
-        since = run.started_at or run.claimed_at
-        text = f"Run {run.id} is running on {run.node}"
-        text += f" since {when(since)}." if since else "."
-        return Step(at=since, text=text, node=run.node)
-    return waits_for(state, run, now, leader, node_reports)
+def _running(run: Run) -> Step:
+    since = run.started_at or run.claimed_at
+    text = f"Run {run.id} is running on {run.node}"
+    text += f" since {when(since)}." if since else "."
+    return Step(at=since, text=text, node=run.node)
 
 
 def _idle(job: Job, now: datetime) -> Step:

@@ -32,7 +32,11 @@ from croncord.service.jobs.matching_nodes import (
     requirements,
     without_hidden_secrets,
 )
-from croncord.service.jobs.wait_warnings import date_warnings, endless_wait_warnings
+from croncord.service.jobs.wait_warnings import (
+    DateWarnings,
+    endless_wait_warnings,
+    mixed_zone_warnings,
+)
 from croncord.service.lookup import may_use_secret
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.runs.holds import fields_in_conflict, follows_edits, runs_to_update
@@ -74,6 +78,7 @@ class JobWarnings:
         found = []
         if spec.schedule != _MANUAL and not any(name in invalid_fields for name in TIMING_FIELDS):
             found += await self._schedule(spec, old)
+            found += mixed_zone_warnings(spec)
         if old is not None:
             found += self._too_slow(spec, old)
         if "calendars" not in invalid_fields:
@@ -220,10 +225,10 @@ class JobWarnings:
             )
 
     async def _awaited_dates(self, spec: JobSpec, old: Job | None) -> list[str]:
-        found = ((it, self._graph.job_named(it.job)) for it in spec.wait_for)
+        found = ((it, self._graph.job_named(it.job)) for it in spec.wait_for if it.job != spec.name)
         upstream = {it: job for it, job in found if job and sees(self._caller, job)}
         job = Timetable.if_saved(spec, old, self._state.calendars, self._now).job
-        return await date_warnings(self._state, job, upstream, self._now)
+        return await DateWarnings(self._graph, job, self._now).of(upstream)
 
     def _waiting_runs(self, spec: JobSpec, old: Job) -> Iterator[str]:
         is_edited = spec != redact_job(self._state, self._caller, old).spec

@@ -146,6 +146,7 @@ class WhyService:
             now,
             leader=self._state_client.leader(),
             node_reports=self._node_reports(),
+            caller=caller,
         )
         visible_steps = [
             msgspec.structs.replace(step, text=redact_text(state, self._ledger, caller, step.text))

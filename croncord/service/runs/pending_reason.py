@@ -13,6 +13,7 @@ from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission
 from croncord.scheduler.obstacles import obstacle_of
+from croncord.service.auth.rbac import Caller
 from croncord.service.runs.waits import obstacle
 from croncord.state.groups.group import group_of
 from croncord.state.groups.overlap import groups_ahead
@@ -27,6 +28,8 @@ def waits_for(  # noqa: PLR0911 - one for each gate
     now: datetime,
     leader: str | None,
     node_reports: Sequence[NodeReport] = (),
+    *,
+    caller: Caller | None = None,
 ) -> Step:
     """Explain why a queued run has not started.
 
@@ -37,7 +40,7 @@ def waits_for(  # noqa: PLR0911 - one for each gate
     if run.awaits_approval:
         return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.wait is not None and run.is_waiting:
-        text = wait_text(run.wait, lambda it: obstacle(state, run, it, node_reports).text)
+        text = wait_text(run.wait, lambda it: obstacle(state, run, it, node_reports, caller).text)
         text += f", and {hold_text(run)}" if run.is_held else ""
         return _step(run, f"is {text}", rule="wait_for")
     if run.is_held and run.reason is not None:
@@ -112,6 +115,9 @@ def _lock(state: ClusterState, run: Run) -> Step | None:
 
 def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
     """Explain a wait for other runs of the backfill, or for an earlier run of the job."""
+    if earlier := state.earlier_waiting_run(run):
+        text = f"is waiting for run {earlier}, because a backfill starts its times in order"
+        return _step(run, text, rule="wait_for")
     if run.trigger is Trigger.BACKFILL:
         active = len(active_in_backfill(state, run))
         if active < run.max_parallel:

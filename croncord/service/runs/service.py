@@ -165,6 +165,7 @@ class RunService:
                 self._state_client.now(),
                 self._state_client.leader(),
                 self._node_reports(),
+                caller=caller,
             )
             waits = redact_text(state, self._ledger, caller, step.text)
         holders = self._holders(run.id, run.replicas)
@@ -189,7 +190,7 @@ class RunService:
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
-            wait=wait_view(run, state, self._node_reports()),
+            wait=wait_view(run, state, self._node_reports(), caller),
         )
 
     async def log(

@@ -159,7 +159,8 @@ class WorkflowService:
 
     def _waits(self, state: ClusterState, caller: Caller, run: Run) -> str:
         now, leader = self._state_client.now(), self._state_client.leader()
-        step = waits_for(state, redact_wait(state, caller, run), now, leader, self._node_reports())
+        shown = redact_wait(state, caller, run)
+        step = waits_for(state, shown, now, leader, self._node_reports(), caller=caller)
         return redact_text(state, self._ledger, caller, step.text)
 
 

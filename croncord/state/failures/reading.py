@@ -4,7 +4,7 @@
 Before `Rule.OPEN_FAILURES` they are derived from the job's result. The table starts with those.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, timedelta
 from typing import Final
 
@@ -67,16 +67,17 @@ def jobs_with_failures(state: ClusterState) -> Iterable[str]:
     return sorted(found, key=lambda it: (state.last_due(it) or state.jobs[it].anchor, it))[::-1]
 
 
-def failure_of_date(state: ClusterState, job_id: str, day: date, flow: str) -> OpenFailure | None:
-    """Return a failure because of which a date is incomplete, although `flow` has succeeded."""
+def failures_of_date(
+    state: ClusterState, job_id: str, day: date, flow: str
+) -> Iterator[OpenFailure]:
+    """Yield the entries, also acknowledged ones, that a date has although `flow` has succeeded."""
     for it in state.failures.of_job(job_id):
-        # The failures of the successful run itself are those that its rollout tolerates.
-        if it.business_date != day or it.acknowledgment is not None or it.run.flow == flow:
+        is_tolerated = bool(it.group) and it.run.flow == flow  # by its rollout
+        if it.business_date != day or is_tolerated:
             continue
         rule = status(it.run).date
         if rule == "counts" or (rule == "ignored" and it.work.has_inputs):
-            return it
-    return None
+            yield it
 
 
 def work_of_run(state: ClusterState, job: Job, run: Run) -> Work:

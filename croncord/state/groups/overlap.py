@@ -14,10 +14,12 @@ from croncord.state.tables.run_queues import queue_order
 
 
 def groups_ahead(state: ClusterState, member: Run) -> list[str]:
-    """Return the IDs of the running groups that keep a member's group from starting."""
+    """Return the IDs of the groups that keep a member's group from starting."""
     job = state.job_version(member.job_id, member.job_version)
     if not member.backfill and (job is None or job.spec.overlap == "allow"):
         return []
+    if earlier := state.earlier_waiting_run(member):
+        return [state.open_runs[earlier].group]
     others = sorted(
         group_id
         for group_id, members in state.group_index.running.get(member.job_id, {}).items()

@@ -85,7 +85,8 @@ def notify_run_finished(
     store_watch(state, job.id, before, judged.watch)
     is_repeat = state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent)
     for kind in () if is_repeat else judged.kinds:
-        notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
+        shown = _without_foreign_names(state, job, row)
+        notice = _run_notice(shown, job, at, kind=kind)
         if owed is not None:
             notice = msgspec.structs.replace(
                 notice,
@@ -99,7 +100,9 @@ def notify_run_finished(
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
             )
         if kind == "warning" and row.messages.warnings and not hides_failure:
-            detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
+            has_cause = row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS)
+            causes = (shown.detail, *row.messages.warnings) if has_cause else row.messages.warnings
+            detail = "; ".join(causes)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
         if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
             # The upstream job may belong to a team that this job's channels are not for.
@@ -121,11 +124,17 @@ def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -
 
 def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
     """Remove from the detail the awaited jobs that one of the job's teams may not see."""
+
+    def is_foreign(job_id: str) -> bool:
+        upstream = state.jobs.get(job_id)
+        return not {*job.spec.tags} <= {*(upstream.spec.tags if upstream else ())}
+
     detail = row.detail
     for it in row.wait.conditions if row.wait else ():
-        upstream = state.jobs.get(it.job_id)
-        if it.job and not {*job.spec.tags} <= {*(upstream.spec.tags if upstream else ())}:
+        if it.job and is_foreign(it.job_id):
             detail = detail.replace(it.text, "another job")
+        if it.failed and is_foreign(it.failed.job_id):
+            detail = detail.replace(f"run {it.failed.run}", "a run")
     return msgspec.structs.replace(row, detail=detail)
 
 

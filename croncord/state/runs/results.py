@@ -30,6 +30,7 @@ from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.runs.reconnecting import as_reconnected
 from croncord.state.runs.retries import as_last_attempt, queue_retry
 from croncord.state.state import ClusterState, Outcome
+from croncord.state.waiting.progress import with_wait_warning
 
 _END_EVENTS = {
     RunState.SUCCEEDED: RunEvent.SUCCEED,
@@ -114,6 +115,7 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
             if ended.had_no_work and _follows_failure(state, ended):
                 ended = as_nothing_after_failure(ended)
+            ended = with_wait_warning(state, ended)
             if state.has(Rule.ATTEMPT_DETAILS):
                 ended = msgspec.structs.replace(ended, error=_error(ended, result))
             rows += skip_overlapped(state, ended, self)

@@ -249,4 +249,6 @@ def _has_turn(state: ClusterState, run: Run) -> bool:
     if not run.backfill:
         job = state.job_version(run.job_id, run.job_version)
         return job is None or not blocking_run(state, job, run.id, run.target)
+    if state.earlier_waiting_run(run):
+        return False
     return len(active_in_backfill(state, run)) < run.max_parallel

@@ -159,6 +159,14 @@ class OpenRuns(RecentRuns):
         """Return the job's active runs with that business date, except `later_runs`."""
         return self._open.by_date.runs((job_id, day))
 
+    def earlier_waiting_run(self, run: Run) -> str:
+        """Return the ID of a run of the same backfill that is for an earlier time and still waits."""
+        waiting = self.waits.backfills.get((run.job_id, run.backfill))
+        if not waiting or not self.has(Rule.ORDERED_BACKFILLS):
+            return ""
+        nominal_time, run_id = waiting[0]
+        return run_id if nominal_time < run.nominal_time else ""
+
     def in_order(self, runs: Iterable[Run]) -> list[Run]:
         """Return runs in an order that is the same on all nodes.
 
@@ -266,6 +274,7 @@ class OpenRuns(RecentRuns):
             self._index(run)
         self.group_index.changed.clear()
         self.waits.changed.clear()
+        self.waits.touched.clear()
 
     def _check_open_runs(self) -> None:
         fresh = _Indexes()

@@ -10,9 +10,12 @@ from sortedcontainers import SortedList
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.wait import AwaitedDay, Condition, Wait
+from croncord.domain.runs.wait import AwaitedDay, Condition, Evidence, Wait
+from croncord.state.tables.upstream_index import UpstreamIndex
 
 Runs = dict[str, Run]
+Dates = date | datetime | None
+"""One date, the dates that may not have ended at a time, or all dates."""
 DATE_SHIFT_DAYS = 2
 """The largest difference between the UTC date of an instant and its business date."""
 
@@ -32,15 +35,24 @@ class WaitIndex:
     files."""
     date_ends: SortedList[tuple[datetime, str]] = field(default_factory=SortedList)
     """The runs whose business date advances until they have their files."""
-    for_jobs: dict[str, dict[date, dict[tuple[AwaitedDay, str], Runs]]] = field(
+    for_jobs: dict[str, dict[date, dict[tuple[AwaitedDay, Evidence | None], Runs]]] = field(
         default_factory=dict
     )
-    """By upstream job ID and date, then by the condition's `day` and `met_by`."""
+    """By upstream job ID and date, then by the condition's `day` and `evidence`."""
+    upstream: UpstreamIndex = field(default_factory=UpstreamIndex, compare=False)
+    backfills: dict[tuple[str, str], SortedList[tuple[datetime, str]]] = field(default_factory=dict)
+    """By job ID and backfill, the scheduled time and ID of each waiting run."""
     unstarted: dict[str, dict[str, Runs]] = field(default_factory=dict)
     """By job ID and workflow run ID, the runs that count toward `WAITING_MAX`."""
     deadlines: SortedList[tuple[datetime, str]] = field(default_factory=SortedList)
     changed: set[tuple[str, date]] = field(default_factory=set, compare=False)
     """The keys of `for_jobs` that the current command may have affected."""
+    touched: set[tuple[str, Dates]] = field(default_factory=set, compare=False)
+    """The jobs that it has changed, which may be upstream of an awaited job."""
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self.changed or self.touched)
 
     def add(self, run: Run) -> None:
         self.mark(run.job_id, run.business_date)
@@ -49,6 +61,8 @@ class WaitIndex:
         for index, keys in self._places(run, run.wait):
             if index is self.for_files:
                 self.files_revision = object()
+            elif index is self.for_jobs:
+                self.upstream.require(str(keys[0]))
             runs = index
             for key in keys:
                 runs = runs.setdefault(key, {})
@@ -57,6 +71,9 @@ class WaitIndex:
             self.deadlines.add((run.wait.until, run.id))
         if run.is_waiting and run.wait.since and run.wait.date_ends_at and run.wait.missing_files:
             self.date_ends.add((run.wait.date_ends_at, run.id))
+        if run.is_waiting and run.backfill:
+            waiting = self.backfills.setdefault((run.job_id, run.backfill), SortedList())
+            waiting.add((run.nominal_time, run.id))
 
     def remove(self, run: Run) -> None:
         self.mark(run.job_id, run.business_date)
@@ -70,6 +87,10 @@ class WaitIndex:
             self.deadlines.discard((run.wait.until, run.id))
         if run.wait.date_ends_at is not None:
             self.date_ends.discard((run.wait.date_ends_at, run.id))
+        if run.is_waiting and run.backfill:
+            self.backfills[run.job_id, run.backfill].remove((run.nominal_time, run.id))
+            if not self.backfills[run.job_id, run.backfill]:
+                del self.backfills[run.job_id, run.backfill]
 
     def runs_for(self, job_id: str, day: date) -> Iterator[Run]:
         for runs in self.for_jobs.get(job_id, {}).get(day, {}).values():
@@ -88,19 +109,27 @@ class WaitIndex:
         node, files = _pinned_keys(run, wait)
         return self.pinned.get(node, {}).get(files, {})
 
-    def mark(self, job_id: str, day: date | None = None) -> None:
-        """Have the conditions on a job checked again, for one date or for all."""
-        days = self.for_jobs.get(job_id, ())
-        if day in days and day is not None:
-            self.changed.add((job_id, day))
-        elif days and day is None:
-            self.changed.update((job_id, it) for it in days)
+    def mark(self, job_id: str, dates: Dates = None) -> None:
+        """Have the conditions on a job, and on the jobs downstream of it, checked again."""
+        if self.for_jobs:
+            self.mark_awaited(job_id, dates)
+            self.touched.add((job_id, dates))
 
-    def mark_from(self, job_id: str, instant: datetime) -> None:
-        """Mark the dates that may not have ended at that time."""
-        first = instant.toordinal() - DATE_SHIFT_DAYS
+    def mark_awaited(self, job_id: str, dates: Dates) -> None:
         days = self.for_jobs.get(job_id, ())
-        self.changed.update((job_id, it) for it in days if it.toordinal() >= first)
+        if dates is None:
+            self.changed.update((job_id, it) for it in days)
+        elif isinstance(dates, datetime):
+            first = dates.toordinal() - DATE_SHIFT_DAYS
+            self.changed.update((job_id, it) for it in days if it.toordinal() >= first)
+        elif dates in days:
+            self.changed.add((job_id, dates))
+
+    def mark_dependencies(self, job_id: str) -> None:
+        """Note that other jobs are upstream of this one now."""
+        self.upstream.invalidate(job_id)
+        if self.for_jobs:
+            self.touched.add((job_id, None))
 
     def _places(self, run: Run, wait: Wait) -> Iterator[tuple[dict[Any, Any], tuple[object, ...]]]:
         if run.node is None and not run.inherited.is_backfill and not run.backfill:
@@ -108,15 +137,14 @@ class WaitIndex:
         is_unclaimed = run.state is RunState.PENDING and not run.attempts
         if wait.node and is_unclaimed and wait.end in (None, "met"):
             yield self.pinned, _pinned_keys(run, wait)
-        if not run.is_waiting:
-            return
-        if wait.since is None:
+        if run.is_waiting and wait.since is None:
             yield self.new, ()
-        elif wait.needs_file_checks:
+        elif run.is_waiting and wait.needs_file_checks:
             yield self.for_files, (run.required_node, (run.job_id, run.job_version), wait.files)
-        for it in wait.conditions:
-            if it.day is not None:
-                yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.met_by))
+        if run.is_waiting or (is_unclaimed and wait.is_rechecked and wait.end == "met"):
+            for it in wait.conditions:
+                if it.day is not None:
+                    yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.evidence))
 
 
 def _pinned_keys(run: Run, wait: Wait) -> tuple[str, tuple[object, ...]]:

@@ -6,26 +6,40 @@ run group counts as one run. An every-node job must succeed on all nodes.
 """
 
 from datetime import date
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import MaybeReason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
+from croncord.state.failures.reading import work_of_run
 from croncord.state.state import ClusterState, FeatureTable
 
 DATES_KEPT: Final = 62
 """Per job, in addition to the dates that runs wait for."""
+GAPS_KEPT: Final = 50
+"""Per date. One is enough for a warning; the others matter once that one was rerun."""
 
 
 class Ended(Value, frozen=True, kw_only=True):
     run: str
     state: RunState
     reason: MaybeReason = None
+
+
+class Gap(Value, frozen=True, kw_only=True):
+    """A scheduled time that did not succeed. A later one closes its failure, but may lack its data."""
+
+    run: str
+    time: Instant
+    node: str = ""
+    inputs: str
+    """`Work.key`, without the node, date and time."""
 
 
 class DateResult(Value, frozen=True, kw_only=True):
@@ -43,6 +57,7 @@ class DateResult(Value, frozen=True, kw_only=True):
     """The last run that did not count, to explain the wait."""
     has_history: bool = False
     """Whether it includes the runs from before any job waited for this one."""
+    gaps: Annotated[tuple[Gap, ...], since(5)] = ()
 
     @property
     def successful_run(self) -> str:
@@ -56,6 +71,11 @@ DATES = FeatureTable("result_dates", tuple[date, ...])
 
 def date_result(state: ClusterState, job_id: str, day: date) -> DateResult:
     return RESULTS.of(state).get(f"{job_id}/{day}") or DateResult()
+
+
+def counted_dates(state: ClusterState, job_id: str) -> list[date]:
+    """Return the retained dates for which a run of the job counts."""
+    return [it for it in DATES.of(state).get(job_id, ()) if date_result(state, job_id, it).flow]
 
 
 def counts_alone(run: Run) -> bool:
@@ -97,6 +117,36 @@ def forget_results(state: ClusterState, job_id: str) -> None:
 
 def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:
     """Add a finished run of the date."""
+    return replace(_with_deciding_run(state, job, known, run), gaps=_gaps(state, job, known, run))
+
+
+def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[Gap, ...]:
+    if not state.has(Rule.WAIT_WARNINGS) or job.spec.recovery == "any_success":
+        return ()
+    rule = status(run)
+    has_failed = rule.owed == "still" or (rule.dependents == "failure" and rule.job != "dropped")
+    if not has_failed and not known.gaps:
+        return ()
+    work = work_of_run(state, job, run)
+    inputs = replace(work, node="", date=None, time=None).key
+    if has_failed and _is_for_scheduled_time(run):
+        gap = Gap(run=run.id, time=run.nominal_time, node=work.node, inputs=inputs)
+        return (*known.gaps, gap)[:GAPS_KEPT]
+    if has_failed or rule.job != "success":
+        return known.gaps
+    # A request for the date stands for all of its times, as does the same file.
+    is_repetition = bool(run.rerun_of or run.inherited.generation)
+    is_for_all = bool(work.files) or not (_is_for_scheduled_time(run) or is_repetition)
+
+    def is_filled(gap: Gap) -> bool:
+        is_same_node = not (gap.node and work.node) or gap.node == work.node
+        is_same_work = gap.time == run.nominal_time or (is_for_all and gap.inputs == inputs)
+        return is_same_node and is_same_work
+
+    return tuple(it for it in known.gaps if not is_filled(it))
+
+
+def _with_deciding_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:
     if known.last_scheduled is not None and run.nominal_time < known.last_scheduled:
         return known  # a rerun of the morning's run, after the evening's has ended
     node = run.target if job.spec.target.every_node else ""

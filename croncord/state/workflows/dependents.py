@@ -179,6 +179,8 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 
     `former` is the job's name so far, if the jobs that depend on it follow a rename.
     """
+    if spec.waits_for_itself and not state.has(Rule.OWN_PREVIOUS_DATE):
+        return [spec.name, spec.name]
     if not _may_close_cycle(state, job_id, spec, former):
         return []
     came_from: dict[str, str] = {}

@@ -8,6 +8,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.errors import Conflict, Invalid
 from croncord.features.backfills.service import BackfillService
+from croncord.operations.jobs import JobQuery
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -81,6 +82,52 @@ async def test_steps_joins_resumes_and_reruns_keep_the_date(backend):
         await backend.schedule()
         await backend.end_all()
     assert dates(backend, "b") == dates(backend, "join") == [date(2024, 2, 29)] * 3
+
+
+NEW_YORK_CLOSE = "@oncalendar *-*~1 20:00 America/New_York"
+
+
+@pytest.mark.parametrize(
+    ("schedule", "level", "day"),
+    [
+        ([NEW_YORK_CLOSE], 5, "2025-11-30"),
+        ([NEW_YORK_CLOSE, "@oncalendar *-01-02 9:00 America/New_York"], 5, "2025-11-30"),
+        (
+            [
+                "@rrule DTSTART;TZID=America/New_York:20250131T200000 RRULE:FREQ=MONTHLY;BYMONTHDAY=-1"
+            ],
+            5,
+            "2025-11-30",
+        ),
+        ([NEW_YORK_CLOSE], 4, "2025-12-01"),
+    ],
+)
+async def test_the_date_is_in_the_time_zone_of_the_schedule(backend, schedule, level, day):
+    await backend.job("a", schedule=schedule)
+    backend.state.level = level
+    since, until = (datetime.fromisoformat(f"2025-{it}-05T00:00Z") for it in (11, 12))
+    await backend.services.get(BackfillService).start(ADMIN, "a", since=since, until=until)
+    assert dates(backend, "a") == [date.fromisoformat(day)]
+
+
+async def test_scheduled_and_manual_runs_and_the_end_of_the_date_use_that_zone(backend):
+    await backend.job("a", schedule="@oncalendar 20:00 America/New_York")
+    await backend.job("b", wait_for=[{"job": "a"}])
+    await backend.start("a")
+    await backend.end("a")
+    await backend.start("b")
+    assert not backend.running()
+    await backend.wait(13 * 3600)
+    await backend.end("a")
+    assert backend.running("b")
+    await backend.start("a")
+    assert dates(backend, "a") == [TODAY] * 3
+
+
+async def test_schedules_in_several_time_zones_get_a_warning(backend):
+    await backend.job("a", schedule=[NEW_YORK_CLOSE, "0 6 * * *"])
+    [warning] = (await backend.services.jobs.checks.warnings(ADMIN, JobQuery(job="a"))).warnings
+    assert "America/New_York and UTC, but all business dates are those of UTC" in warning
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "replace"])

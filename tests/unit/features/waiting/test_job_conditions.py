@@ -204,7 +204,7 @@ async def test_a_backfill_uses_records_without_a_business_date(backend, monkeypa
     await backend.job("report", schedule="0 6 * * *", wait_for=[{"job": "load"}])
     await backfills.start(ADMIN, "report", **period)
     await backend.schedule()
-    assert states(backend) == ["waiting", "running", "pending"]
+    assert states(backend) == ["waiting", "pending", "pending"]
     await rerun(backend, ended[0])
     await backend.end_all()
     assert states(backend) == ["succeeded"] * 3
