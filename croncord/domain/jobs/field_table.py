@@ -188,7 +188,7 @@ FIELDS: Final = (
     ),
     JobField(
         "wait_for", "Waits for", "--wait-for", "JOB[:previous]|/PATH[,OPTION...]",
-        "wait for a job's success on the same business date (or the previous business day), or for a file; "
+        "wait for a job's success on the same business date (or the previous one), or for a file; "
         "file options: min_bytes=N, steady=DURATION, new; repeatable",
     ),
     JobField(

@@ -57,4 +57,6 @@ def with_wait_ended(run: Run, end: WaitEnd, at: datetime, released_by: str = "")
 def with_wait_reopened(run: Run, wait: Wait) -> Run:
     """Return an unclaimed run as waiting again. The leader then sets the end of the wait anew."""
     wait = replace(wait, end=None, ended_at=None, since=None, until=None)
+    if not run.is_held:  # it no longer waits for a node or a lock
+        run = replace(run, reason=None, detail="")
     return replace(run.unassigned(), wait=wait, turn=None)

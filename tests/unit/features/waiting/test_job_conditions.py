@@ -286,15 +286,15 @@ async def test_neither_release_nor_no_wait_for_replaces_an_approval(backend):
     assert states(backend) == ["succeeded", "pending", "pending"]
 
 
-async def test_pause_and_kill_end_a_wait(backend):
+async def test_a_kill_ends_a_wait_but_a_pause_does_not(backend):
     await jobs(backend, schedule="0 13 * * *")
     await backend.wait(HOUR)
     manual = await backend.start("report")
     await backend.services.jobs.pause(ADMIN, "report")
-    assert states(backend) == ["skipped", "waiting"]
+    assert states(backend) == ["waiting", "waiting"]
     await backend.services.runs.kill(ADMIN, RunKill(run=manual, body=KillBody()))
     await finish(backend, "load")
-    assert states(backend) == ["skipped", "killed"]
+    assert states(backend) == ["pending", "killed"]
 
 
 async def test_a_waiting_run_keeps_its_conditions_through_a_rename_and_an_edit(backend):
