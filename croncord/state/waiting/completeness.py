@@ -112,7 +112,7 @@ def _file_search_end(state: ClusterState, run: Run) -> datetime | None:
     job = state.job_version(run.job_id, run.job_version)
     if job is None or after_end_delay(job.spec) is None or not state.has(Rule.COMPLETE_DATES):
         return None
-    if not all(it.file or it.met_at for it in wait.conditions):
+    if wait.continues_work or not all(it.file or it.met_at for it in wait.conditions):
         return None
     steady_seconds = max((it.steady_seconds for it in job.spec.wait_for if it.file), default=0)
     return wait.since + timedelta(seconds=steady_seconds + FILE_SEARCH_SECONDS)
