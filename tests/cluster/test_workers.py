@@ -195,3 +195,68 @@ def test_a_worker_waits_until_a_file_stops_growing_and_takes_each_file_once(flee
         f"{newer['business_date']} 2 {second}",
     ]
     member.change("DELETE", "/api/v1/jobs/inbox?kill=true")
+
+
+def waits_of(member, job):
+    """Return the wait of each pending run of a job."""
+    return [it["wait"] for it in member.get(f"/api/v1/runs?job={job}&state=pending")["items"]]
+
+
+def test_a_file_that_is_sent_again_during_a_wait_for_a_lock_is_read_whole(fleet, tmp_path):
+    member, gate = fleet.followers()[0], Gate(tmp_path / "gate")
+    file, witness, nodes = tmp_path / "orders.csv", tmp_path / "witness", (member.name, "w1")
+    holder = fleet.start_run("holder", gate.wait, locks=["db"])
+    wait_for(
+        lambda: member.get(f"/api/v1/runs/{holder}")["state"] == "running", what="the lock's holder"
+    )
+    file.write_text("1\n" * 10)
+    for node in nodes:
+        fleet.start_run(
+            f"load-{node}",
+            f'echo $CRONCORD_NODE $(wc -l <"$CRONCORD_FILE") >>{witness}',
+            target={"nodes": [node]},
+            locks=["db"],
+            wait_for=[{"file": str(file), "steady_seconds": 2, "new": True}],
+        )
+
+    def are_waiting():
+        return [it["is_waiting"] for node in nodes for it in waits_of(member, f"load-{node}")]
+
+    def wait_again_during_the_upload():
+        file.write_text("1\n" * 5)
+        gate.open()
+        return witness.exists() or are_waiting() == [True, True]
+
+    wait_for(lambda: are_waiting() == [False, False], what="both runs to queue for the lock")
+    wait_for(wait_again_during_the_upload, what="both runs to wait again")
+    file.write_text("1\n" * 10)
+    wait_for(lambda: witness.exists() and witness.read_text().count("\n") == 2, what="both runs")
+    assert sorted(witness.read_text().splitlines()) == [f"{node} 10" for node in nodes]
+
+
+def test_one_file_starts_one_of_the_runs_that_wait_for_it(fleet, tmp_path):
+    member, policies = fleet.followers()[0], ("skip", "allow")
+    for overlap in policies:
+        job = {
+            "name": f"poll-{overlap}",
+            "schedule": "* * * * * *",
+            "overlap": overlap,
+            "script": f'cat "$CRONCORD_FILE" | wc -l >>{tmp_path}/{overlap}; rm -f "$CRONCORD_FILE"',
+            "wait_for": [{"file": f"{tmp_path}/{overlap}-*", "min_bytes": 1, "steady_seconds": 0}],
+        }
+        member.post("/api/v1/jobs", ON_WORKERS | job)
+    for overlap in policies:
+        name, file = f"poll-{overlap}", tmp_path / f"{overlap}-1"
+        wait_for(lambda name=name: len(waits_of(member, name)) > 2, what="three waiting runs")
+        member.change("PATCH", f"/api/v1/jobs/{name}", {"schedule": "@manual"})
+        file.write_text("x\n")
+
+    def has_settled(overlap):
+        runs = member.get(f"/api/v1/runs?job=poll-{overlap}")["items"]
+        active = [it for it in runs if it["state"] in ("pending", "running")]
+        return len(active) < len(runs) and all(it["wait"]["is_waiting"] for it in active)
+
+    for overlap in policies:
+        wait_for(partial(has_settled, overlap), what="the other runs to wait again")
+        assert (tmp_path / overlap).read_text() == "1\n"
+        member.change("DELETE", f"/api/v1/jobs/poll-{overlap}?kill=true")
