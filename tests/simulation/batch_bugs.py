@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.runs import business_date, exit_codes
 from croncord.domain.runs.group_verdict import Tally
 from croncord.features.calendars.moves import CalendarChange
@@ -15,6 +16,16 @@ from croncord.state.waiting import file_conditions, job_conditions
 def _change_result(patch, owner, name: str, change) -> None:
     original = getattr(owner, name)
     patch(owner, name, lambda *arguments: change(original(*arguments)))
+
+
+def without(rule: Rule):
+    """Return a bug that restores the behavior of the releases before a rule."""
+
+    def plant(patch) -> None:
+        patch(rule, "level", LEVEL + 1)
+
+    plant.__name__ = f"without_{rule.name.lower()}"
+    return plant
 
 
 def batch_is_unlimited(patch) -> None:

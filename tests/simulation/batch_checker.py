@@ -3,22 +3,26 @@
 Each run record is first compared with what its script did. The other rules can then use both.
 """
 
+from collections import defaultdict
 from itertools import pairwise
 
+from tests.simulation.batch_date_rules import check_backfills, check_date
 from tests.simulation.batch_days import due_times
 from tests.simulation.batch_group_rules import check_group
 from tests.simulation.batch_history import (
     FAILURE,
     NO_RETRY,
+    NOTHING,
     SKEW_SECONDS,
     SUCCESS_REASONS,
     BatchHistory,
     BatchJob,
     BatchRun,
-    business_date,
 )
+from tests.simulation.batch_hold_rules import check_holds
 from tests.simulation.batch_launches import Evidence, Launch
 from tests.simulation.batch_wait_rules import check_new_files, check_wait
+from tests.simulation.batch_workflow_rules import check_workflow
 from tests.simulation.workflow_checker import Report
 from tests.simulation.workflow_history import Status
 
@@ -35,28 +39,42 @@ def check(history: BatchHistory) -> Report:
     for process in history.executions:
         seen.require(process.run_id in history.runs, "a process has a record", process)
     for job in history.jobs.values():
-        for launch in seen.launches[job.name]:
-            _check_launch(seen, launch)
-        if job.after:
-            _check_dependent(seen, job)
-        elif job.after_end_seconds:
-            _check_after_end(seen, job)
-        else:
-            _check_schedule(seen, job)
-        if job.takes_new_files:
-            check_new_files(seen, job)
+        _check_job(seen, job)
+    workflows = defaultdict(list)
+    for launch in dict.fromkeys(seen.launch_of.values()):
+        workflows[launch.first.workflow].append(launch)
+    for launches in workflows.values():
+        check_workflow(seen, launches)
     for status in history.statuses:
         if status.state == "succeeded":
             _check_status(seen, status)
     return seen.report
 
 
+def _check_job(seen: Evidence, job: BatchJob) -> None:
+    for launch in seen.launches[job.name]:
+        _check_launch(seen, launch)
+    if job.after:
+        _check_dependent(seen, job)
+    elif job.after_end_seconds:
+        _check_after_end(seen, job)
+    elif not job.joined:
+        _check_schedule(seen, job)
+    check_backfills(seen, job)
+    if job.takes_new_files:
+        check_new_files(seen, job)
+
+
 def _check_launch(seen: Evidence, launch: Launch) -> None:
     for run in launch.runs:
         _check_exit_codes(seen, launch, run)
-        _check_environment(seen, launch, run)
+        check_date(seen, launch, run)
+        for process in seen.processes[run.id]:
+            slot = process.node if launch.job.nodes else process.item
+            seen.require(slot == run.slot, "a script gets its item or node", process)
         if launch.job.awaited_job or launch.job.awaited_file:
             check_wait(seen, launch, run)
+    check_holds(seen, launch)
     if launch.job.is_group:
         check_group(seen, launch)
 
@@ -65,32 +83,24 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, codes = launch.job, [it.exit_code for it in seen.processes[run.id]]
     if run.state == "succeeded" and (run.slot or not job.takes_items):
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
-        seen.require(run.reason in reasons, "a success matches its exit code", run)
+        if run.attempt > 1 and codes[-1:] == [NOTHING]:
+            if FAILURE in codes:
+                seen.require(run.reason == "warning", "a retry that finds nothing warns", run)
+        elif run.wait_end == "expired":
+            seen.require(reasons and run.reason == "warning", "an expired wait warns", run)
+        else:
+            seen.require(run.reason in reasons, "a success matches its exit code", run)
     if run.was_lost:
         return
     if run.state == "failed":
         seen.require({FAILURE, NO_RETRY} & {*codes[-1:]}, "a failure matches its exit code", run)
     if run.state == "missed" and run.reason != "wait_expired" and not job.locks:
         had_fault = seen.history.healthy_seconds(run.ended - 30, run.ended) < 29
-        seen.require(had_fault, "waiting is no misfire", run)
+        seen.require(had_fault or job.needs_containers, "waiting is no misfire", run)
     seen.require(not SUCCESS_REASONS.keys() & codes[:-1], "finished work is not repeated", run)
     if job.retries and NO_RETRY in codes:
         seen.require(NO_RETRY not in codes[:-1], "no_retry ends a run", run)
     seen.count("retried members", job.is_group and len(codes) > 1)
-
-
-def _check_environment(seen: Evidence, launch: Launch, run: BatchRun) -> None:
-    if source := run.rerun_of or run.upstream:
-        day = seen.history.runs[source].business_date
-    elif request := seen.manual_request(launch):
-        day = request.business_date
-    else:
-        day = business_date(run.nominal_time)
-    for process in seen.processes[run.id]:
-        seen.require(process.business_date == run.business_date == day, "business date", process)
-        seen.count("runs after their business date", day < business_date(process.began))
-        slot = process.node if launch.job.nodes else process.item
-        seen.require(slot == run.slot, "a script gets its item or node", process)
 
 
 def _steps_after(seen: Evidence, job: BatchJob, upstream: Launch) -> list[Launch]:
@@ -113,6 +123,8 @@ def _check_dependent(seen: Evidence, job: BatchJob) -> None:
         ended = max((it.ended for it in upstream.processes), default=0)
         for process in (it for step in steps for it in step.processes):
             seen.require(process.began >= ended, "a dependent starts after the end", subject)
+        if upstream.is_omitted:  # `check_workflow` knows why
+            continue
         if upstream.result not in starting:
             has_run = any(it.processes for it in steps)
             seen.require(not has_run, f"no dependent after {upstream.result}", subject)
@@ -156,15 +168,22 @@ def _check_schedule(seen: Evidence, job: BatchJob) -> None:
     times = sorted(it.first.nominal_time for it in launches)
     due = dict(due_times(seen.history, job.day_rule)) if job.day_rule else dict.fromkeys(job.times)
     seen.count("schedules that a holiday change moved", any(due.values()))
-    if not seen.history.was_paused(job.name, 0, seen.history.schedules_ended):
-        subject = f"{job.name} {job.day_rule}: {times} instead of {sorted(due)}"
-        seen.require(times == sorted(due), "one launch for each scheduled time", subject)
+    # A time that falls due during a pause need not have a record.
+    unpaused = [it for it in due if not _is_near_pause(seen, job, it)]
+    is_complete = len(times) == len({*times}) and {*unpaused} <= {*times} <= {*due}
+    subject = f"{job.name} {job.day_rule}: {times} instead of {sorted(due)}"
+    seen.require(is_complete, "one launch for each scheduled time", subject)
     for launch in launches:
         if job.day_rule and not job.awaited_job:
             began = [
                 it.began + SKEW_SECONDS >= launch.first.nominal_time for it in launch.processes
             ]
             seen.require(began == [True] or launch.has_loss, "a business day's run starts", launch)
+
+
+def _is_near_pause(seen: Evidence, job: BatchJob, time: float) -> bool:
+    pauses = (it for it in seen.history.pauses if it.job in ("", job.name))
+    return any(time <= it.ended + 1 and seen.is_prompt(time, it.began, 1) for it in pauses)
 
 
 def _check_status(seen: Evidence, status: Status) -> None:

@@ -11,22 +11,25 @@ from croncord.node.files.watcher import FileWatcher
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
 from croncord.protocol.ports import LaunchRequest
 from croncord.scheduler.file_watches import follow_watches
-from tests.simulation.batch_history import SAMPLE_SECONDS, File
+from tests.simulation.batch_history import SAMPLE_SECONDS, BatchHistory, File
 from tests.simulation.workflow_cluster import ServiceNode, ServiceWorld
 
 _RECOVERY_SECONDS = 6.0
+_NOTICE_SECONDS = 8.0
+"""The leader takes a node for down after five seconds without a report."""
 
 
 class BatchScript:
-    """A script whose text lists its possible exit codes. It prints up to five items."""
+    """A script whose text lists its possible exit codes."""
 
     term_seconds = 0.2
 
     def __init__(self, request: LaunchRequest) -> None:
         rng = random.Random(str(request.key))
-        self.seconds = rng.choice([0.3, 1.0, 2.0, 4.0])
+        self.seconds = rng.choice([0.3, 1.0, 2.0, 4.0]) * int(request.environment["SLOWNESS"])
         self.exit_code = int(rng.choice(request.script.split()))
-        self.items = tuple(rng.sample("uvwxyz", rng.randint(0, 5)))
+        most_items = int(request.environment["MOST_ITEMS"])
+        self.items = tuple(rng.sample("uvwxyz", rng.randint(0, most_items)))
         self.outputs = {"run": request.key.run_id}
 
 
@@ -59,7 +62,7 @@ class BatchNode(ServiceNode):
         for file in self.world.files:
             if (
                 file.node == self.name
-                and file.created <= now
+                and file.created <= now < file.removed
                 and fnmatchcase(file.path, query.path)
             ):
                 size = int(min(now, file.complete) - file.grows) + 1 if now >= file.grows else 0
@@ -79,15 +82,24 @@ class BatchWorld(ServiceWorld):
         node.machine.script_type = BatchScript
         return node
 
-    async def sample_health(self, healthy: list[float]) -> None:
-        """Append the times at which the cluster has no excuse for a delay, until canceled."""
+    def send_again(self, node: str, path: str, delay: float) -> None:
+        """Remove a file, and upload it again after a delay."""
+        for file in list(self.files):
+            if (file.node, file.path) == (node, path) and file.complete <= self.time < file.removed:
+                file.removed, created = self.time, self.time + delay
+                self.files.append(File(node, path, created, created, created + 6))
+
+    async def sample_health(self, history: BatchHistory) -> None:
+        """Record when the cluster has no excuse for a delay, or must know of an outage."""
         known, since = None, self.time
         while True:
-            nodes, leader = self.nodes.values(), self.leader()
-            current = [(node.life, node.disk.term) for node in nodes]
-            is_whole = leader and not self.network.cuts and all(node.is_up for node in nodes)
-            if current != known or not is_whole:
+            nodes = self.nodes.values()
+            current = [(node.life, node.is_up, node.disk.term) for node in nodes]
+            down = [node.name for node in nodes if not node.is_up]
+            if current != known or not self.leader() or self.network.cuts:
                 known, since = current, self.time
-            elif self.time >= since + _RECOVERY_SECONDS:
-                healthy.append(self.time)
+            elif not down and self.time >= since + _RECOVERY_SECONDS:
+                history.healthy.append(self.time)
+            elif len(down) == 1 and self.time >= since + _NOTICE_SECONDS:
+                history.outages.append((self.time, *down))
             await asyncio.sleep(SAMPLE_SECONDS)

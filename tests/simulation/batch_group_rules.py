@@ -1,6 +1,13 @@
 """Checks the members and the pace of a run group against its processes."""
 
-from tests.simulation.batch_history import NEVER, SKEW_SECONDS, SUCCESS_REASONS, Pace
+from tests.simulation.batch_history import (
+    NEVER,
+    NOTHING,
+    SAMPLE_SECONDS,
+    SKEW_SECONDS,
+    WORKED,
+    Pace,
+)
 from tests.simulation.batch_launches import FAILED, Evidence, Launch, share
 
 
@@ -17,6 +24,7 @@ def check_group(seen: Evidence, launch: Launch) -> None:
     seen.count("groups with a lost run", launch.has_loss)
     if not launch.has_loss:
         _check_stop(seen, launch, pace)
+    _check_changed_nodes(seen, launch)
     _check_overlap(seen, launch)
 
 
@@ -33,6 +41,7 @@ def _check_members(seen: Evidence, launch: Launch) -> None:
             expected = sorted(_slots(seen, launch))
             seen.require(slots == (expected or [""]), "one run for each item or node", launch)
             seen.count("empty lists", not expected)
+            seen.count("nodes without a capability", launch.job.needs_containers)
         return
     reruns = {it.subject for it in seen.requests(launch, "rerun")}
     is_rerun = len(slots) == 1 and any(seen.history.runs[it].slot in slots for it in reruns)
@@ -61,12 +70,12 @@ def _check_pace(seen: Evidence, launch: Launch, pace: Pace) -> None:
             if pause:
                 taken = sum(it.ended + pause > began for it in earlier)
                 seen.require(taken < batch, "pause between runs", launch)
-        if 0 < pace.first <= number and not launch.has_loss:
-            passed = sum(it.exit_code in SUCCESS_REASONS and it.ended <= began for it in earlier)
-            dropped = sum(
-                seen.history.runs[it.run_id].state in ("missed", "skipped") for it in earlier
-            )
-            seen.require(passed + dropped >= pace.first, "canaries succeed first", launch)
+        if pace.first and number and not launch.has_loss:
+            passed = sum(it.exit_code in WORKED and it.ended <= began for it in earlier)
+            active = sum(it.ended > began for it in earlier)
+            is_allowed = passed >= pace.first or passed + active < pace.first
+            seen.require(is_allowed, "canaries do work first", launch)
+            seen.count("canaries without work", earlier[0].exit_code == NOTHING)
     if batch == 1 and not (launch.job.nodes and launch.job.awaited_file):
         order = [seen.history.runs[it[0].run_id].slot for it in started]
         expected = [it for it in _slots(seen, launch) if it in order]
@@ -74,17 +83,29 @@ def _check_pace(seen: Evidence, launch: Launch, pace: Pace) -> None:
 
 
 def _check_stop(seen: Evidence, launch: Launch, pace: Pace) -> None:
-    failures = sorted(it.ended for it in launch.members.values() if it.state in FAILED)
+    failures = sorted(it.ended for it in launch.members.values() if launch.is_failure(it))
     limit = NEVER if launch.job.max_failures is None else launch.tolerated_failures
     if len(failures) > limit and len(launch.runs) > 1:
         has_stopped = seen.is_prompt(failures[limit], launch.processes[-1].began, 0.5)
         seen.require(has_stopped, "too many failures stop a rollout", launch)
     if any(it.reason == "rollout_stopped" for it in launch.runs):
         states = [it.state for it in launch.runs]
-        has_bad_canary = states.count("succeeded") < pace.first and {*FAILED, "killed"} & {*states}
+        passed = sum(it.exit_code in WORKED for it in launch.processes)
+        has_bad_canary = passed < pace.first and {*FAILED, "killed"} & {*states}
         seen.require(has_bad_canary or len(failures) > limit, "a stop has a cause", launch)
         seen.count("failed canaries", has_bad_canary)
     seen.count("groups with tolerated failures", failures and launch.result == "success")
+
+
+def _check_changed_nodes(seen: Evidence, launch: Launch) -> None:
+    if not launch.job.nodes:
+        return
+    for time, node in seen.history.outages:
+        earlier = (it for it in launch.processes if it.node == node and it.began < time)
+        if any(it.exit_code != NOTHING for it in earlier) and time < launch.ended:
+            starts = [it for it in launch.processes if time - SAMPLE_SECONDS < it.began <= time]
+            is_held = all(it.attempt > 1 for it in starts)
+            seen.require(is_held, "a rollout holds while a changed node is down", launch)
 
 
 def _check_overlap(seen: Evidence, launch: Launch) -> None:

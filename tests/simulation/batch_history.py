@@ -3,14 +3,16 @@
 from bisect import bisect_left
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
+from zoneinfo import ZoneInfo
 
-from tests.simulation.workflow_history import History, Request, RunRecord
+from tests.simulation.workflow_history import History, Pause, Request, RunRecord
 
 START = datetime(2026, 11, 24, 11, 59, 30, tzinfo=UTC)
-DAY_STARTS_AT = timedelta(hours=12, minutes=1)
-"""The business date changes from Monday to Tuesday after 90 simulated seconds."""
+DATES = (date(2026, 11, 20), date(2026, 11, 23), date(2026, 11, 24))
+"""The Friday before the simulation, and its two business dates."""
 WARNING, NOTHING, NO_RETRY, FAILURE = 24, 99, 64, 3
 SUCCESS_REASONS = {0: None, WARNING: "warning", NOTHING: "nothing_to_do"}
+WORKED = (0, WARNING)
 STEADY_SECONDS = 3
 SAMPLE_SECONDS = 0.5
 SKEW_SECONDS = 0.3
@@ -18,8 +20,22 @@ SKEW_SECONDS = 0.3
 NEVER = float("inf")
 
 
-def business_date(time: float) -> date:
-    return (START + timedelta(seconds=time) - DAY_STARTS_AT).date()
+@dataclass(frozen=True)
+class Zone:
+    """By default, the business date changes from Monday to Tuesday after 90 simulated seconds."""
+
+    name: str = "UTC"
+    day_starts_at: str = "12:01"
+
+    def clock_at(self, time: float) -> datetime:
+        return (START + timedelta(seconds=time)).astimezone(ZoneInfo(self.name))
+
+    def date_at(self, time: float) -> date:
+        clock = self.clock_at(time)
+        return clock.date() - timedelta(days=f"{clock:%H:%M}" < self.day_starts_at)
+
+
+business_date = Zone().date_at
 
 
 @dataclass(frozen=True)
@@ -41,10 +57,17 @@ class BatchJob:
     day_rule: str = ""
     """A key of `batch_days.RULES`."""
     after_end_seconds: int = 0
+    zone: Zone = Zone()
+    is_zone_in_schedule: bool = False
+    """Whether only its schedule names the zone."""
+    has_blackouts: bool = False
     after: str = ""
+    joined: tuple[str, ...] = ()
+    """The upstream jobs of a join."""
     after_on: str = "success"
     items: tuple[str, ...] = ()
     nodes: tuple[str, ...] = ()
+    needs_containers: bool = False
     takes_items: bool = False
     paces: tuple[Pace, ...] = (Pace(),)
     """By revision. An edit switches to another one."""
@@ -56,10 +79,18 @@ class BatchJob:
     wait_expired: str = "miss"
     exit_codes: tuple[int, ...] = (0,)
     """Each process exits with one of them."""
+    slowness: int = 1
+    """A factor for the duration of its script."""
+    most_items: int = 5
+    """How many items its script prints at most."""
     retries: int = 0
     overlap: str = "skip"
     delivery: str = "at_most_once"
     locks: tuple[str, ...] = ()
+
+    @property
+    def upstream(self) -> tuple[str, ...]:
+        return (self.after,) if self.after else self.joined
 
     @property
     def is_group(self) -> bool:
@@ -76,6 +107,14 @@ class BatchRequest(Request):
 
     business_date: date | None = None
     waits: bool = True
+
+
+@dataclass
+class Hold(Pause):
+    """A pause or blackout. It is certainly in effect from `confirmed` until `lifted`."""
+
+    confirmed: float = NEVER
+    lifted: float = NEVER
 
 
 @dataclass(frozen=True, eq=False)
@@ -107,9 +146,11 @@ class BatchRun(RunRecord):
     business_date: date | None
     created: float
     wait_ended: float | None
+    wait_end: str | None = field(default=None, kw_only=True)
+    """`met`, `released` or `expired`."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class File:
     """A file that is empty at first, and then grows each second until it is complete."""
 
@@ -118,6 +159,8 @@ class File:
     created: float
     grows: float
     complete: float
+    removed: float = NEVER
+    """When it was deleted, or replaced by another `File`."""
 
 
 @dataclass
@@ -131,6 +174,16 @@ class BatchHistory(History):
     """Each version of the business calendar, with the time at which it was saved."""
     healthy: list[float] = field(default_factory=list)
     """The sampled times at which no fault had been active for some seconds."""
+    outages: list[tuple[float, str]] = field(default_factory=list)
+    """The sampled times at which the leader must have known that a node was down, with the node."""
+    blackouts: list[Hold] = field(default_factory=list)
+    open_failures: list[str] = field(default_factory=list)
+    """The run IDs on the failure list at the end."""
+
+    def with_upstream(self, name: str) -> list[BatchJob]:
+        """Return the job, and all jobs that it depends on directly or through other steps."""
+        job = self.jobs[name]
+        return [job, *(each for it in job.upstream for each in self.with_upstream(it))]
 
     def healthy_seconds(self, since: float, until: float) -> float:
         samples = bisect_left(self.healthy, until) - bisect_left(self.healthy, since)

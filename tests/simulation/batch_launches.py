@@ -15,6 +15,8 @@ from tests.simulation.batch_history import (
 from tests.simulation.workflow_checker import Report
 
 FAILED = ("failed", "timed_out", "lost")
+LAUNCH_SECONDS = 1.5
+"""How long a script may start after the last check: runs are claimed up to a second ahead."""
 
 
 def share(amount: int | str, size: int) -> int:
@@ -42,6 +44,12 @@ class Launch:
             self.first.trigger in ("schedule", "catch_up", "every_node") and not self.first.rerun_of
         )
 
+    @property
+    def is_omitted(self) -> bool:
+        """Whether it is the record of a step that the results of earlier steps did not start."""
+        reasons = ("nothing_to_do", "dependency_failed")
+        return self.first.state == "skipped" and self.first.reason in reasons
+
     @cached_property
     def members(self) -> dict[str, BatchRun]:
         """The newest run of each item or node, including those that were not repeated."""
@@ -61,25 +69,22 @@ class Launch:
         return share(self.job.max_failures or 0, len(self.members))
 
     def is_absent(self, run: BatchRun) -> bool:
-        """Whether its node was unavailable. That does not clear an earlier failure on the node."""
-        is_down = bool(self.job.nodes) and run.state == "missed" and run.reason != "wait_expired"
-        return is_down and not self._has_failed(run.slot)
+        """Whether its node was down or unable to run the job."""
+        return bool(self.job.nodes) and run.state == "missed" and run.reason != "wait_expired"
 
-    def _has_failed(self, slot: str) -> bool:
-        run = self.members[slot]
-        has_started = any(it.run_id == run.id for it in self.processes)
-        if run.state in FAILED or (run.state == "killed" and has_started):
-            return True
-        return run.state != "succeeded" and bool(self.previous) and self.previous._has_failed(slot)
+    def is_failure(self, run: BatchRun) -> bool:
+        """Whether it counts against `max_failures`."""
+        return run.state in FAILED or self.is_absent(run)
 
     @cached_property
     def result(self) -> str:
         """`success`, `nothing`, `failure` or `skipped`."""
-        runs = [it for it in self.members.values() if not self.is_absent(it)]
-        states, reasons = {it.state for it in runs}, {it.reason for it in self.members.values()}
+        runs = self.members.values()
+        states = {it.state for it in runs if not self.is_absent(it)}
+        reasons = {it.reason for it in runs}
         if reasons == {"nothing_to_do"}:
             return "nothing"
-        has_too_many = sum(it.state in FAILED for it in runs) > self.tolerated_failures
+        has_too_many = sum(map(self.is_failure, runs)) > self.tolerated_failures
         if has_too_many or "rollout_stopped" in reasons or states & {"killed", "missed"}:
             return "failure"
         if "skipped" in states:
@@ -129,6 +134,16 @@ class Evidence:
     def manual_request(self, launch: Launch) -> BatchRequest | None:
         manual = (it for it in self.history.requests if it.kind == "manual")
         return next((it for it in manual if self.launch_of.get(it.run_id) is launch), None)
+
+    def source(self, launch: Launch) -> str:
+        """Return `schedule`, `step`, `backfill`, `backfill step` or `request`."""
+        run = launch.first
+        if run.rerun_of or run.trigger == "manual":
+            return "request"
+        if run.trigger == "after":
+            is_backfill = self.history.runs[run.workflow].trigger == "backfill"
+            return "backfill step" if is_backfill else "step"
+        return "backfill" if run.trigger == "backfill" else "schedule"
 
     def is_prompt(self, cause: float, effect: float, seconds: float = 2) -> bool:
         return self.history.healthy_seconds(cause, effect) <= seconds

@@ -1,6 +1,6 @@
 """Runs random batch jobs on a simulated cluster with faults, and checks the history.
 
-Most seeds simulate two busy minutes. Every fifth simulates the days around the end of a month.
+A seed simulates two busy minutes of one theme, or the days around the end of a month.
 
 python -m tests.simulation.batch_scenario 7          one seed
 python -m tests.simulation.batch_scenario 0 200      200 seeds, starting at 0
@@ -9,7 +9,6 @@ python -m tests.simulation.batch_scenario 0 200      200 seeds, starting at 0
 import asyncio
 import random
 import sys
-from collections.abc import Iterator
 from datetime import date, timedelta
 
 from croncord.domain.feature_level import LEVEL
@@ -20,9 +19,15 @@ from croncord.state.state import ClusterState
 from tests.simulation.batch_checker import check
 from tests.simulation.batch_cluster import BatchWorld
 from tests.simulation.batch_days import DAY_SECONDS, DUE_SECONDS
-from tests.simulation.batch_history import NEVER, START, BatchHistory, File, Process
-from tests.simulation.batch_jobs import DATED_FILE, INBOX, busy_jobs, month_end_jobs
-from tests.simulation.batch_workload import DATES, BatchUsers
+from tests.simulation.batch_events import (
+    break_patched_nodes,
+    lose_a_member,
+    random_files,
+    restart_the_leader,
+)
+from tests.simulation.batch_history import NEVER, START, BatchHistory, Process
+from tests.simulation.batch_theme_workload import ThemeUsers
+from tests.simulation.batch_themes import MIXED, MONTH_END, ROLLOUTS, THEMES, Theme
 from tests.simulation.cluster_loop import simulate
 from tests.simulation.cluster_machine import Witness
 from tests.simulation.cluster_world import Habits
@@ -47,42 +52,53 @@ def run_seed(seed: int) -> Report:
     return report
 
 
+def theme_of(seed: int) -> Theme:
+    return THEMES[seed % len(THEMES)]
+
+
+def has_many_faults(seed: int) -> bool:
+    """Faults excuse delays, so the rules about times apply more often without them."""
+    return theme_of(seed) is MIXED or seed // len(THEMES) % 3 == 2
+
+
 async def _simulate(seed: int) -> tuple[BatchHistory, BatchWorld]:
-    rng, is_month_end = random.Random(f"batch {seed}"), seed % 5 == 4
+    rng, theme = random.Random(f"batch {seed}"), theme_of(seed)
     world = BatchWorld(
         seed=seed,
         limits=PlannerTimeouts(lost_after_seconds=8.0),
         habits=Habits(snapshot_entries=40),
     )
-    jobs = month_end_jobs(rng) if is_month_end else busy_jobs(rng, world.node_names)
-    history = BatchHistory({job.name: job for job in jobs}, files=world.files)
-    users = BatchUsers(world, history, rng)
+    for node in rng.sample(list(world.nodes.values()), 2):
+        node.capabilities = ("containers",)
+    history = BatchHistory({job.name: job for job in theme.jobs(rng)}, files=world.files)
+    users = ThemeUsers(world, history, rng, theme)
     await world.begin()
     await wait_until(world, lambda: world.account.state.level == LEVEL, 60)
     await users.create_channel()
-    await (_month_end if is_month_end else _busy_minutes)(world, users, history, rng)
+    await (_month_end if theme is MONTH_END else _busy_minutes)(world, users, history, rng)
     await users.read_run_history()
+    await users.read_failures()
     history.executions = [process_of(witness) for witness in world.witnesses]
     world.is_over = True
     return history, world
 
 
-async def _busy_minutes(world: BatchWorld, users: BatchUsers, history: BatchHistory, rng) -> None:
-    world.files += _random_files(rng, world.node_names)
+async def _busy_minutes(world: BatchWorld, users: ThemeUsers, history: BatchHistory, rng) -> None:
+    world.files += random_files(rng, world.node_names)
     await users.save_holidays(frozenset())
+    await users.plan_blackouts()
     await users.create_jobs(_SCHEDULE_SECONDS)
-    watchers = [
-        *map(asyncio.create_task, (users.watch_jobs(), world.sample_health(history.healthy)))
-    ]
+    watchers = [*map(asyncio.create_task, (users.watch_jobs(), world.sample_health(history)))]
     await asyncio.sleep(10)
-    losses = [asyncio.create_task(_lose_a_member(world, history, rng))] if world.seed % 2 else []
-    actions = await act_during_faults(world, users, rng, _ACTIVE_SECONDS)
-    await asyncio.gather(*losses)
+    outage = asyncio.create_task(_stop_nodes(world, history, rng))
+    if has_many_faults(world.seed):
+        actions = await act_during_faults(world, users, rng, _ACTIVE_SECONDS)
+    else:
+        actions = await _act(world, users, rng)
+    await outage
     await asyncio.sleep(max(10, _SCHEDULE_SECONDS + 5 - world.time))
-    runs, inbox = world.account.state.open_runs, world.account.state.job_named("inbox")
-    await wait_until(
-        world, lambda: all(it.job_id == inbox.id for it in runs.values()), _DRAIN_SECONDS
-    )
+    runs = world.account.state.open_runs
+    await wait_until(world, lambda: all(it.job == "inbox" for it in runs.values()), _DRAIN_SECONDS)
     await users.cancel_endless_waits()
     await wait_until(world, lambda: not runs and all(it.done() for it in actions), 30)
     for task in (*watchers, *actions):
@@ -90,24 +106,24 @@ async def _busy_minutes(world: BatchWorld, users: BatchUsers, history: BatchHist
             task.result()
 
 
-async def _lose_a_member(world: BatchWorld, history: BatchHistory, rng) -> None:
-    """Stop a node that runs a member of a group for so long that the run is declared lost."""
-
-    def busy_nodes() -> list[str]:
-        running = (it for it in world.witnesses if it.ended is None)
-        return [it.node for it in running if history.jobs[it.environment["CRONCORD_JOB"]].is_group]
-
-    await asyncio.sleep(rng.uniform(0, _ACTIVE_SECONDS))
-    await wait_until(world, busy_nodes, 15)
-    for name in busy_nodes()[:1]:
-        node = world.nodes[name]
-        rng.choice([node.kill, node.kill, node.power_cut])()
-        await asyncio.sleep(world.limits.lost_after_seconds + rng.uniform(5, 20))
-        if node.life is None:
-            node.boot()
+async def _act(world: BatchWorld, users: ThemeUsers, rng) -> list[asyncio.Task]:
+    actions, until = [], world.time + _ACTIVE_SECONDS
+    while world.time < until:
+        actions.append(asyncio.create_task(users.act()))
+        await asyncio.sleep(rng.uniform(0, 5))
+    return actions
 
 
-async def _month_end(world: BatchWorld, users: BatchUsers, history: BatchHistory, rng) -> None:
+async def _stop_nodes(world: BatchWorld, history: BatchHistory, rng) -> None:
+    if theme_of(world.seed) is ROLLOUTS:
+        await break_patched_nodes(world, rng)
+    elif not has_many_faults(world.seed):
+        await restart_the_leader(world, rng)
+    elif world.seed % 2:
+        await lose_a_member(world, history, rng)
+
+
+async def _month_end(world: BatchWorld, users: ThemeUsers, history: BatchHistory, rng) -> None:
     """The nodes run only around each day's scheduled time, and on some days not at all."""
     holidays = frozenset({START.date() + timedelta(days=rng.choice([2, 3, 6, 7]))})
     await users.save_holidays(holidays)
@@ -120,7 +136,7 @@ async def _month_end(world: BatchWorld, users: BatchUsers, history: BatchHistory
         await asyncio.sleep(day * DAY_SECONDS + DUE_SECONDS - 5 - world.time)
         for node in world.nodes.values():
             node.boot()
-        sampler = asyncio.create_task(world.sample_health(history.healthy))
+        sampler = asyncio.create_task(world.sample_health(history))
         await asyncio.sleep(rng.uniform(4.5, 6))
         if rng.random() < 0.3 and (leader := world.leader()):
             leader.kill()
@@ -132,15 +148,6 @@ async def _month_end(world: BatchWorld, users: BatchUsers, history: BatchHistory
             await asyncio.sleep(2)
         await wait_until(world, lambda: not world.account.state.open_runs, _DRAIN_SECONDS)
         sampler.cancel()
-
-
-def _random_files(rng: random.Random, nodes: tuple[str, ...]) -> Iterator[File]:
-    dated = [(node, DATED_FILE.format(date=day)) for day in DATES for node in nodes]
-    new = [(rng.choice(nodes), INBOX.replace("*", str(number))) for number in range(5)]
-    for node, path in (*rng.sample(dated, 6), *new):
-        created = rng.randint(0, 60)
-        grows = created + rng.choice([0, 12])
-        yield File(node, path, created, grows, grows + rng.choice([0, 12]))
 
 
 def _leftovers(state: ClusterState) -> list[str]:

@@ -3,7 +3,9 @@
 from collections import Counter
 from datetime import date
 from fnmatch import fnmatchcase
+from itertools import pairwise
 
+from tests.simulation.batch_completion import has_succeeded, is_settled
 from tests.simulation.batch_days import shift
 from tests.simulation.batch_history import (
     SKEW_SECONDS,
@@ -11,9 +13,9 @@ from tests.simulation.batch_history import (
     BatchJob,
     BatchRun,
     File,
-    business_date,
+    Process,
 )
-from tests.simulation.batch_launches import Evidence, Launch
+from tests.simulation.batch_launches import LAUNCH_SECONDS, Evidence, Launch
 
 _FILE_SECONDS = 13
 """Two checks that are five seconds apart, and the report."""
@@ -38,39 +40,52 @@ def check_wait(seen: Evidence, launch: Launch, run: BatchRun) -> None:
             seen.require(ended <= release.answered + SKEW_SECONDS, "a release ends the wait", run)
     if not job.takes_new_files:
         _check_not_late(seen, job, run, ended)
-    for process in seen.processes[run.id]:
+    for process in seen.processes[run.id][:1]:
         if job.wait_expired == "run" and process.began >= deadline - SKEW_SECONDS:
             seen.count("expiry with run", ended >= deadline - SKEW_SECONDS)
         elif not any(it.sent < process.began for it in releases):
             _check_not_early(seen, job, run, process)
 
 
-def _check_not_early(seen: Evidence, job: BatchJob, run: BatchRun, process) -> None:
+def _check_not_early(seen: Evidence, job: BatchJob, run: BatchRun, process: Process) -> None:
+    """Check the conditions at the start. Only the time that a launch takes is tolerated."""
+    tenths = range(int(10 * (process.began + SKEW_SECONDS)), int(10 * run.created) - 1, -1)
+    times = [it / 10 for it in tenths]
+    recent = [it for it in times if seen.is_prompt(it, process.began, LAUNCH_SECONDS)]
     if job.awaited_job:
-        ends = (it.ended for it in seen.launches[job.awaited_job])
-        times = [
-            run.created,
-            process.began,
-            *(it for it in ends if run.created < it < process.began),
-        ]
-        was_met = any(
-            _is_job_done(seen, job, run, it + skew) is not False
-            for it in times
-            for skew in (0, SKEW_SECONDS)
-        )
-        seen.require(was_met, "no start before the awaited job", run)
+        name, day = job.awaited_job, _awaited_date(seen, job, run)
+        done = [it for it in times if has_succeeded(seen, name, day, it) is not False]
+        seen.require(done, "no start before the awaited job", run)
+        complete = [it for it in done if is_settled(seen, name, day, it) is not False]
+        seen.require(complete or not done, "a date is complete when all upstream is", run)
+        seen.require(not complete or complete[0] in recent, "awaited jobs hold at launch", run)
+        seen.count("waits that a job reopened", _has_gap(complete))
+        seen.count("waits for upstream jobs", len(complete) < len(done))
         seen.count("waits for the previous business day", job.awaits_previous)
-        seen.count("waits for a group", seen.history.jobs[job.awaited_job].is_group)
+        seen.count("waits for a group", seen.history.jobs[name].is_group)
     if job.awaited_file:
-        files = _steady_files(seen, job, run, process.began)
-        is_there = (process.node, process.file) in {(it.node, it.path) for it in files}
-        seen.require(is_there, "no start before the file is steady", process)
+        received = (process.node, process.file)
+        steady = [
+            time
+            for time in times
+            if any((it.node, it.path) == received for it in _steady_files(seen, job, run, time))
+        ]
+        seen.require(steady, "no start before the file is steady", process)
+        seen.require(not steady or steady[0] in recent, "files hold at launch", process)
+        seen.count("waits that a file reopened", _has_gap(steady))
+
+
+def _has_gap(times: list[float]) -> bool:
+    return any(later - earlier > 1 for later, earlier in pairwise(times))
 
 
 def _check_not_late(seen: Evidence, job: BatchJob, run: BatchRun, ended: float) -> None:
     met_seconds, limit = 0.0, _FILE_SECONDS if job.awaited_file else 3
+    day = _awaited_date(seen, job, run)
     for time in range(int(run.created) + 1, int(ended)):
-        has_job = not job.awaited_job or _is_job_done(seen, job, run, time)
+        has_job = not job.awaited_job or all(
+            it(seen, job.awaited_job, day, time) for it in (has_succeeded, is_settled)
+        )
         has_file = not job.awaited_file or _steady_files(seen, job, run, time)
         healthy = seen.history.healthy_seconds(time, time + 1)
         met_seconds = met_seconds + healthy if has_job and has_file and healthy else 0
@@ -82,37 +97,14 @@ def _check_not_late(seen: Evidence, job: BatchJob, run: BatchRun, ended: float) 
 def _steady_files(seen: Evidence, job: BatchJob, run: BatchRun, time: float) -> list[File]:
     pattern = job.awaited_file.format(date=run.business_date)
     files = (it for it in seen.history.files if not job.nodes or it.node == run.slot)
-    return [
-        it for it in files if fnmatchcase(it.path, pattern) and it.complete + STEADY_SECONDS <= time
-    ]
+    steady = (it for it in files if it.complete + STEADY_SECONDS <= time < it.removed)
+    return [it for it in steady if fnmatchcase(it.path, pattern)]
 
 
-def _is_job_done(seen: Evidence, job: BatchJob, run: BatchRun, time: float) -> bool | None:
-    """Whether the awaited job has succeeded for the run's date; None if a lost run leaves it open."""
-    day: date = run.business_date
+def _awaited_date(seen: Evidence, job: BatchJob, run: BatchRun) -> date:
     if job.awaits_previous:
-        day = shift(day, -1, seen.history.holidays_at(run.created))
-    upstream = seen.history.jobs[job.awaited_job]
-    if any(it > time and business_date(it) == day for it in upstream.times):
-        return False
-    dated = (it for it in seen.launches[upstream.name] if it.first.business_date == day)
-    launches = [it for it in dated if it.first.created <= time]
-    if any(it.has_loss for it in launches):
-        return None
-    if any(it.ended > time for it in launches):
-        return False
-    is_done, last_scheduled = False, float("-inf")
-    for launch in launches:
-        is_unneeded = all(
-            it.state == "skipped" and it.reason in ("overlap", "replaced", "queue_full")
-            for it in launch.runs
-        )
-        nominal_time = launch.first.nominal_time
-        if launch.result != "nothing" and not is_unneeded and nominal_time >= last_scheduled:
-            is_done = launch.result == "success"
-            if seen.history.runs[launch.first.workflow].trigger != "manual":
-                last_scheduled = nominal_time
-    return is_done
+        return shift(run.business_date, -1, seen.history.holidays_at(run.created))
+    return run.business_date
 
 
 def check_new_files(seen: Evidence, job: BatchJob) -> None:

@@ -1,36 +1,19 @@
 """Simulated users of batch jobs."""
 
 from contextlib import suppress
-from datetime import date, timedelta
+from datetime import date
 
 from croncord.errors import Conflict, VersionChanged
-from croncord.features.backfills.service import BackfillService
 from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
 from croncord.features.waiting.service import ReleaseService
 from croncord.operations.runs import KillBody, RunKill, RunRef, RunsQuery, RunView
-from tests.simulation.batch_days import DAY_SECONDS
-from tests.simulation.batch_history import BatchRequest, BatchRun, business_date
+from tests.simulation.batch_history import BatchRequest, BatchRun
 from tests.simulation.batch_jobs import CALENDAR, api_fields, revision_fields
 from tests.simulation.workflow_workload import USER, Users, parse_time, wait_result
 
-DATES = tuple(business_date(0) + timedelta(days=days) for days in (-3, 0, 1))
-"""The Friday before the simulation, and its two business dates."""
-_ACTIONS = {
-    "manual": 4,
-    "backfill": 1,
-    "rerun": 3,
-    "resume": 5,
-    "release": 2,
-    "cancel": 1,
-    "kill_group": 2,
-    "pause": 2,
-    "edit": 3,
-}
-
 
 class BatchUsers(Users):
-    actions = _ACTIONS
     _api_fields = staticmethod(api_fields)
 
     async def create_jobs(self, schedules_end: float) -> None:
@@ -50,35 +33,6 @@ class BatchUsers(Users):
         for run in await self._runs("pending"):
             if self._history.jobs[run.job].takes_new_files:
                 await self._kill(run, is_group=bool(run.group))
-
-    async def _manual(self) -> None:
-        name = self._rng.choice(["load", "load", "list", "patch", "report", "report", "poll"])
-        request = BatchRequest(
-            "manual",
-            name,
-            self._world.time,
-            business_date=self._rng.choice(DATES),
-            waits=self._rng.random() < 0.8,
-        )
-        options = {
-            "business_date": str(request.business_date),
-            "wait_for": request.waits,
-            "idempotency_key": f"key-{next(self._numbers)}",
-        }
-        await self._follow(request, lambda it: it.jobs.run(USER, name, **options))
-
-    async def _backfill(self) -> None:
-        request = BatchRequest("backfill", self._rng.choice(["load", "list"]), self._world.time)
-        since = self._rng.choice([-3, -1]) * DAY_SECONDS + 30
-        options = {
-            "since": self._world.instant(since),
-            "until": self._world.instant(since + 90),
-            "fire_dependents": True,
-            "idempotency_key": f"key-{next(self._numbers)}",
-        }
-        await self._submit(
-            request, lambda it: it.get(BackfillService).start(USER, request.job, **options)
-        )
 
     async def _rerun(self) -> None:
         for run in self._one_of(await self._runs("succeeded", "failed")):
@@ -143,4 +97,5 @@ class BatchUsers(Users):
             business_date=run.business_date and date.fromisoformat(run.business_date),
             created=parse_time(run.decided_at),
             wait_ended=run.wait and run.wait.ended_at and parse_time(run.wait.ended_at),
+            wait_end=run.wait and run.wait.end,
         )

@@ -1,0 +1,72 @@
+"""Decides from the history whether an awaited job's date was complete at some time.
+
+Each answer is True, False, or None if the history leaves it open, as after a lost run.
+"""
+
+from datetime import date
+
+from tests.simulation.batch_history import SKEW_SECONDS, BatchJob
+from tests.simulation.batch_launches import FAILED, Evidence, Launch
+
+
+def has_succeeded(seen: Evidence, name: str, day: date, time: float) -> bool | None:
+    """Whether the job itself has succeeded for the date, and has no run to come."""
+    job = seen.history.jobs[name]
+    launches = _launches(seen, job, day, time)
+    if _is_due(job, day, time):
+        return False
+    if any(it.has_loss for it in launches):
+        return None
+    if any(it.ended > time for it in launches):
+        return False
+    is_done, last_scheduled = False, float("-inf")
+    for launch in launches:
+        is_unneeded = all(
+            it.state == "skipped" and it.reason in ("overlap", "replaced", "queue_full", "calendar")
+            for it in launch.runs
+        )
+        nominal_time = launch.first.nominal_time
+        if launch.result != "nothing" and not is_unneeded and nominal_time >= last_scheduled:
+            is_done = launch.result == "success"
+            if seen.history.runs[launch.first.workflow].trigger != "manual":
+                last_scheduled = nominal_time
+    return is_done
+
+
+def is_settled(seen: Evidence, name: str, day: date, time: float) -> bool | None:
+    """Whether neither the job nor any job upstream of it is active, due or failed for the date."""
+    answers = {_is_job_settled(seen, it, day, time) for it in seen.history.with_upstream(name)}
+    return next(it for it in (False, None, True) if it in answers)
+
+
+def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bool | None:
+    launches = _launches(seen, job, day, time)
+    if _is_due(job, day, time):
+        return False
+    if any(it.has_loss for it in launches):
+        return None
+    if any(it.ended > time for it in launches):
+        return False
+    runs = [run for it in launches for run in it.runs]
+    repeated = {it.rerun_of for it in runs}
+    problems = [it for it in runs if it.state != "succeeded" and it.id not in repeated]
+    ended = [it for it in seen.launches[job.name] if it.first.created <= time]
+    for run in problems:
+        later = (it for it in ended if it.ended >= run.ended - SKEW_SECONDS)
+        may_be_closed = any(
+            each.state == "succeeded" and (each.slot == run.slot or job.takes_items)
+            for it in later
+            for each in it.runs
+        )
+        if run.state in FAILED and not may_be_closed:
+            return False
+    return None if problems else True
+
+
+def _is_due(job: BatchJob, day: date, time: float) -> bool:
+    return any(it > time and job.zone.date_at(it) == day for it in job.times)
+
+
+def _launches(seen: Evidence, job: BatchJob, day: date, time: float) -> list[Launch]:
+    dated = (it for it in seen.launches[job.name] if it.first.business_date == day)
+    return [it for it in dated if it.first.created <= time]
