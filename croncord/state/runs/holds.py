@@ -59,11 +59,19 @@ def follow_pauses(state: ClusterState, runs: Iterable[Run], at: datetime) -> lis
         if pause is None:
             if run.reason in PAUSES:
                 state.put_run(_released(run, at))
-        elif not run.is_held and is_from_schedule(run) and run.nominal_time > at:
+        elif _is_ahead(state, run, at):
             ahead.append(run)
         elif run.reason is not pause:
             state.put_run(held(run, pause))
     return ahead
+
+
+def _is_ahead(state: ClusterState, run: Run, at: datetime) -> bool:
+    if run.is_held or not is_from_schedule(run) or run.nominal_time <= at:
+        return False
+    # Members are claimed ahead too. Skipping only the others would drop a part of the group.
+    members = state.group_index.members.get(run.group)
+    return members is None or len(members.pending) == len(members.runs)
 
 
 def follows_edits(run: Run) -> bool:

@@ -93,6 +93,18 @@ def test_a_rollout_continues_on_resume(pause):
     assert [row.state for row in cluster.rows] == ["succeeded"] * 3
 
 
+def test_a_pause_just_before_the_scheduled_time_does_not_split_a_group(pause):
+    cluster = Cluster()
+    cluster.add_job(schedule=ONCE, **ITEMS)
+    cluster.run_until(at(59.5))
+    (first,) = [it for it in cluster.open_runs() if it.node and cluster.claim(it)]
+    pause(cluster, paused=True)
+    assert not started(cluster, 61)
+    cluster.finish(cluster.state.open_runs[first.id])
+    pause(cluster, paused=False)
+    assert [run.item for run in started(cluster, 62)] == ["b"]
+
+
 def test_times_in_the_pause_are_skipped_even_if_decided_before_it(pause):
     cluster = Cluster()
     cluster.add_job()
