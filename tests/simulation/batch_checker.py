@@ -21,7 +21,12 @@ from tests.simulation.batch_history import (
 )
 from tests.simulation.batch_hold_rules import check_holds
 from tests.simulation.batch_launches import Evidence, Launch
-from tests.simulation.batch_wait_rules import check_new_files, check_wait
+from tests.simulation.batch_wait_rules import (
+    check_new_files,
+    check_wait,
+    check_warnings,
+    may_lack_inputs,
+)
 from tests.simulation.batch_workflow_rules import check_workflow
 from tests.simulation.workflow_checker import Report
 from tests.simulation.workflow_history import Status
@@ -61,6 +66,7 @@ def _check_job(seen: Evidence, job: BatchJob) -> None:
     elif not job.joined:
         _check_schedule(seen, job)
     check_backfills(seen, job)
+    check_warnings(seen, job)
     if job.takes_new_files:
         check_new_files(seen, job)
 
@@ -83,13 +89,12 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, codes = launch.job, [it.exit_code for it in seen.processes[run.id]]
     if run.state == "succeeded" and (run.slot or not job.takes_items):
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
-        if run.attempt > 1 and codes[-1:] == [NOTHING]:
-            if FAILURE in codes:
-                seen.require(run.reason == "warning", "a retry that finds nothing warns", run)
-        elif run.wait_end == "expired":
-            seen.require(reasons and run.reason == "warning", "an expired wait warns", run)
-        else:
-            seen.require(run.reason in reasons, "a success matches its exit code", run)
+        is_repeated = run.attempt > 1 or run.rerun_of
+        may_warn = (is_repeated and NOTHING in codes) or may_lack_inputs(seen, job, run)
+        is_right = run.reason in reasons or (reasons and may_warn and run.reason == "warning")
+        seen.require(is_right, "a success matches its exit code", run)
+        if FAILURE in codes and codes[-1] == NOTHING:
+            seen.require(run.reason == "warning", "a retry that finds nothing warns", run)
     if run.was_lost:
         return
     if run.state == "failed":

@@ -39,6 +39,18 @@ def is_settled(seen: Evidence, name: str, day: date, time: float) -> bool | None
     return next(it for it in (False, None, True) if it in answers)
 
 
+def has_gap(seen: Evidence, name: str, day: date, time: float) -> bool | None:
+    """Whether a scheduled time of the date had failed, and no user had done anything about it."""
+    jobs = seen.history.with_upstream(name)
+    launches = [it for job in jobs for it in _launches(seen, job, day, time)]
+    if all(run.state == "succeeded" and not run.was_lost for it in launches for run in it.runs):
+        return False
+    if any(it.has_loss or seen.source(it) not in ("schedule", "step") for it in launches):
+        return None
+    failed = (it for it in launches if it.job.name == name and not it.job.is_group)
+    return any(it.first.state in FAILED for it in failed) or None
+
+
 def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bool | None:
     launches = _launches(seen, job, day, time)
     if _is_due(job, day, time):
@@ -58,7 +70,8 @@ def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bo
             for it in later
             for each in it.runs
         )
-        if run.state in FAILED and not may_be_closed:
+        is_tolerated = seen.launch_of[run.id].result == "success"
+        if run.state in FAILED and not may_be_closed and not is_tolerated:
             return False
     return None if problems else True
 

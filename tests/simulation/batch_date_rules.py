@@ -10,8 +10,10 @@ from tests.simulation.batch_launches import Evidence, Launch
 
 def check_date(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, request = launch.job, seen.manual_request(launch)
-    if request and request.business_date and job.overlap == "skip":
-        seen.require(run.reason != "overlap", "a run for a given date queues", run)
+    if request and request.business_date:
+        seen.require(
+            run.reason not in ("overlap", "replaced"), "a run for a given date queues", run
+        )
     rule, days = _expected_dates(seen, launch, run)
     for process in seen.processes[run.id]:
         day = process.business_date
@@ -26,8 +28,12 @@ def _expected_dates(seen: Evidence, launch: Launch, run: BatchRun) -> tuple[str,
         return "a step or rerun keeps the date", {seen.history.runs[source].business_date}
     if request:
         return "a given date is kept", {request.business_date}
-    if job.takes_new_files and any(it.file for it in launch.processes):
-        found = {job.zone.date_at(run.wait_ended + it) for it in (-SKEW_SECONDS, SKEW_SECONDS)}
+    if job.takes_new_files and run.wait_ended:
+        times = (
+            run.wait_ended - SKEW_SECONDS,
+            max(run.wait_ended, run.nominal_time) + SKEW_SECONDS,
+        )
+        found = {*map(job.zone.date_at, times)}
         seen.count("files found on a later date", job.zone.date_at(run.created) not in found)
         return "the date is that of the file", found
     return "the date is that of the schedule's zone", {job.zone.date_at(run.nominal_time)}
@@ -36,11 +42,12 @@ def _expected_dates(seen: Evidence, launch: Launch, run: BatchRun) -> tuple[str,
 def check_backfills(seen: Evidence, job: BatchJob) -> None:
     backfills = defaultdict(list)
     for launch in seen.launches[job.name]:
-        if seen.source(launch) == "backfill" and launch.processes and not launch.has_loss:
+        if seen.source(launch) == "backfill" and not launch.has_loss:
             backfills[launch.first.created].append(launch)
     for launches in backfills.values():
         launches.sort(key=lambda it: it.first.nominal_time)
         for earlier, later in pairwise(launches):
-            if not seen.requests(later, "release"):
-                is_ordered = earlier.processes[0].began <= later.processes[0].began
-                seen.require(is_ordered, "a backfill keeps the order", later)
+            began = min([earlier.ended, *(it.began for it in earlier.processes)])
+            for process in later.processes[:1]:
+                seen.require(began <= process.began, "a backfill keeps the order", later)
+                seen.count("backfills that wait", job.awaited_job or job.awaited_file)

@@ -148,6 +148,11 @@ class BatchRun(RunRecord):
     wait_ended: float | None
     wait_end: str | None = field(default=None, kw_only=True)
     """`met`, `released` or `expired`."""
+    exit_code: int | None = field(default=None, kw_only=True)
+
+    @property
+    def had_no_work(self) -> bool:
+        return self.reason == "nothing_to_do" or self.exit_code == NOTHING
 
 
 @dataclass
@@ -179,6 +184,10 @@ class BatchHistory(History):
     blackouts: list[Hold] = field(default_factory=list)
     open_failures: list[str] = field(default_factory=list)
     """The run IDs on the failure list at the end."""
+    warnings: dict[str, list[str]] = field(default_factory=dict)
+    """By job, as shown after it was saved."""
+    summaries: dict[str, str] = field(default_factory=dict)
+    """By workflow run, the last text that was shown for it."""
 
     def with_upstream(self, name: str) -> list[BatchJob]:
         """Return the job, and all jobs that it depends on directly or through other steps."""

@@ -82,7 +82,7 @@ class Launch:
         runs = self.members.values()
         states = {it.state for it in runs if not self.is_absent(it)}
         reasons = {it.reason for it in runs}
-        if reasons == {"nothing_to_do"}:
+        if all(it.had_no_work for it in runs):
             return "nothing"
         has_too_many = sum(map(self.is_failure, runs)) > self.tolerated_failures
         if has_too_many or "rollout_stopped" in reasons or states & {"killed", "missed"}:

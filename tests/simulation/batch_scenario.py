@@ -88,6 +88,7 @@ async def _busy_minutes(world: BatchWorld, users: ThemeUsers, history: BatchHist
     await users.save_holidays(frozenset())
     await users.plan_blackouts()
     await users.create_jobs(_SCHEDULE_SECONDS)
+    await users.read_warnings()
     watchers = [*map(asyncio.create_task, (users.watch_jobs(), world.sample_health(history)))]
     await asyncio.sleep(10)
     outage = asyncio.create_task(_stop_nodes(world, history, rng))

@@ -9,6 +9,8 @@ from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
 from croncord.operations import Input
 from croncord.operations.failures import FailuresQuery
+from croncord.operations.jobs import JobQuery
+from croncord.operations.runs import FlowView
 from tests.simulation.batch_cluster import BatchWorld
 from tests.simulation.batch_days import DAY_SECONDS
 from tests.simulation.batch_history import DATES, BatchHistory, BatchRequest, Hold
@@ -37,6 +39,19 @@ class ThemeUsers(BatchUsers):
         await self._retry(self._save_periods(MAINTENANCE, *periods))
         await self._retry(self._save_periods(FREEZE, _LATER))
 
+    async def read_warnings(self) -> None:
+        for name in (it.name for it in self._history.jobs.values() if it.awaited_job):
+            query = JobQuery(job=name)
+            answer, _ = await self._read(
+                lambda it, query=query: it.jobs.checks.warnings(USER, query)
+            )
+            self._history.warnings[name] = answer.warnings
+
+    async def _workflow(self, run_id: str) -> FlowView:
+        view = await super()._workflow(run_id)
+        self._history.summaries[view.flow] = view.summary
+        return view
+
     async def read_failures(self) -> None:
         page, _ = await self._read(lambda it: it.failures.list(USER, FailuresQuery(limit=500)))
         self._history.open_failures = [it.run for it in page.items]
@@ -60,10 +75,11 @@ class ThemeUsers(BatchUsers):
 
     async def _backfill(self) -> None:
         name = self._rng.choice(self._theme.backfilled)
-        since = self._rng.choice([-3, -1]) * DAY_SECONDS + self._rng.choice([0, 30])
+        first_day, seconds = self._rng.choice(self._theme.backfill_periods)
+        since = first_day * DAY_SECONDS + self._rng.choice([0, 30])
         options = {
             "since": self._world.instant(since),
-            "until": self._world.instant(since + 90),
+            "until": self._world.instant(since + seconds),
             "fire_dependents": True,
             "idempotency_key": f"key-{next(self._numbers)}",
         }

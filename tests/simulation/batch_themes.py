@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tests.simulation.batch_days import EACH_BUSINESS_DAY, RULES
+from tests.simulation.batch_days import DAY_SECONDS, EACH_BUSINESS_DAY, RULES
 from tests.simulation.batch_history import (
     FAILURE,
     NO_RETRY,
@@ -43,6 +43,8 @@ class Theme:
     started: tuple[str, ...] = ()
     """The jobs that users start."""
     backfilled: tuple[str, ...] = ()
+    backfill_periods: tuple[tuple[int, int], ...] = ((-3, 90), (-1, 90))
+    """The first day, counted from today, and the length in seconds."""
 
 
 def _mixed_jobs(rng: random.Random) -> list[BatchJob]:
@@ -134,6 +136,14 @@ def _waiting_jobs(rng: random.Random) -> list[BatchJob]:
         job("report", times=(12, 28, 60), awaited_job="load", **queued, **_limit(rng)),
         job("audit", times=(13,), awaited_job=rng.choice(["extract", "load"]), **_limit(rng)),
         job("orders", times=(20, 40, 60), awaited_file=DATED_FILE, **queued, **_limit(rng)),
+        job(
+            "totals",
+            times=(45,),
+            awaited_job="totals",
+            awaits_previous=True,
+            wait_seconds=40,
+            exit_codes=(0, 0, 0, FAILURE),
+        ),
         job("vacuum", after_end_seconds=1, slowness=4, **queued),
         job("inbox", after_end_seconds=1, awaited_file=INBOX),
         BatchJob("close", times=(22, 50), zone=rng.choice(_ZONES_AHEAD), is_zone_in_schedule=True),
@@ -216,9 +226,10 @@ ROLLOUTS = Theme(
 )
 WAITS = Theme(
     _waiting_jobs,
-    {"correct_input": 6, "manual": 3, "several_dates": 1, "backfill": 1, "resume": 2, "hold": 1},
+    {"correct_input": 6, "manual": 3, "several_dates": 1, "backfill": 3, "resume": 2, "hold": 1},
     started=("report", "report", "audit", "orders", "extract"),
-    backfilled=("extract", "orders", "close"),
+    backfilled=("extract", "orders", "totals", "totals", "close"),
+    backfill_periods=((-1, 90), (-4, DAY_SECONDS + 30), (-3, 2 * DAY_SECONDS + 60)),
 )
 WORKFLOWS = Theme(
     _workflow_jobs,

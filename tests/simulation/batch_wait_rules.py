@@ -1,11 +1,11 @@
 """Checks that runs wait for their jobs and files, and no longer than that."""
 
 from collections import Counter
-from datetime import date
+from datetime import date, timedelta
 from fnmatch import fnmatchcase
 from itertools import pairwise
 
-from tests.simulation.batch_completion import has_succeeded, is_settled
+from tests.simulation.batch_completion import has_gap, has_succeeded, is_settled
 from tests.simulation.batch_days import shift
 from tests.simulation.batch_history import (
     SKEW_SECONDS,
@@ -34,15 +34,22 @@ def check_wait(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     if run.wait_ended or not job.is_group:
         is_limited = seen.is_prompt(max(deadline, run.created), ended, 4)
         seen.require(is_limited, "a wait ends at its limit", run)
-    releases = seen.requests(launch, "release")
-    for release in releases:
+    for release in seen.requests(launch, "release"):
         if release.result == "accepted" and seen.launch_of[release.subject] is launch:
             seen.require(ended <= release.answered + SKEW_SECONDS, "a release ends the wait", run)
     if not job.takes_new_files:
         _check_not_late(seen, job, run, ended)
+    _check_start(seen, launch, run, deadline)
+
+
+def _check_start(seen: Evidence, launch: Launch, run: BatchRun, deadline: float) -> None:
+    job, releases = launch.job, seen.requests(launch, "release")
+    if run.state == "succeeded" and run.wait_end == "expired":
+        seen.require(run.reason, "an expired wait warns", run)
     for process in seen.processes[run.id][:1]:
-        if job.wait_expired == "run" and process.began >= deadline - SKEW_SECONDS:
-            seen.count("expiry with run", ended >= deadline - SKEW_SECONDS)
+        if run.wait_end == "expired":
+            is_due = job.wait_expired == "run" and process.began >= deadline - SKEW_SECONDS
+            seen.require(is_due, "expiry with run", run)
         elif not any(it.sent < process.began for it in releases):
             _check_not_early(seen, job, run, process)
 
@@ -52,14 +59,17 @@ def _check_not_early(seen: Evidence, job: BatchJob, run: BatchRun, process: Proc
     tenths = range(int(10 * (process.began + SKEW_SECONDS)), int(10 * run.created) - 1, -1)
     times = [it / 10 for it in tenths]
     recent = [it for it in times if seen.is_prompt(it, process.began, LAUNCH_SECONDS)]
-    if job.awaited_job:
-        name, day = job.awaited_job, _awaited_date(seen, job, run)
+    if day := _awaited_date(seen, job, run):
+        name = job.awaited_job
         done = [it for it in times if has_succeeded(seen, name, day, it) is not False]
         seen.require(done, "no start before the awaited job", run)
         complete = [it for it in done if is_settled(seen, name, day, it) is not False]
         seen.require(complete or not done, "a date is complete when all upstream is", run)
         seen.require(not complete or complete[0] in recent, "awaited jobs hold at launch", run)
-        seen.count("waits that a job reopened", _has_gap(complete))
+        if run.state == "succeeded" and has_gap(seen, name, day, process.began):
+            seen.require(run.reason, "a date with a failed time warns", run)
+        seen.count("waits for the job's own previous date", name == job.name)
+        seen.count("waits that a job reopened", _is_interrupted(complete))
         seen.count("waits for upstream jobs", len(complete) < len(done))
         seen.count("waits for the previous business day", job.awaits_previous)
         seen.count("waits for a group", seen.history.jobs[name].is_group)
@@ -72,10 +82,10 @@ def _check_not_early(seen: Evidence, job: BatchJob, run: BatchRun, process: Proc
         ]
         seen.require(steady, "no start before the file is steady", process)
         seen.require(not steady or steady[0] in recent, "files hold at launch", process)
-        seen.count("waits that a file reopened", _has_gap(steady))
+        seen.count("waits that a file reopened", _is_interrupted(steady))
 
 
-def _has_gap(times: list[float]) -> bool:
+def _is_interrupted(times: list[float]) -> bool:
     return any(later - earlier > 1 for later, earlier in pairwise(times))
 
 
@@ -83,7 +93,7 @@ def _check_not_late(seen: Evidence, job: BatchJob, run: BatchRun, ended: float) 
     met_seconds, limit = 0.0, _FILE_SECONDS if job.awaited_file else 3
     day = _awaited_date(seen, job, run)
     for time in range(int(run.created) + 1, int(ended)):
-        has_job = not job.awaited_job or all(
+        has_job = not day or all(
             it(seen, job.awaited_job, day, time) for it in (has_succeeded, is_settled)
         )
         has_file = not job.awaited_file or _steady_files(seen, job, run, time)
@@ -101,10 +111,35 @@ def _steady_files(seen: Evidence, job: BatchJob, run: BatchRun, time: float) -> 
     return [it for it in steady if fnmatchcase(it.path, pattern)]
 
 
-def _awaited_date(seen: Evidence, job: BatchJob, run: BatchRun) -> date:
-    if job.awaits_previous:
+def _awaited_date(seen: Evidence, job: BatchJob, run: BatchRun) -> date | None:
+    """Return None without a condition on a job, or for the first date of one on the job itself."""
+    if job.awaited_job == job.name:
+        known = (it.first for it in seen.launches[job.name] if it.first.created <= run.created)
+        is_first = all(it.business_date >= run.business_date for it in known)
+        return None if is_first else run.business_date - timedelta(days=1)
+    if job.awaited_job and job.awaits_previous:
         return shift(run.business_date, -1, seen.history.holidays_at(run.created))
-    return run.business_date
+    return run.business_date if job.awaited_job else None
+
+
+def may_lack_inputs(seen: Evidence, job: BatchJob, run: BatchRun) -> bool:
+    day = _awaited_date(seen, job, run)
+    is_whole = not day or has_gap(seen, job.awaited_job, day, run.ended) is False
+    return run.wait_end == "expired" or not is_whole
+
+
+def check_warnings(seen: Evidence, job: BatchJob) -> None:
+    """Saving must warn if a scheduled run's wait expires before the awaited date can be complete."""
+    if not job.awaited_job or job.awaits_previous:
+        return
+    if any(
+        later > time + job.wait_seconds and upstream.zone.date_at(later) == job.zone.date_at(time)
+        for time in job.times
+        for upstream in seen.history.with_upstream(job.awaited_job)
+        for later in upstream.times
+    ):
+        warns = any(job.awaited_job in it for it in seen.history.warnings[job.name])
+        seen.require(warns, "saving warns about a hopeless wait", job.name)
 
 
 def check_new_files(seen: Evidence, job: BatchJob) -> None:

@@ -21,7 +21,7 @@ def check_workflow(seen: Evidence, launches: list[Launch]) -> None:
     """Check the launches of one workflow run, oldest first."""
     if any(it.has_loss for it in launches):
         return
-    first, branches = launches[0].job, {}
+    first, workflow, branches = launches[0].job, launches[0].first.workflow, {}
     is_repeated = any(it.first.rerun_of for it in launches)
     for job in seen.history.jobs.values():
         own = [it for it in launches if it.job is job]
@@ -33,11 +33,10 @@ def check_workflow(seen: Evidence, launches: list[Launch]) -> None:
             and job.after_on != "failure"
         ):
             before = [branches[it] for it in job.upstream]
-            subject = f"{job.name} in the workflow of {launches[0]}"
             if is_repeated:
-                _check_not_outdated(seen, job, own, before, subject)
+                _check_not_outdated(seen, job, own, before, workflow)
             else:
-                _check_step(seen, job, own, before, subject)
+                _check_step(seen, job, own, before, workflow)
             branches[job.name] = _branch(own, before) if _starts(job, before) else _omitted(before)
 
 
@@ -51,15 +50,17 @@ def _starts(job: BatchJob, before: list[Branch]) -> bool:
 
 
 def _check_step(
-    seen: Evidence, job: BatchJob, own: list[Launch], before: list[Branch], subject: str
+    seen: Evidence, job: BatchJob, own: list[Launch], before: list[Branch], workflow: str
 ) -> None:
-    results = {it.result for it in before}
+    results, subject = {it.result for it in before}, f"{job.name} in {workflow}"
     if "unknown" in results:
         return
     if not _starts(job, before):
         rule = f"no step after {_omitted(before).result}"
         seen.require(not any(it.processes for it in own), rule, subject)
-        seen.count("joins behind a gate", job.joined and results == {"work", "gate"})
+        if job.joined and results == {"work", "gate"}:
+            summary = seen.history.summaries[workflow]
+            seen.require(job.name in summary, "a workflow names the steps behind a gate", summary)
         return
     rule = "an empty list ends only its branch" if "empty" in results else "a step starts"
     seen.require(len(own) == 1 and not own[0].is_omitted, rule, subject)
@@ -71,12 +72,14 @@ def _check_step(
 
 
 def _check_not_outdated(
-    seen: Evidence, job: BatchJob, own: list[Launch], before: list[Branch], subject: str
+    seen: Evidence, job: BatchJob, own: list[Launch], before: list[Branch], workflow: str
 ) -> None:
     if _starts(job, before) and {it.result for it in before} <= {"work", "empty"}:
         changed = max(it.worked_at or 0 for it in before)
         is_current = any(it.first.created >= changed - SKEW_SECONDS for it in own)
-        seen.require(is_current, "a step runs again when its inputs change", subject)
+        seen.require(
+            is_current, "a step runs again when its inputs change", f"{job.name} in {workflow}"
+        )
 
 
 def _omitted(before: list[Branch]) -> Branch:

@@ -98,4 +98,5 @@ class BatchUsers(Users):
             created=parse_time(run.decided_at),
             wait_ended=run.wait and run.wait.ended_at and parse_time(run.wait.ended_at),
             wait_end=run.wait and run.wait.end,
+            exit_code=run.exit_code,
         )
