@@ -1,13 +1,12 @@
 """Public import path of the parser of `::progress`, `::metric` and `::notice` lines."""
 
-from croncord.domain.runs.annotations import (
-    NAMES_MAX,
+from croncord.domain.runs.annotations import NAMES_MAX, MessageReader, with_line
+from croncord.protocol.script_outputs import (
+    LINE_BYTES_MAX,
     NOTICE_CHARACTERS_MAX,
     NOTICES_MAX,
-    MessageReader,
-    with_line,
+    VALUE_CHARACTERS_MAX,
 )
-from croncord.protocol.script_outputs import LINE_BYTES_MAX, VALUE_CHARACTERS_MAX
 
 __all__ = [
     "LINE_BYTES_MAX",

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Parsing of `::` command lines, `::output` and `::item` in a script's standard output and error.
+"""Parsing of `::` command lines: `::output`, `::item` and `::warning`.
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -18,9 +18,18 @@ UNNAMED: Final = "(unnamed)"
 ITEMS_MAX: Final = 1000
 ITEM_CHARACTERS_MAX: Final = 256
 TOO_MANY_ITEMS: Final = f"the list has more than {ITEMS_MAX} items"
+NOTICES_MAX: Final = 20
+"""Only the most recent annotations are kept."""
+NOTICE_CHARACTERS_MAX: Final = 500
 
 _MARK: Final = b"::"
-_OUTPUT: Final = b"::output "
+_BOM: Final = "\ufeff"
+_INDENT: Final = b" \t\r" + _BOM.encode()
+"""Stripped byte by byte, so that a piece can end inside the byte order mark."""
+_OUTPUT: Final = re.compile(rb"::output[ \t]")
+_WARNING: Final = re.compile(rb"::warning[ \t]")
+_LIKE_ITEM: Final = re.compile(rb"::item\b", re.IGNORECASE)
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]+")
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
 _NAME_CHARACTERS_SHOWN: Final = 80
 
@@ -28,7 +37,7 @@ _NAME_CHARACTERS_SHOWN: Final = 80
 class CommandLines:
     """Finds the lines that start with `::` in streams that arrive in pieces of any size.
 
-    An overlong line is cut to one byte more than `LINE_BYTES_MAX`.
+    Indentation, as from `psql -t`, is removed. An overlong line is cut to one byte more than `LINE_BYTES_MAX`.
     """
 
     def __init__(self) -> None:
@@ -40,11 +49,12 @@ class CommandLines:
         partial = self._partial.get(stream, b"")
         if not partial and _MARK not in data:
             # The usual case: only the start of the last line matters.
-            rest = data[data.rfind(b"\n") + 1 :]
+            rest = data[data.rfind(b"\n") + 1 :].lstrip(_INDENT)
             if b"\n" in data or partial is not None:
                 self._partial[stream] = rest if _MARK.startswith(rest) else None
             return []
-        *lines, rest = ((b"\0" if partial is None else partial) + data).split(b"\n")
+        text = (b"\0" if partial is None else partial) + data
+        *lines, rest = [line.lstrip(_INDENT) for line in text.split(b"\n")]
         may_be_command = rest.startswith(_MARK) or _MARK.startswith(rest)
         self._partial[stream] = rest[: LINE_BYTES_MAX + 1] if may_be_command else None
         return [line[: LINE_BYTES_MAX + 1] for line in lines if line.startswith(_MARK)]
@@ -66,10 +76,10 @@ class Outputs:
 
     def read(self, line: bytes) -> None:
         """Record a command line if it sets an output."""
-        if not line.startswith(_OUTPUT):
+        if not (command := _OUTPUT.match(line)):
             return
-        text = line.removeprefix(_OUTPUT).decode(errors="replace").strip()
-        name, equals, value = text.partition("=")
+        text = line[command.end() :].decode(errors="replace").strip()
+        name, equals, value = (it.removeprefix(_BOM) for it in text.partition("="))
         cause = self._error(line, name, value) if equals else "the line has no '='"
         if cause:
             self.values.pop(name, None)
@@ -102,22 +112,48 @@ class Items:
 
     def __init__(self) -> None:
         self.values: dict[str, None] = {}
-        self.error = ""
+        self._error = ""
+        self._ends_blank = False
+
+    @property
+    def error(self) -> str:
+        """Blank items can end a list, like a file's last line, but cannot be all of it."""
+        if self._ends_blank and not self.values and not self._error:
+            return "item 1 is empty"
+        return self._error
 
     def read(self, line: bytes) -> None:
-        if self.error or line.split(maxsplit=1)[0] != b"::item":
+        if self._error or not _LIKE_ITEM.match(line):
             return
-        value = line.removeprefix(b"::item").strip().decode(errors="replace")
         name = f"item {len(self.values) + 1}"
-        self.values[value] = None
+        if line.split(maxsplit=1)[0] != b"::item":
+            self.reject(f"{name} must be written as `::item VALUE`")
+            return
+        data = line.removeprefix(b"::item").lstrip().removeprefix(_BOM.encode()).strip()
+        value = data.decode(errors="replace")
         if len(value) > ITEM_CHARACTERS_MAX or len(line) > LINE_BYTES_MAX:
             self.reject(f"{name} is longer than {ITEM_CHARACTERS_MAX} characters")
         elif not value:
+            self._ends_blank = True
+        elif self._ends_blank:  # probably an unset variable or a NULL, so work is missing
             self.reject(f"{name} is empty")
-        elif min(value) < " " or "\x7f" in value or value.encode() not in line:
+        elif min(value) < " " or "\x7f" in value or value.encode() != data:
             self.reject(f"{name} contains a control character or invalid UTF-8")
-        elif len(self.values) > ITEMS_MAX:
+        elif value not in self.values and len(self.values) >= ITEMS_MAX:
             self.reject(TOO_MANY_ITEMS)
+        else:
+            self.values[value] = None
 
     def reject(self, error: str) -> None:
-        self.values, self.error = {}, error
+        self.values, self._error = {}, error
+
+
+def warning_in(line: bytes) -> str:
+    """Return the text of a `::warning` line, even an overlong one; empty for any other line."""
+    command = _WARNING.match(line)
+    return line[command.end() :].decode(errors="replace").strip() if command else ""
+
+
+def with_annotation(texts: tuple[str, ...], text: str) -> tuple[str, ...]:
+    """Add the text of a notice or warning, within the limits."""
+    return (*texts, _CONTROL.sub(" ", text)[:NOTICE_CHARACTERS_MAX])[-NOTICES_MAX:]

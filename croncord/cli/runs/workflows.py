@@ -116,6 +116,8 @@ def _step_details(part: FlowPart, run: RunView | None) -> str:
         return part.text
     if run is None or (run.state == "succeeded" and not run.reason):
         return ""
+    if run.reason == "warning" and run.messages.warnings:
+        return f"warning: {run.messages.warnings[-1]}"
     signal, code = run.signal, run.exit_code
     reason = (run.reason or "").replace("_", " ")
     ended = f"signal {signal}" if signal else f"exit {code}" if code else ""

@@ -7,8 +7,9 @@
 - `::output key=value`: a value for downstream runs, see `croncord.protocol.script_outputs`
 - `::item value`: an entry of the list for downstream jobs with `for_each.from`
 
-An invalid output or item is recorded as rejected. Other lines that are invalid or exceed a limit are
-ignored, so a script cannot make its run record large. All lines remain in the log.
+An invalid output or item is recorded as rejected. An overlong warning is cut. Other lines that are
+invalid or exceed a limit are ignored, so a script cannot make its run record large. All lines remain
+in the log.
 """
 
 import math
@@ -18,16 +19,19 @@ from typing import Final
 import msgspec
 
 from croncord.domain.runs.record import Messages
-from croncord.protocol.script_outputs import LINE_BYTES_MAX, CommandLines, Items, Outputs
+from croncord.protocol.script_outputs import (
+    LINE_BYTES_MAX,
+    CommandLines,
+    Items,
+    Outputs,
+    warning_in,
+    with_annotation,
+)
 
 NAMES_MAX: Final = 50
 """The maximum number of metrics per run."""
-NOTICES_MAX: Final = 20
-"""Only the most recent annotations are kept."""
-NOTICE_CHARACTERS_MAX: Final = 500
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,63}")
-_CONTROL = re.compile(r"[\x00-\x1f\x7f]+")
 
 
 class MessageReader:
@@ -59,27 +63,23 @@ class MessageReader:
     def _read(self, line: bytes) -> None:
         self._outputs.read(line)
         self._items.read(line)
-        if len(line) <= LINE_BYTES_MAX:
+        if len(line) <= LINE_BYTES_MAX or warning_in(line):
             self.messages = with_line(self.messages, line.decode(errors="replace")) or self.messages
 
 
 def with_line(messages: Messages, line: str) -> Messages | None:
     """Return the messages updated with one line; None if it is not a valid command."""
-    word, _, rest = line.removeprefix("::").partition(" ")
+    word, _, rest = line.removeprefix("::").replace("\t", " ", 1).partition(" ")
     rest = rest.strip()
     if word == "progress":
         return _with_progress(messages, rest)
     if word == "metric":
         return _with_metric(messages, rest)
     if word == "notice" and rest:
-        return msgspec.structs.replace(messages, notices=_with_text(messages.notices, rest))
+        return msgspec.structs.replace(messages, notices=with_annotation(messages.notices, rest))
     if word == "warning" and rest:
-        return msgspec.structs.replace(messages, warnings=_with_text(messages.warnings, rest))
+        return msgspec.structs.replace(messages, warnings=with_annotation(messages.warnings, rest))
     return None
-
-
-def _with_text(texts: tuple[str, ...], text: str) -> tuple[str, ...]:
-    return (*texts, _CONTROL.sub(" ", text)[:NOTICE_CHARACTERS_MAX])[-NOTICES_MAX:]
 
 
 def _with_progress(messages: Messages, text: str) -> Messages | None:

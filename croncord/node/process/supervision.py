@@ -198,6 +198,8 @@ class Supervision:
             recorded = {"outputs": record["outputs"], "rejected_outputs": record["rejected"]}
             if "items" in record:
                 recorded |= {"items": tuple(record["items"]), "items_error": record["items_error"]}
+            if warnings := record.get("warnings"):
+                recorded["warnings"] = tuple(warnings)
             return msgspec.structs.replace(messages, **recorded), record["unmasked"]
         if result.get("outputs_lost"):
             messages = msgspec.structs.replace(messages, items=(), items_error=ITEMS_INCOMPLETE)

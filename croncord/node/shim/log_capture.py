@@ -48,6 +48,7 @@ class Capture:
         `recorder` receives everything that the script prints, including what is dropped.
         """
         self.recorder = recorder
+        self._late_recorder: OutputRecorder | None = None
         self._masks = masks
         self._spool = spool
         self._room = self._head_bytes = head_bytes
@@ -68,7 +69,8 @@ class Capture:
         self._room = room
         self._miss(missing)
         if room and not missing:
-            self.recorder = None  # reading a long spool would delay the kill that is probably due
+            # Reading a long spool now would delay the kill that is probably due.
+            self.recorder, self._late_recorder = None, self.recorder
         elif self.recorder is not None:
             self.recorder.catch_up(self._spool, is_complete=not missing)
 
@@ -84,6 +86,9 @@ class Capture:
 
     def take(self, stream: int, data: bytes) -> None:
         """Capture data from one of the script's pipes, with secrets masked."""
+        if self._late_recorder is not None and len(data) > self._room:
+            self.recorder, self._late_recorder = self._late_recorder, None
+            self.recorder.catch_up(self._spool, is_complete=not self.dropped_bytes)
         if self.recorder is not None:
             self.recorder.feed_raw(stream, data)
         mask = self._masks.get(stream)

@@ -7,6 +7,7 @@ a record in the run directory, a JSON object with these keys:
     rejected   name -> cause
     unmasked   name -> JSON text, see `unmasked_output`; the daemon encrypts it
     items      the `::item` values, and `items_error`; shims of older releases omit both
+    warnings   the texts of the `::warning` lines; shims of older releases omit it
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -18,7 +19,15 @@ from typing import Any, Final
 
 from croncord.node.shim.secret_masking import CHARACTERS_MIN, STARS, Mask
 from croncord.protocol.log_frames import decode_frames
-from croncord.protocol.script_outputs import REJECTED_MAX, UNNAMED, CommandLines, Items, Outputs
+from croncord.protocol.script_outputs import (
+    REJECTED_MAX,
+    UNNAMED,
+    CommandLines,
+    Items,
+    Outputs,
+    warning_in,
+    with_annotation,
+)
 
 MASKED: Final = STARS.decode()
 INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}
@@ -37,17 +46,22 @@ class _Reader:
         self._lines = CommandLines()
         self._outputs = Outputs()
         self.items = Items()
+        self.warnings: tuple[str, ...] = ()
 
     def feed(self, stream: int, data: bytes) -> None:
         for line in self._lines.feed(stream, data):
-            self._outputs.read(line)
-            self.items.read(line)
+            self._read(line)
 
     def end(self) -> Outputs:
         for line in self._lines.end():
-            self._outputs.read(line)
-            self.items.read(line)
+            self._read(line)
         return self._outputs
+
+    def _read(self, line: bytes) -> None:
+        self._outputs.read(line)
+        self.items.read(line)
+        if warning := warning_in(line):
+            self.warnings = with_annotation(self.warnings, warning)
 
 
 class OutputRecorder:
@@ -107,7 +121,7 @@ class OutputRecorder:
                 f"it contains the external secret {secret}, which is never stored; "
                 "add that secret to the downstream job instead"
             )
-        items = self._raw.items
+        items, warnings = self._raw.items, self._masked.warnings
         if not items.error and items.values != self._masked.items.values:
             items.reject("an item contains a secret")
         if not self._is_complete:
@@ -117,7 +131,7 @@ class OutputRecorder:
             changed
             or rejected
             or items.error
-            or ((outputs or items.values) and not is_log_complete)
+            or ((outputs or items.values or warnings) and not is_log_complete)
         ):
             return None
         mask = Mask(self._secrets)
@@ -131,6 +145,7 @@ class OutputRecorder:
             "unmasked": unmasked,
             "items": [*items.values],
             "items_error": items.error,
+            "warnings": warnings,
         }
 
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.runs.annotations import NAMES_MAX, NOTICES_MAX, MessageReader
+from croncord.domain.runs.annotations import NAMES_MAX, MessageReader
 from croncord.domain.runs.record import Messages
-from croncord.protocol.script_outputs import LINE_BYTES_MAX, REJECTED_MAX, UNNAMED
+from croncord.protocol.script_outputs import LINE_BYTES_MAX, NOTICES_MAX, REJECTED_MAX, UNNAMED
 
 
 def told(*pieces: bytes, stream=1) -> Messages:
@@ -55,7 +55,8 @@ def test_a_message_is_understood(text, expected):
         b"::outputs x=1\n",
         b"::error file=x::y\n",
         b"::Progress 4\n",
-        b" ::progress 4\n",
+        b" : :progress 4\n",
+        b"+ echo ::progress 4\n",
         b"x::progress 4\n",
         b":progress 4\n",
         b"::notice " + b"x" * LINE_BYTES_MAX + b"\n",
@@ -94,6 +95,42 @@ def test_the_last_line_for_an_output_counts_even_if_it_is_rejected():
     valid, invalid = b"::output x=1\n", b"::output x=" + b"y" * 2000 + b"\n"
     assert told(invalid, valid) == Messages(outputs={"x": "1"})
     assert told(valid, invalid).outputs == {}
+
+
+@pytest.mark.parametrize(
+    "indent", ["", " ", "\t  ", "\ufeff", "\r", " " * 2 * LINE_BYTES_MAX], ids=range(6)
+)
+@pytest.mark.parametrize(("space", "end"), [(" ", "\n"), ("\t", " \r\n")])
+def test_commands_can_be_indented_and_end_with_crlf(indent, space, end):
+    commands = {"item": "a", "output": "x=1", "warning": "w", "progress": "4"}
+    text = "".join(f"{indent}::{word}{space}{it}{end}" for word, it in commands.items()).encode()
+    expected = Messages(items=("a",), outputs={"x": "1"}, warnings=("w",), progress=4)
+    assert told(text) == told(*(text[at : at + 1] for at in range(len(text)))) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "items", "error"),
+    [
+        ("::item \ufeffnorth\r\n::item south\r\n", ("north", "south"), ""),
+        ("::item north\n::item south\n::item \n::item\r\n", ("north", "south"), ""),
+        ("::item north\n::item \n::item south\n", (), "item 2 is empty"),
+        ("::item \n", (), "item 1 is empty"),
+        ("::item \ufeff\r\n", (), "item 1 is empty"),
+        ("::item::north\n", (), "item 1 must be written as `::item VALUE`"),
+        ("::item north\n::item=south\n", (), "item 2 must be written as `::item VALUE`"),
+        ("::ITEM north\n", (), "item 1 must be written as `::item VALUE`"),
+    ],
+)
+def test_item_lines_give_the_intended_list_or_an_error(text, items, error):
+    assert told(text.encode()) == Messages(items=items, items_error=error)
+
+
+def test_output_from_a_file_loses_its_byte_order_mark():
+    assert told("::output x=\ufeff7\r\n".encode()).outputs == {"x": "7"}
+
+
+def test_overlong_warning_is_cut():
+    assert told(b"::warning " + b"x" * 2 * LINE_BYTES_MAX).warnings == ("x" * 500,)
 
 
 def test_two_streams_do_not_mix():

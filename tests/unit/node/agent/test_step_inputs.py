@@ -282,6 +282,15 @@ async def test_the_log_limit_does_not_drop_or_cut_outputs(site):
     assert (await site.run("a")).messages.outputs == {"a": "1", "b": "23456789", "c": "3"}
 
 
+@pytest.mark.parametrize(("secrets", "shown"), [([], "shop"), (["DB"], "***")])
+async def test_warning_in_the_truncated_part_of_a_log_counts(site, secrets, shown):
+    script = "seq 5000; echo '::warning no rows in shop'; seq 5000"
+    await site.job("a", script, limits={"log_bytes": 4096}, secrets=secrets)
+    run = await site.run("a")
+    assert "no rows" not in site.log(run)
+    assert (run.reason, run.messages.warnings) == (Reason.WARNING, (f"no rows in {shown}",))
+
+
 async def test_a_step_names_rejected_outputs_and_omitted_artifacts_but_a_cleanup_starts(site):
     script = f'{OUTPUT_TOO_LONG}; echo ::output dir=/x; seq 999 > "$CRONCORD_FILES/dump.sql"'
     await site.job("export", script, limits={"files_bytes": 1024})

@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from croncord.node.shim.log_capture import Capture
+from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.tail import Tail
 from croncord.protocol.log_frames import (
     END,
@@ -185,3 +186,14 @@ def test_what_is_not_kept_is_glimpsed_and_the_glimpses_are_no_part_of_the_output
     assert remarks[-1].endswith(b"\n091\n")
     assert output(frames) == printed[:10] + printed[-10:]
     assert gaps(frames) == [400 - 20] == [capture.dropped_bytes]
+
+
+def test_commands_survive_a_log_limit_that_is_reached_after_an_early_takeover(tmp_path):
+    with (tmp_path / "spool").open("wb", buffering=0) as spool:
+        size = spool.write(encode_frame(STDOUT, b"::item a\n", 0))
+        capture = Capture(spool.fileno(), 100, recorder=OutputRecorder())
+        capture.go_on(started=0, size=size, room=91, missing=0)
+        capture.take(STDOUT, b"::item b\n")
+        capture.take(STDOUT, b"x" * 100 + b"\n::item c\n::warning late\n")
+    record = capture.recorder.record(is_log_complete=False)
+    assert (record["items"], record["warnings"]) == (["a", "b", "c"], ("late",))

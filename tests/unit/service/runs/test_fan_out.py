@@ -63,7 +63,7 @@ async def repeat(backend, how, run_id):
 
 def test_item_lines_are_trimmed_and_distinct():
     found = printed("::item b\r\n::items x\n ::item y\n::item  é a \n::item b\n::item c".encode())
-    assert (found.items, found.items_error) == (("b", "é a", "c"), "")
+    assert (found.items, found.items_error) == (("b", "y", "é a", "c"), "")
     assert len(listing([*range(1000), 0]).items) == 1000
 
 

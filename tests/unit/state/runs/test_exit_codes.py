@@ -8,7 +8,7 @@ import pytest
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import ExitCodes, Retries, Target
-from croncord.domain.runs.annotations import NOTICES_MAX, MessageReader
+from croncord.domain.runs.annotations import MessageReader
 from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import workflow_outcome
@@ -16,6 +16,7 @@ from croncord.domain.runs.record import Messages
 from croncord.domain.runs.status import shown_state
 from croncord.domain.runs.summary import summary_of, work_durations_ms
 from croncord.errors import Invalid
+from croncord.protocol.script_outputs import NOTICES_MAX
 from croncord.state.heartbeats import RecordPing
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.trials import TryJob
