@@ -38,7 +38,7 @@ class ImportWish(Value, frozen=True, kw_only=True):
     labels: dict[Label, Label] = msgspec.field(default_factory=dict)
     """New jobs run on nodes that have all of these labels."""
     without: Annotated[tuple[Label, ...], msgspec.Meta(max_length=200)] = ()
-    """The systemd directives to leave out; `sandboxing` and `conditions` name all of that kind."""
+    """The systemd directives to leave out; `sandboxing` names all of that kind, and `conditions` those that the job cannot test."""
     paused: bool = False
     jobs: tuple[str, ...] | None = None
     """The jobs to save or delete; null for all new and changed jobs."""

@@ -123,6 +123,7 @@ class ExistingJobs(Mapping[str, Json]):
     def __getitem__(self, name: str) -> Json:
         job = self._jobs[name]
         facts = {"version": job.version, "script_sha256": script_sha256(job.spec.script)}
+        facts["created_at"] = iso_utc(job.created_at)
         if record := self._managed.get(job.id):
             facts["managed_by"] = {"source": record.source, "file": record.file}
         return spec_json(job.spec, script=False) | facts
@@ -449,7 +450,8 @@ def _timers(request: ImportWish, text: str, context: ImportContext) -> Iterator[
     options = Options(
         timezone=request.timezone, node=request.node, user=request.user, without=request.without
     )
-    found = (convert(Timer(name, listing), options) for name in listing.timers)
+    timers = [Timer(name, listing) for name in listing.timers]
+    found = (convert(it, options) for it in timers)
     jobs = read_found(found, prefix=request.prefix, paused=request.paused, now=context.now, count=0)
     source = timer_sync.source_of(ImportOrigin(request.node, request.prefix), request.user)
     known = timer_sync.by_timer(context.jobs.of_crontab(source), source)
@@ -457,6 +459,7 @@ def _timers(request: ImportWish, text: str, context: ImportContext) -> Iterator[
     timer_sync.compare(
         jobs, context.jobs, known, source=source, suffix=suffix, paused=request.paused
     )
+    timer_sync.note_missed_times(jobs, known, timers, context.now)
     for job in jobs:
         stop = [f"to avoid duplicate runs, run `{it}`" for it in timer_sync.stop_commands([job])]
         item = _Item(job.label, "", job.spec, job.refusal, job.remarks, job.kept, next_steps=stop)

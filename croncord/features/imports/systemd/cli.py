@@ -28,7 +28,13 @@ from croncord.features.imports.imported_jobs import ImportedJob, next_runs, read
 from croncord.features.imports.source_job import Found
 from croncord.features.imports.systemd.conversion import Options, convert
 from croncord.features.imports.systemd.host import Host, host_specifiers
-from croncord.features.imports.systemd.sync import by_timer, compare, source_of, stop_commands
+from croncord.features.imports.systemd.sync import (
+    by_timer,
+    compare,
+    note_missed_times,
+    source_of,
+    stop_commands,
+)
 from croncord.schedule import zone_info
 from croncord.text.parsing import parse_list
 
@@ -44,7 +50,7 @@ def add_systemd(verbs: Verbs[Any]) -> None:
         _import,
         "create a job for each systemd timer; import again later to apply changes to the units",
         example="croncord import systemd --all --dry-run\n"
-        "croncord import systemd logrotate.timer --without sandboxing,conditions --paused\n"
+        "croncord import systemd logrotate.timer --without sandboxing --paused\n"
         "ssh web2 systemctl cat backup.timer backup.service | croncord import systemd - --node web2",
     )
     verb.add_argument(
@@ -60,8 +66,8 @@ def add_systemd(verbs: Verbs[Any]) -> None:
         action="append",
         default=[],
         metavar="DIRECTIVE,…",
-        help="import the units without these directives; `sandboxing` and `conditions` name all "
-        "of that kind; repeatable",
+        help="import the units without these directives; `sandboxing` names all of that kind, and "
+        "`conditions` those that the job cannot test; repeatable",
     )
     verb.add_argument(
         "--user", default="", metavar="NAME", help="read the files as user units of this user"
@@ -120,7 +126,7 @@ def _plan(args: argparse.Namespace, zone: str, node: str, current: Jobs) -> list
     machine = node or socket.gethostname()
     source = source_of(ImportOrigin(machine, args.prefix), args.user)
     known = by_timer(current.values(), source)
-    timers = Host().all_timers(known) if args.all else Host().timers(args.units)
+    timers = Host().all_timers(known) if args.all else list(Host().timers(args.units))
     options = Options(
         timezone=zone,
         node="" if args.any_node else node,
@@ -136,6 +142,7 @@ def _plan(args: argparse.Namespace, zone: str, node: str, current: Jobs) -> list
     now = SystemClock().now()
     items = read_found(found.values(), prefix=args.prefix, paused=args.paused, now=now, count=0)
     compare(items, current, known, source=source, suffix=args.user or machine, paused=args.paused)
+    note_missed_times(items, known, timers, now)
     for item in items:
         item.new = next_runs(item.spec, now, args.count) if item.spec else []
     return items

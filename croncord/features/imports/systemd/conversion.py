@@ -3,12 +3,18 @@
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from functools import partial
 from typing import Final
 
 from croncord.features.imports.crontab.jobs import DESCRIPTION_MAX
 from croncord.features.imports.source_job import Found, Refused, plain_name
-from croncord.features.imports.systemd.directives import check_remaining, leave_out
+from croncord.features.imports.systemd.conditions import Conditions
+from croncord.features.imports.systemd.directives import (
+    check_remaining,
+    leave_out,
+    leave_out_conditions,
+)
 from croncord.features.imports.systemd.execution import execution_fields
 from croncord.features.imports.systemd.listing import is_unit_name
 from croncord.features.imports.systemd.schedule import schedule_fields
@@ -38,6 +44,8 @@ class Timer:
     files: UnitFiles
     is_stopped: bool = False
     """Whether systemd is known not to run it."""
+    triggered_at: datetime | None = None
+    """When a persistent timer last elapsed, if that is known."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,16 +74,20 @@ def _convert(source: Timer, options: Options) -> Found:
     timer, service = _units(source, options)
     about = service.take("Unit.Description", partial(_description, service))
     description = f"From {timer.name}: {about}" if about else f"From {timer.name}"
-    left_out = [name for unit in (timer, service) for name in leave_out(unit, options.without)]
     notes: list[str] = []
+    conditions = Conditions(timer, service, options.without, notes)
+    left_out = [name for unit in (timer, service) for name in leave_out(unit, options.without)]
     fields = {
         "name": plain_name(timer.name.removesuffix(".timer")),
         "description": description[:DESCRIPTION_MAX],
         "timezone": options.timezone,
         "paused": source.is_stopped,
         **schedule_fields(timer, options.node, notes),
-        **execution_fields(service, options.user, notes),
+        **execution_fields(service, conditions, options.user, notes),
     }
+    left_out += [
+        it for unit in (timer, service) for it in leave_out_conditions(unit, options.without)
+    ]
     if names := dict.fromkeys([*left_out, *check_remaining(timer, service)]):
         notes.append(f"imported without {', '.join(names)}")
     if {"DynamicUser", "User"} & set(left_out):

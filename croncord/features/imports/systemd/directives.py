@@ -47,14 +47,29 @@ _BOOT_TARGET: Final = re.compile(
 )
 
 
+def waived_names(without: Collection[str]) -> set[str]:
+    return {it.lower().removesuffix("=") for it in without}
+
+
 def leave_out(unit: Unit, without: Collection[str]) -> list[str]:
-    """Remove the directives that `without` names, itself or by group, and return their names."""
-    wanted = {it.lower().removesuffix("=") for it in without}
-    names = {key: key.removeprefix("Unit.") for key in unit.directives}
-    removed = {key: it for key, it in names.items() if {it.lower(), _group_of(it)} & wanted}
+    """Remove the directives that `without` names, except conditions, and return their names."""
+    removed = {key: it for key, it in _waived(unit, without) if _group_of(it) != "conditions"}
     for key in removed:
         del unit.directives[key]
     return list(removed.values())
+
+
+def leave_out_conditions(unit: Unit, without: Collection[str]) -> list[str]:
+    """Remove the conditions that `without` names and the job does not test, and return them."""
+    waived = [(key, it) for key, it in _waived(unit, without) if _group_of(it) == "conditions"]
+    return [f"{name}={value}" for key, name in waived for value in unit.directives.pop(key)]
+
+
+def _waived(unit: Unit, without: Collection[str]) -> list[tuple[str, str]]:
+    """Return the key and name of each directive that `without` names, itself or by group."""
+    wanted = waived_names(without)
+    names = ((key, key.removeprefix("Unit.")) for key in unit.directives)
+    return [(key, it) for key, it in names if {it.lower(), _group_of(it)} & wanted]
 
 
 def check_remaining(timer: Unit, service: Unit) -> list[str]:

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.source_job import Refused
+from croncord.features.imports.systemd.conditions import Conditions
 from croncord.features.imports.systemd.script import PATH, VARIABLE, Script, parse_commands
 from croncord.features.imports.systemd.units import Unit
 from croncord.features.imports.systemd.values import integer, quoted_words, seconds, size, unquote
@@ -29,13 +30,15 @@ _STATUSES: Final = {
 }
 
 
-def execution_fields(service: Unit, owner: str, notes: list[str]) -> dict[str, Any]:
+def execution_fields(
+    service: Unit, conditions: Conditions, owner: str, notes: list[str]
+) -> dict[str, Any]:
     """Return the fields, and add differences to `notes`. Raises Refused.
 
     `owner` is the user of a user unit, and empty for a system unit.
     """
     environment = _environment(service, notes)
-    script = _script(service, owner, environment, notes)
+    script = _script(service, conditions, owner, environment, notes)
     directory = service.take("WorkingDirectory", service.expand) or ("~" if owner else "/")
     if directory.startswith("-"):
         directory = directory[1:]
@@ -47,7 +50,7 @@ def execution_fields(service: Unit, owner: str, notes: list[str]) -> dict[str, A
         "user": "root" if script.switches_user else script.user,
         "environment": environment,
         "working_directory": "" if directory == "~" else directory,
-        "exit_codes": {"success": script.success},
+        "exit_codes": script.exit_codes,
         "umask": (service.take("UMask", str) or "022").lstrip("0").zfill(3),
         "nice": service.take("Nice", integer) or 0,
         "ionice": _io_priority(service),
@@ -61,19 +64,26 @@ def execution_fields(service: Unit, owner: str, notes: list[str]) -> dict[str, A
     }
 
 
-def _script(service: Unit, owner: str, environment: dict[str, str], notes: list[str]) -> Script:
+def _script(
+    service: Unit, conditions: Conditions, owner: str, environment: dict[str, str], notes: list[str]
+) -> Script:
     if "ExecStart" not in service.directives:
         raise Refused(f"{service.name} has no ExecStart in its [Service] section")
     user = _user(service, owner)
     parse = partial(parse_commands, expand=service.expand)
     names = ("ExecStartPre", "ExecStart", "ExecStartPost")
     commands = [it for name in names for it in chain(*service.take_all(name, parse))]
-    if len(commands) > _COMMANDS_MAX:
+    checks = conditions.take_commands()
+    if len(checks) + len(commands) > _COMMANDS_MAX:
         raise Refused(f"{service.name} has more than {_COMMANDS_MAX} commands; use a script")
+    is_other_user = not owner and user != "root"
+    switches_user = is_other_user and any(it.is_privileged for it in (*checks, *commands))
     script = Script(
+        tests=conditions.take_tests(user if is_other_user and not switches_user else ""),
+        checks=checks,
         commands=commands,
         user=user,
-        switches_user=not owner and user != "root" and any(it.is_privileged for it in commands),
+        switches_user=switches_user,
         environment=environment,
         files=service.take_all("EnvironmentFile", lambda it: _absolute(service.expand(it))),
         success=_success_codes(service, notes),
@@ -82,7 +92,7 @@ def _script(service: Unit, owner: str, environment: dict[str, str], notes: list[
         notes.append(
             f"a command has the prefix + or !, so the job runs as root and starts the others as {user}"
         )
-    elif script.files and not owner and user != "root":
+    elif script.files and is_other_user:
         files = ", ".join(it.removeprefix("-") for it in script.files)
         notes.append(f"{user} must be able to read {files}; systemd reads EnvironmentFile as root")
     return script

@@ -4,6 +4,7 @@ import os
 import socket
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -24,6 +25,7 @@ SEARCH_PATH: Final = (
     "/run/systemd/generator.late",
 )
 BOOTED_MARKER: Final = Path("/run/systemd/system")
+STAMPS: Final = Path("/var/lib/systemd/timers")
 _LIST_ACTIVE: Final = "systemctl list-units --type=timer --state=active --plain --no-legend --full"
 
 
@@ -119,7 +121,9 @@ class Host:
         path = self._system.path_of(name)
         if path and "@" not in name and path.parent in self._system.folders:
             name = path.name  # an alias must not become a second job
-        return Timer(name, self._system, is_stopped=name not in self._active)
+        return Timer(
+            name, self._system, is_stopped=name not in self._active, triggered_at=_stamp(name)
+        )
 
     @cached_property
     def _enabled(self) -> set[str]:
@@ -139,6 +143,14 @@ class Host:
                 hint="Check that `systemctl list-timers` works, or import copies of the unit files.",
             ) from None
         return {line.split()[0] for line in listed.splitlines() if line.strip()}
+
+
+def _stamp(name: str) -> datetime | None:
+    """Return the time that systemd keeps for a persistent timer, even after it is disabled."""
+    try:
+        return datetime.fromtimestamp((STAMPS / f"stamp-{name}").stat().st_mtime, UTC)
+    except OSError:
+        return None
 
 
 def _is_service_file(argument: str) -> bool:

@@ -7,6 +7,7 @@ host, and edits of the job's environment take effect.
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import groupby
 from shlex import quote
 from typing import Final
@@ -66,6 +67,33 @@ split_words() {
   [[ ! $_started ]] || _words+=("$_word")
 }
 """
+_NOTHING_CODE_MAX: Final = 250
+"""Programs rarely exit with this code, and shells give it no meaning."""
+_TEST_FUNCTIONS: Final = {
+    "is_mount_point": r"""
+is_mount_point() {
+  mountpoint -q -- "$1"
+  case $? in 0) return 0 ;; 1 | 32) return 1 ;; *) fail "cannot test the mount point $1" ;; esac
+}""",
+    "require_mount": r"""
+require_mount() {
+  if [[ -s /etc/systemd/system/$2 ]] || findmnt --fstab --mountpoint "$1" >/dev/null; then
+    is_mount_point "$1" || fail "$1 is not mounted (RequiresMountsFor)"
+  fi
+}""",
+    "require_access": r"""
+require_access() {
+  local _error=$(LC_ALL=C ls -L "$@" 2>&1 >/dev/null)
+  [[ $_error != *'Permission denied' ]] || fail "cannot test a condition: $_error"
+}""",
+    "systemd_condition": r"""
+systemd_condition() {
+  local _answer
+  _answer=$(systemd-analyze condition "$1" 2>&1) && return
+  [[ $_answer == *'Conditions failed.'* ]] || fail "cannot test $1: $_answer"
+  return 1
+}""",
+}
 
 
 @dataclass(frozen=True)
@@ -110,6 +138,10 @@ def parse_commands(line: str, expand: Callable[[str], str]) -> list[Command]:
 class Script:
     """The commands of a service, and the settings that affect how they are started."""
 
+    tests: Sequence[str]
+    """Lines of bash that end the script with `skip MESSAGE` or `fail MESSAGE`."""
+    checks: Sequence[Command]
+    """From ExecCondition."""
     commands: Sequence[Command]
     user: str
     switches_user: bool
@@ -119,25 +151,42 @@ class Script:
     """The values of EnvironmentFile."""
     success: Sequence[int]
 
+    @property
+    def exit_codes(self) -> dict[str, Sequence[int]]:
+        return {"success": self.success, "nothing": [self._nothing] if self._nothing else []}
+
+    @cached_property
+    def _nothing(self) -> int | None:
+        """The exit code for an unmet condition; None without conditions. Raises Refused."""
+        if not self.checks and not self.tests:
+            return None
+        free = [it for it in range(1, _NOTHING_CODE_MAX + 1) if it not in self.success]
+        if len(free) < 2:
+            raise Refused("SuccessExitStatus leaves no exit code for a condition; shorten it")
+        return free[-1]
+
     def text(self) -> str:
         """Return the script. Raises Refused."""
         lines = ["#!/bin/bash", *self._preamble()]
-        for command in self.commands:
+        steps = [(it, self._guarded(it, "check_result $?")) for it in self.checks]
+        steps += [(it, self._line(it, is_last=it is self.commands[-1])) for it in self.commands]
+        for command, line in steps:
             if self.files:
                 lines.append("load_files")  # an earlier command may have written them
             lines += (f"split_words _{it}_words {_value(it)}" for it in command.split_variables)
-            lines.append(self._line(command, is_last=command is self.commands[-1]))
+            lines.append(line)
         return "\n".join(lines) + "\n"
 
     def _preamble(self) -> Iterator[str]:
+        if self._nothing:
+            yield from self._conditions()
         if self.files:
             yield _LOAD_ENVIRONMENT
             yield from ("load_files() {", *map(self._load, self.files), "}")
-        if any(it.split_variables for it in self.commands):
+        if any(it.split_variables for it in (*self.checks, *self.commands)):
             yield _SPLIT_WORDS
-        if len(self.success) > 1 and len(self.commands) > 1:
-            codes = "|".join(map(str, self.success))
-            yield f'exit_on_failure() {{ case $1 in {codes}) ;; *) exit "$1" ;; esac; }}'
+        if not self._nothing and len(self.success) > 1 and len(self.commands) > 1:
+            yield f'exit_on_failure() {{ case $1 in {self._success_pattern}) ;; *) exit "$1" ;; esac; }}'
         if self.switches_user:
             names = ("USER", "_", "_", "_group", "_", "HOME", "SHELL")
             fields = " ".join("_" if it in self.environment else it for it in names)
@@ -145,6 +194,32 @@ class Script:
             yield f"IFS=: read -r {fields} < <({getent}) || {self._fail()}"
             if "LOGNAME" not in self.environment:
                 yield f"LOGNAME={quote(self.user)}"
+
+    @property
+    def _success_pattern(self) -> str:
+        return "|".join(map(str, self.success))
+
+    def _conditions(self) -> Iterator[str]:
+        yield f"""
+# Exit code {self._nothing} means that a condition is not met, so no command may pass it on.
+skip() {{ printf 'Nothing to do: %s\\n' "$1"; exit {self._nothing}; }}
+fail() {{ printf 'Error: %s\\n' "$1" >&2; {self._fail()}; }}
+exit_on_failure() {{
+  case $1 in {self._success_pattern}) ;; {self._nothing}) fail "a command exited with code $1" ;; *) exit "$1" ;; esac
+}}"""
+        if self.checks:
+            yield f"""
+# As in systemd, exit code 255 and signals are failures.
+check_result() {{
+  case $1 in {self._success_pattern}) return ;; esac
+  if (($1 == 255 || ($1 > 128 && $1 <= 192))); then exit_on_failure "$1"; fi
+  skip "ExecCondition exited with code $1"
+}}"""
+        if self.tests:
+            used = "\n".join(self.tests).replace("require_mount", "require_mount is_mount_point")
+            yield from (text for name, text in _TEST_FUNCTIONS.items() if name in used)
+            yield from ("", "check_conditions() {", f"  local PATH={PATH}")
+            yield from (*(f"  {it}" for it in self.tests), "}", "check_conditions", "")
 
     def _fail(self) -> str:
         return f"exit {min(set(range(1, 256)) - set(self.success), default=1)}"
@@ -164,6 +239,19 @@ class Script:
         return f'"$(PATH={PATH} type -P {quote(name)} || echo {quote("/usr/bin/" + name)})"'
 
     def _line(self, command: Command, *, is_last: bool) -> str:
+        if is_last and not self._nothing and "-" not in command.prefixes:
+            return f"exec {self._call(command)[0]}"
+        is_plain = len(self.success) == 1 and not self._nothing
+        return self._guarded(command, "exit" if is_plain else "exit_on_failure $?")
+
+    def _guarded(self, command: Command, on_failure: str) -> str:
+        line, needs_exec = self._call(command)
+        if "-" in command.prefixes:
+            on_failure = "true"
+        return f"(exec {line}) || {on_failure}" if needs_exec else f"{line} || {on_failure}"
+
+    def _call(self, command: Command) -> tuple[str, bool]:
+        """Return the command's words, and whether they must follow `exec`. Raises Refused."""
         convert = quote if ":" in command.prefixes else _argument
         words = [self._program(command.program), *filter(None, map(convert, command.arguments))]
         needs_exec = "/" not in command.program  # bash has its own echo, kill and test
@@ -176,14 +264,7 @@ class Script:
             words, needs_exec = [self._program("setpriv"), options, *words], False
         elif "@" in command.prefixes:
             words, needs_exec = ["-a", words[1], words[0], *words[2:]], True
-        line = " ".join(words)
-        if "-" in command.prefixes:
-            on_failure = "true"
-        elif is_last:
-            return f"exec {line}"
-        else:
-            on_failure = "exit_on_failure $?" if len(self.success) > 1 else "exit"
-        return f"(exec {line}) || {on_failure}" if needs_exec else f"{line} || {on_failure}"
+        return " ".join(words), needs_exec
 
 
 def _argument(word: str) -> str:

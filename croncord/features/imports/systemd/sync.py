@@ -6,6 +6,7 @@ same name on two hosts are therefore two jobs, and renames and edits in the clus
 
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime, timedelta
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -20,7 +21,8 @@ from croncord.features.imports.crontab.origin import (
     updated,
 )
 from croncord.features.imports.crontab.sync import Jobs, planned_update
-from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob
+from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob, next_runs
+from croncord.features.imports.systemd.conversion import Timer
 
 _STOPPED: Final = (
     "the timer is disabled, masked or stopped, so the job is paused until you resume it"
@@ -94,6 +96,32 @@ def _update(
     )
     change = planned_update(item.spec, job, item.kept)
     item.change, item.version, item.differences = change.kind, change.version, change.differences
+
+
+def note_missed_times(
+    items: Iterable[ImportedJob], known: Jobs, timers: Iterable[Timer], now: datetime
+) -> None:
+    """Add a note to each persistent timer that fell due while its job waited for this import."""
+    triggered = {it.name: it.triggered_at for it in timers}
+    for item in items:
+        job, spec = known.get(item.label), item.spec
+        if job is None or spec is None:
+            continue
+        is_activated = job["paused"] and not spec.paused
+        calendar = tuple(it for it in spec.schedule if it.startswith("@oncalendar"))
+        if not is_activated or not calendar or spec.misfire.policy == "skip":
+            continue
+        # A time that fell due before the first import may still have been in its random delay.
+        since = datetime.fromisoformat(job["created_at"]) - timedelta(seconds=spec.jitter_seconds)
+        last = triggered.get(item.label)
+        times = next_runs(replace(spec, schedule=calendar), max(since, last or since), 1)
+        if times and times[0] <= now:
+            doubt = "systemd did not run it, so" if last else "if systemd did not run it,"
+            note = (
+                f"{item.label} was due at {times[0]:%Y-%m-%d %H:%M:%S}Z, before its job was "
+                f"activated; {doubt} run `croncord job run {shlex.quote(spec.name)}`"
+            )
+            item.remarks = [*item.remarks, note]
 
 
 def stop_commands(items: Iterable[ImportedJob]) -> list[str]:

@@ -1,9 +1,12 @@
 """Import of systemd timers with the CLI, the API and the import page."""
 
 import json
+import os
+from datetime import timedelta
 
 import pytest
 from aiohttp import FormData
+from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.imports.operations import ImportWish, JobImport
@@ -31,6 +34,7 @@ def root(tmp_path, monkeypatch):
     """A host on which backup.timer and dump@main.timer are enabled, and idle.timer is not."""
     monkeypatch.setattr(host, "SEARCH_PATH", (tmp_path / "etc", tmp_path / "lib"))
     monkeypatch.setattr(host, "BOOTED_MARKER", tmp_path / "absent")
+    monkeypatch.setattr(host, "STAMPS", tmp_path)
     (tmp_path / "etc/timers.target.wants").mkdir(parents=True)
     (tmp_path / "lib").mkdir()
     for name in ("backup", "dump@", "idle"):
@@ -70,6 +74,45 @@ def test_switch_over_resumes_only_jobs_whose_timers_were_active(run, node, root)
     assert "3 unchanged" in run("--all")[1]
     assert paused(node) == {"backup": False, "dump@main": False, "idle": True}
     assert node.job("dump@main").script == "#!/bin/bash\nexec /opt/backup main\n"
+
+
+def imported_days_ago(state, days):
+    job = state.job_named("backup")
+    state.jobs[job.id] = replace(job, created_at=job.created_at - timedelta(days=days))
+
+
+@pytest.mark.parametrize(
+    ("lines", "days", "stamp", "expected"),
+    [
+        ("Persistent=yes", 800, None, "if systemd did not run it, run `croncord job run backup`"),
+        ("Persistent=yes", 800, 0, "systemd did not run it, so run `croncord job run backup`"),
+        ("Persistent=yes", 800, 2**32, ""),
+        ("Persistent=no", 800, None, ""),
+        ("Persistent=yes\nOnCalendar=\nOnCalendar=2099-01-01", 800, None, ""),
+        ("Persistent=yes\nOnCalendar=hourly\nRandomizedDelaySec=2h", 0, 0, "so run"),
+    ],
+)
+def test_activation_reports_a_persistent_timer_that_fell_due(
+    run, node, root, lines, days, stamp, expected
+):
+    (root / "lib/backup.timer").write_text(f"{TIMER}[Timer]\n{lines}")
+    run("backup", "--paused")
+    imported_days_ago(node.state, days)
+    if stamp is not None:
+        (root / "stamp-backup.timer").touch()
+        os.utime(root / "stamp-backup.timer", (stamp, stamp))
+    assert "was due" not in run("backup", "--paused")[1]
+    out = run("backup")[1]
+    assert ("backup.timer was due at" in out, expected in out) == (bool(expected), True)
+    assert "was due" not in run("backup")[1]
+
+
+async def test_api_reports_a_persistent_timer_that_fell_due(backend):
+    text = f"{LISTING}# backup.timer.d/late.conf\n[Timer]\nPersistent=yes"
+    await backend.imports.import_jobs(ADMIN, JobImport(body=ImportWish(text=text, paused=True)))
+    imported_days_ago(backend.replica.state, 800)
+    [item] = (await backend.imports.import_jobs(ADMIN, JobImport(body=ImportWish(text=text)))).items
+    assert "backup.timer was due at" in item.notes[0]
 
 
 def test_repeated_import_applies_unit_changes_and_keeps_edits(run, croncord, node, root):

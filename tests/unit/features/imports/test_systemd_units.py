@@ -92,7 +92,10 @@ def test_timer_directives(lines, field, expected):
         ("Type=simple\nTimeoutStartSec=5\nRuntimeMaxSec=1h", {"timeout_seconds": 3600}),
         ("TimeoutSec=infinity", {"timeout_seconds": None, "kill_grace_seconds": 3600}),
         ("IOSchedulingPriority=0\nUMask=0007", {"ionice": "best-effort:0", "umask": "007"}),
-        ("SuccessExitStatus=TEMPFAIL 24 SIGHUP", {"exit_codes": {"success": [0, 24, 75]}}),
+        (
+            "SuccessExitStatus=TEMPFAIL 24 SIGHUP",
+            {"exit_codes": {"success": [0, 24, 75], "nothing": []}},
+        ),
         ("PrivateTmp=yes\nPrivateTmp=no\nX-Team=a\nNice=-5", {"nice": -5}),
         (
             "[Unit]\nConditionACPower=true\nConditionHost=\nWants=network.target a.timer",
@@ -114,7 +117,9 @@ def test_service_directives(lines, expected):
         ("RandomizedDelaySec=5d", "", "RandomizedDelaySec in a.timer exceeds one day"),
         ("Unit=b.service", "", "b.service was not found"),
         ("Unit=b.target", "", "must be a service"),
-        ("[Unit]\nConditionACPower=false", "", "cannot keep ConditionACPower"),
+        ("[Unit]\nConditionFirstBoot=no", "", "cannot keep ConditionFirstBoot"),
+        ("[Unit]\nConditionPathExists=a", "", "must be an absolute path; if the job is safe"),
+        ("", "User=ada\n[Unit]\nConditionUser=root", "cannot keep ConditionUser"),
         ("", "ExecStart=", "has no ExecStart"),
         ("", "ExecStart=/bin/date +%F", "specifier %F"),
         ("", "ExecStart=/bin/echo it's", "unmatched '"),
@@ -131,12 +136,12 @@ def test_rejections_name_the_cause(timer, service, message):
 
 
 def test_directives_are_left_out_only_on_request():
-    lines = "ProtectHome=yes\nDynamicUser=yes\nExecCondition=/bin/false"
+    lines = "ProtectHome=yes\nDynamicUser=yes\n[Unit]\nConditionFirstBoot=no"
     assert converted(service=lines).refusal.endswith("--without sandboxing,DynamicUser,conditions")
     groups = ["sandboxing", "conditions"]
     assert "cannot keep DynamicUser;" in converted(service=lines, without=groups).refusal
     assert converted(service=lines, without=[*groups, "DynamicUser"]).remarks == [
-        "imported without ProtectHome, DynamicUser, ExecCondition",
+        "imported without ProtectHome, DynamicUser, ConditionFirstBoot=no",
         "the job runs as root",
     ]
 
