@@ -6,10 +6,11 @@ the defaults that are omitted on disk.
 """
 
 import difflib
+import json
 import types
 import typing
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from functools import cache
 from itertools import islice
@@ -21,9 +22,10 @@ from msgspec import inspect
 from croncord.domain.auth.credentials import NODE_LABEL_PATTERN
 from croncord.domain.calendar_model import DATE_PATTERN, TIMES_PATTERN
 from croncord.domain.feature_level import drop_unset
-from croncord.domain.model import IONICE_PATTERN, LOCK_PATTERN, UMASK_PATTERN
+from croncord.domain.model import IONICE_PATTERN, LOCK_PATTERN, PERCENT_PATTERN, UMASK_PATTERN
 from croncord.domain.notifications.model import ADDRESS_PATTERN, CHANNEL_PATTERN
 from croncord.errors import FieldError, Invalid
+from croncord.text.parsing import parse_list
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -39,6 +41,7 @@ _PATTERNS = types.MappingProxyType(
         DATE_PATTERN: "must be a date such as 2026-12-25, 12-25 or 2026-12-24/2026-12-26",
         TIMES_PATTERN: "must be a time range such as 09:00-17:00",
         UMASK_PATTERN: "must be three octal digits such as 022",
+        "^((user|token):.|$)": "must be user:NAME or token:NAME",
         IONICE_PATTERN: "must be none, idle, or best-effort:0 to best-effort:7",
         CHANNEL_PATTERN: "must be letters, digits and `._-`, beginning with a letter or digit",
         ADDRESS_PATTERN: "must be an email address such as ops@example.com",
@@ -191,8 +194,7 @@ def _too_many_entries(annotation: Any, value: object) -> str:
     """Check the length first, because checking millions of entries would block the event loop."""
     if not isinstance(value, dict | list | tuple):
         return ""
-    info = _info(annotation)
-    limit = getattr(info.type if isinstance(info, inspect.Metadata) else info, "max_length", None)
+    limit = getattr(_info(annotation), "max_length", None)
     if limit is None or len(value) <= limit:
         return ""
     return f"has {len(value)} entries; at most {limit} are allowed"
@@ -238,35 +240,75 @@ def _leaf(
 
 @cache
 def _info(annotation: Any) -> inspect.Type:
-    return inspect.type_info(annotation)
+    return _without_metadata(inspect.type_info(annotation))
+
+
+def _without_metadata(info: inspect.Type) -> inspect.Type:
+    """Remove the wrapper that `since` and descriptions add."""
+    return info.type if isinstance(info, inspect.Metadata) else info
 
 
 def _error_message(info: inspect.Type, value: object, annotation: Any) -> str:
     if isinstance(info, inspect.UnionType):
-        info = next(kind for kind in info.types if not isinstance(kind, inspect.NoneType))
+        return _union_error(info, value, annotation)
     if isinstance(info, inspect.StrType):
         return _text_error(info, value)
+    if isinstance(info, inspect.LiteralType | inspect.EnumType):
+        choices = _choices(annotation) if isinstance(info, inspect.LiteralType) else info.cls
+        return f"{str(value)[:64]!r} is not one of {', '.join(map(str, choices))}"
+    if isinstance(info, inspect.VarTupleType | inspect.ListType):
+        return _list_error(info, value)
+    return f"must be {_wanted(info)}"
+
+
+def _union_error(info: inspect.UnionType, value: object, annotation: Any) -> str:
+    kinds = [_without_metadata(it) for it in info.types if not isinstance(it, inspect.NoneType)]
+    if len(kinds) == 1:
+        return _error_message(kinds[0], value, annotation)
+    return f"must be {', or '.join(dict.fromkeys(map(_wanted, kinds)))}"
+
+
+def _wanted(info: inspect.Type) -> str:
+    """Describe the valid values of a type."""
     if isinstance(info, inspect.IntType | inspect.FloatType):
-        return _number_error(info)
+        return _number_wanted(info)
+    if isinstance(info, inspect.StrType) and info.pattern == PERCENT_PATTERN:
+        return 'a percentage such as "10%"'
     if isinstance(info, inspect.LiteralType):
-        return f"{str(value)[:64]!r} is not one of {', '.join(_choices(annotation))}"
-    if isinstance(info, inspect.VarTupleType) and isinstance(value, str):
-        return f'must be a list, such as ["{value[:64]}"]'
-    return _TYPE_MESSAGES.get(type(info), "has the wrong type")
+        return f"one of {', '.join(map(str, info.values))}"
+    return _WANTED.get(type(info), "of the type that the API reference gives")
 
 
-_TYPE_MESSAGES = types.MappingProxyType(
+_WANTED = types.MappingProxyType(
     {
-        inspect.BoolType: "must be true or false",
-        inspect.DateTimeType: "must be a time such as 2027-01-01T00:00:00Z",
-        inspect.DictType: "must be an object of names and values",
-        inspect.VarTupleType: "must be a list",
+        inspect.BoolType: "true or false",
+        inspect.DateTimeType: "a time such as 2027-01-01T00:00:00Z",
+        inspect.DateType: "a date such as 2027-01-31",
+        inspect.DictType: "an object of names and values",
+        inspect.ListType: "a list",
+        inspect.StrType: "text",
+        inspect.StructType: "an object with named fields",
+        inspect.VarTupleType: "a list",
     }
 )
 
 
+def _list_error(info: inspect.VarTupleType | inspect.ListType, value: object) -> str:
+    if isinstance(value, list | tuple) and len(value) < (info.min_length or 0):
+        return f"has {len(value)} entries; specify at least {info.min_length}"
+    if not isinstance(value, str | int) or isinstance(value, bool):
+        return "must be a list"
+    entries: list[Any] = parse_list(str(value)[:64])
+    if isinstance(_without_metadata(info.item_type), inspect.IntType):
+        entries = [int(it) for it in entries if it.isdecimal()] or [1, 2]
+    return f"must be a list, such as {json.dumps(entries, ensure_ascii=False)}"
+
+
 def _text_error(info: inspect.StrType, value: object) -> str:
-    if isinstance(value, int | float | Decimal):
+    if isinstance(value, int | float | Decimal | date | time):
+        # Quotes alone may not help: YAML 1.1 and TOML turn the octal 022 into 18.
+        if info.pattern == UMASK_PATTERN:
+            return f"{_PATTERNS[UMASK_PATTERN]}, in quotes"
         return "must be text; put the value in quotes"
     if not isinstance(value, str):
         may_be_empty = value is None and not info.min_length
@@ -278,11 +320,11 @@ def _text_error(info: inspect.StrType, value: object) -> str:
     return _PATTERNS.get(info.pattern or "", "has an invalid format")
 
 
-def _number_error(info: inspect.IntType | inspect.FloatType) -> str:
+def _number_wanted(info: inspect.IntType | inspect.FloatType) -> str:
     kind = "a whole number" if isinstance(info, inspect.IntType) else "a number"
     if info.ge is None or info.le is None:
-        return f"must be {kind}" + ("" if info.ge is None else f", at least {info.ge}")
-    return f"must be {kind} from {info.ge} to {info.le}"
+        return kind + ("" if info.ge is None else f", at least {info.ge}")
+    return f"{kind} from {info.ge} to {info.le}"
 
 
 def _choices(annotation: Any) -> tuple[str, ...]:

@@ -305,11 +305,7 @@ def _entries(file: str, data: bytes) -> Iterator[_Entry]:
         line, cause = _split_line(str(error))
         if cause.endswith("(at end of document)"):
             line = text.rstrip().count("\n") + 1
-        hint = pasted_text_hint(text, f"line {line}")
-        if not hint and re.search(
-            r"script_file.*\\", "".join(text.split("\n")[line - 1 : line])[:_PATH_MAX]
-        ):
-            hint = "Write the path with forward slashes."
+        hint = pasted_text_hint(text, f"line {line}") or _syntax_hint(text, line)
         raise FileError(f"is not valid {kind}: {cause}", line=line, hint=hint) from None
     for value, lines in documents or [(None, Lines(1))]:
         try:
@@ -320,6 +316,15 @@ def _entries(file: str, data: bytes) -> Iterator[_Entry]:
         items = [lines] if jobs and jobs[0] is value else lines.keys.get("jobs", lines).items
         for index, fields in enumerate(jobs):
             yield _Entry(file, fields, items[index] if index < len(items) else lines)
+
+
+def _syntax_hint(text: str, line: int) -> str:
+    written = "".join(text.split("\n")[line - 1 : line])[:_PATH_MAX]
+    if re.search(r"script_file.*\\", written):
+        return "Write the path with forward slashes."
+    if re.search(r'(?:=|":) *(?:0[0-9]|[0-9]+(?::[0-9]|[a-z%]))', written):
+        return 'Put times, durations and numbers with a leading zero in quotes, as in "06:30", "2h" or "022".'
+    return ""
 
 
 def _split_line(message: str) -> tuple[int, str]:

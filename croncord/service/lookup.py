@@ -13,6 +13,7 @@ import msgspec
 
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope, Secret
+from croncord.domain.jobs.misread_values import misread_errors
 from croncord.domain.jobs.validation import composed, look_alike_errors
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
@@ -83,8 +84,9 @@ def normalize_names(spec: JobSpec, old: Job | None) -> JobSpec:
     return msgspec.structs.replace(spec, name=name, tags=tuple(dict.fromkeys(tags)))
 
 
-def naming_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
-    """Yield the errors in a definition's new name and new tags."""
+def new_value_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
+    """Yield the errors in a definition's new values. Those that the job already has stay valid."""
+    yield from misread_errors(spec, old.spec if old else None)
     if old is None or old.name != spec.name:
         yield from look_alike_errors(spec.name)
         if _LIKE_AN_ID.fullmatch(spec.name):

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Final
 
+BOM: Final = "\ufeff"
 _SECONDS: Final = {"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1}
 _UNIT: Final = re.compile(
     r"w(?:eeks?)?|d(?:ays?)?|h(?:rs?|ours?)?|m(?:ins?|inutes?)?|s(?:ecs?|econds?)?"
@@ -59,12 +60,19 @@ def exact_number(text: str) -> Decimal | float:
 
 def parse_list(text: str) -> list[str]:
     """Split a list at commas and newlines. An entry that contains a comma must be quoted."""
-    return [bare(entry) for entry in _entries(text)]
+    return [bare(entry) for entry in _entries(text.removeprefix(BOM))]
+
+
+def has_comma_of_prose(text: str) -> bool:
+    """Whether `parse_list` splits at a comma that a space follows, as in `Smith, John`."""
+    return bool(re.search(r", +[^\s,]", _ENTRY.sub(lambda it: re.sub(r"\S", "x", it[0]), text)))
 
 
 def quoted(text: str, special: str) -> str:
     """Quote the text if it contains a `special` character or would not parse back unchanged."""
-    plain = not any(c in text for c in f'"\n\r{special}') and bare(text) == text == text.strip()
+    plain = (
+        not any(c in text for c in f'"\n\r{BOM}{special}') and bare(text) == text == text.strip()
+    )
     return text if plain else json.dumps(text, ensure_ascii=False)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
+from croncord.cli.output import note
 from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair
 from croncord.domain.jobs.container_rules import has_command
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
@@ -12,13 +13,14 @@ from croncord.domain.jobs.field_text import (
     parse_command,
     parse_exit_codes,
     parse_share,
+    split_items_note,
     wait_condition,
 )
 from croncord.domain.jobs.input_fields import dependency
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes
-from croncord.text.parsing import parse_pairs
+from croncord.text.parsing import parse_list, parse_pairs
 
 _NO_LIMIT: Final = "none"
 _LIST_READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
@@ -78,9 +80,16 @@ def _argparse_options(field: JobField) -> dict[str, Any]:
         choices = [value for value, _ in field.words]
         return {"choices": choices, "metavar": "|".join(choices)}
     if kind in _LIST_READERS:
-        return {"action": "extend", "type": _LIST_READERS[kind], "metavar": field.value}
+        split = _items if field.name == "for_each.items" else _LIST_READERS[kind]
+        return {"action": "extend", "type": split, "metavar": field.value}
     read = at_least_one if kind is Kind.COUNT and least else _READERS[kind]
     return {"type": read, "metavar": field.value}
+
+
+def _items(text: str) -> list[str]:
+    if remark := split_items_note(text):
+        note(f"note: {remark}")
+    return parse_list(text)
 
 
 def fields_of(args: argparse.Namespace) -> dict[str, Any]:

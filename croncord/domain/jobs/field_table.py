@@ -144,8 +144,9 @@ FIELDS: Final = (
         "where", "Also run once on a matching node when its host boots",
     ),
     JobField(
-        "for_each.items", "Items", "--for-each-items", "ITEM",
-        "start one run for each item, which the script gets as $CRONCORD_ITEM; repeatable",
+        "for_each.items", "Items", "--for-each-items", "ITEM[,ITEM...]",
+        "start one run for each item, which the script gets as $CRONCORD_ITEM; commas and line breaks separate items, "
+        "so write '\"Smith, John\"' for one item; repeatable",
     ),
     JobField(
         "for_each.from", "Items from job", "--for-each-from", "JOB",

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from croncord.domain.model import WaitCondition
-from croncord.text.parsing import normalize_pasted_text
+from croncord.text.parsing import has_comma_of_prose, normalize_pasted_text, parse_list
 
 _CODES: Final = re.compile(r"([0-9]{1,3})(?:-([0-9]{1,3}))?")
 _SHARE: Final = re.compile(r"([0-9]{1,9}) ?(%?)")
@@ -37,6 +37,17 @@ def parse_share(text: str) -> int | str:
     if not match:
         raise ValueError(f"{text[:64]!r} is not a whole number or a percentage such as 10%")
     return f"{int(match[1])}%" if match[2] else int(match[1])
+
+
+def split_items_note(text: str) -> str:
+    """Return a note if a typed list of items may be split where its author did not intend it."""
+    line = next(filter(has_comma_of_prose, text.splitlines()), "").strip()
+    if not line:
+        return ""
+    return (
+        f"{line[:64]!r} is read as {len(parse_list(line))} items, because commas separate items. "
+        'Put an item that contains a comma in double quotes, as in "Smith, John".'
+    )
 
 
 def parse_command(text: str) -> list[str]:

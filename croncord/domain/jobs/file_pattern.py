@@ -17,6 +17,11 @@ def with_date(pattern: str, day: date) -> str:
     return _DATE.sub(written, pattern)
 
 
+def date_formats(pattern: str) -> list[str]:
+    """Return the formats of the path's `{date:FORMAT}` placeholders."""
+    return [it for it in _DATE.findall(pattern) if it]
+
+
 def pattern_problem(pattern: str) -> str:
     """Return a phrase that describes what is wrong with the path; empty if it is valid."""
     path = with_date(pattern, date(2000, 1, 1))

@@ -5,21 +5,26 @@ Invalid values are left unchanged for validation to report.
 """
 
 import contextlib
+import re
 from collections.abc import Mapping
-from datetime import date
+from datetime import date, time
 from decimal import Decimal
 from typing import Any, Final
 
 from croncord.domain.fields import field_types
 from croncord.domain.jobs.field_table import Kind, fields_of_kind
 from croncord.domain.jobs.field_text import parse_command, wait_condition
+from croncord.domain.jobs.misread_values import DEADLINE_FIELDS
 from croncord.domain.jobs.parameters import as_text, with_texts
 from croncord.domain.model import Container, JobSpec
 from croncord.domain.spellings import SECONDS_SUFFIX, standard_spelling
 from croncord.errors import FieldError, ScheduleError
 from croncord.schedule import as_typed, instant_in
+from croncord.text.parsing import BOM
 
 _DURATIONS: Final = frozenset(fields_of_kind(Kind.SPAN))
+_CLOCK_FIELDS: Final = (*DEADLINE_FIELDS, "day_starts_at")
+_WHOLE_MINUTE: Final = re.compile(r"([0-9]{1,2}:[0-9]{2}):00")
 _OPTIONAL_TEXTS: Final = ("description", "owner")
 _OPTIONAL_FIELDS: Final = frozenset(field_types(JobSpec)) - {"name", "script"}
 _RUNTIME_OPTIONS: Final = {
@@ -42,6 +47,10 @@ def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
             with contextlib.suppress(ScheduleError):
                 zone = plain.get("timezone", "UTC")
                 plain[name] = instant_in(text, zone, is_end=name == "end_at")
+    for name in _CLOCK_FIELDS:  # TOML's own time of day has seconds
+        given = plain.get(name)
+        if isinstance(given, str | time) and (clock := _WHOLE_MINUTE.fullmatch(str(given))):
+            plain[name] = clock[1]
     if "parameters" in plain:
         plain["parameters"] = with_texts(plain["parameters"])
     schedule = plain.get("schedule")
@@ -65,8 +74,7 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
     if isinstance(fan_out := full.get("for_each"), list | tuple):
         fan_out = {"items": fan_out}
     if isinstance(fan_out, Mapping) and isinstance(items := fan_out.get("items"), list | tuple):
-        texts = [as_text(it) if _is_number(it) else it for it in items]
-        full["for_each"] = {**fan_out, "items": texts}
+        full["for_each"] = {**fan_out, "items": [*map(_item_text, items)]}
     if isinstance(variables := full.get("environment"), Mapping):
         full["environment"] = {
             name: as_text(value) if _is_number(value) and name not in _OPTIONAL_FIELDS else value
@@ -75,6 +83,12 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
     if "container" in full:
         full["container"] = _full_container(full["container"])
     return standard_spelling(JobSpec, full)
+
+
+def _item_text(item: Any) -> Any:
+    if isinstance(item, str):
+        return item.removeprefix(BOM) or item  # the first line of a file
+    return as_text(item) if _is_number(item) or type(item) is date else item
 
 
 def _full_container(container: Any) -> Any:
@@ -111,22 +125,26 @@ def misplaced_field_warnings(spec: JobSpec) -> list[str]:
 
 
 def explain_error(error: FieldError) -> FieldError:
-    """Return the error, with more help if it is about a duration, a container or a misplaced job field."""
-    table, _, name = error.field.rpartition(".")
-    if error.field + SECONDS_SUFFIX in _DURATIONS:
+    """Return the error, with more help if it is about a time, a container or a misplaced job field."""
+    field, message = error.field, error.message
+    table, _, name = field.rpartition(".")
+    if field + SECONDS_SUFFIX in _DURATIONS:
         message = f"cannot be combined with {name}{SECONDS_SUFFIX}; use only one of them"
-        return FieldError(error.field, message)
-    if error.field == "retries":
-        return FieldError(error.field, f"{error.message}, or a number without quotes, such as 3")
-    if error.field in fields_of_kind(Kind.SHARE) and error.message.startswith("must be a whole"):
-        return FieldError(
-            error.field, f'{error.message} without quotes, or a percentage such as "10%"'
-        )
-    if error.field in _DURATIONS:
-        return FieldError(error.field, f"{error.message} (seconds), or a duration such as 1h30m")
-    if table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:
-        return FieldError(error.field, f"{error.message}. `{name}` {_misplaced(table)}")
-    return FieldError(error.field, _container_help(table, name, error.message))
+    elif field == "retries":
+        message += ", or a number without quotes, such as 3"
+    elif field in fields_of_kind(Kind.SHARE):
+        message = message.replace(", or ", " without quotes, or ")
+    elif field in _CLOCK_FIELDS and message.startswith("must be text"):
+        # Quotes alone would turn 630 into seconds, and YAML 1.1 has already turned 6:30 into 390.
+        duration = ' or a duration such as "2h"' if field in DEADLINE_FIELDS else ""
+        message = f'must be a time of day such as "06:30"{duration}, in quotes'
+    elif field in _DURATIONS:
+        message += " (seconds), or a duration such as 1h30m"
+    elif table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:
+        message += f". `{name}` {_misplaced(table)}"
+    else:
+        message = _container_help(table, name, message)
+    return FieldError(field, message)
 
 
 def _container_help(table: str, name: str, message: str) -> str:

@@ -41,6 +41,7 @@ from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import MONDAY_TO_FRIDAY, check_schedule
 from croncord.schedule.english import reject_english
 from croncord.text.files import decode_text
+from croncord.text.parsing import BOM
 
 SCHEDULES_MAX = 20
 ENVIRONMENT_ENTRIES_MAX = 500
@@ -80,7 +81,6 @@ _IGNORABLE_RANGES = (
 _JOINERS = frozenset("\u200c\u200d\ufe0e\ufe0f")
 _NAME_MAX = 128
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*\$?")
-_BOM = "\ufeff"
 
 
 def read_job(fields: Mapping[str, Any]) -> JobSpec:
@@ -160,7 +160,7 @@ def _check_size(fields: Mapping[str, Any]) -> None:
 
 def tidy_script(text: str) -> str:
     """Strip a byte order mark, and convert CRLF to LF unless the line endings are mixed."""
-    text = text.removeprefix(_BOM)
+    text = text.removeprefix(BOM)
     lines = text.count("\n")
     return text.replace("\r\n", "\n") if lines and text.count("\r\n") == lines else text
 

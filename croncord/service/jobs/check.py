@@ -36,7 +36,7 @@ from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.script_check import ScriptFacts, script_facts
 from croncord.service.jobs.warnings import JobWarnings
-from croncord.service.lookup import find_job, naming_errors, normalize_names
+from croncord.service.lookup import find_job, new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import NeedsUpgrade
@@ -167,7 +167,7 @@ class JobCheck:
             old = None
         if spec is not None:
             spec = normalize_names(spec, old)
-            errors += naming_errors(spec, old)
+            errors += new_value_errors(spec, old)
             errors += await self._patterns.value_errors(caller, preset_values(spec))
             errors = errors or await self._saving_errors(caller, spec, old)
         report = ops.Report(

@@ -14,7 +14,7 @@ from croncord.service.auth.dependency_permissions import DependencyRights, suspe
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
-from croncord.service.lookup import naming_errors, normalize_names
+from croncord.service.lookup import new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.business_days import JobMove, calendar_revision, can_move
@@ -125,6 +125,6 @@ def _allowed(
     spec = normalize_names(spec, old)
     rights = require_definition(cluster, caller, spec, old)
     DependencyRights(state, cluster.state, caller).require(spec, old)
-    if errors := list(naming_errors(spec, old)):
+    if errors := list(new_value_errors(spec, old)):
         raise Invalid(errors)
     return spec, rights

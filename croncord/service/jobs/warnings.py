@@ -15,6 +15,7 @@ from croncord.domain.jobs.container_rules import command_warnings
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.fan_out import fan_out_warnings
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
+from croncord.domain.jobs.misread_values import misread_warnings
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.unsafe_variables import accepts_code
@@ -93,6 +94,7 @@ class JobWarnings:
         if "target" not in invalid_fields:
             found += self.about_nodes(spec, old)
         found += misplaced_field_warnings(spec)
+        found += misread_warnings(spec, old.spec if old else None)
         found += fan_out_warnings(spec)
         found += command_warnings(spec.container.command)
         if old and old.spec.container.image and not spec.container.image and not invalid_fields:

@@ -18,6 +18,7 @@ from croncord.domain.jobs.field_text import (
     parse_command,
     parse_exit_codes,
     parse_share,
+    split_items_note,
 )
 from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, tidy_script
 from croncord.domain.model import JobSpec
@@ -119,7 +120,8 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values |= wait_rows.typed_rows(value_of(job, "wait_for"))
     values["script"] = job["script"]
     values["container.command"] = command_text(value_of(job, "container.command"))
-    values["container.volumes"] = "\n".join(map(listed, value_of(job, "container.volumes")))
+    for name in ("container.volumes", "for_each.items"):
+        values[name] = "\n".join(map(listed, value_of(job, name)))
     values["was_paused"] = "yes" if values["paused"] else "no"
     values["job_id"] = job.get("id", "")
     values["version"] = str(job["version"])
@@ -135,7 +137,8 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
             text = value if name in {"script", "environment"} else value.strip()
             values[name] = f"{values[name]}, {text}" if name in values and text else text
     # Browsers send every line break in a text area as CRLF.
-    for name in ("script", "schedule", "environment", "target.labels", "description", "after"):
+    areas = ("script", "schedule", "environment", "target.labels", "description", "after")
+    for name in (*areas, "container.volumes", "for_each.items"):
         if name in values:
             values[name] = values[name].replace("\r\n", "\n")
     return Typed(values)
@@ -282,6 +285,8 @@ def _lists(typed: Typed, fields: dict[str, Any]) -> None:
     for name in LISTS:
         if name in typed.values or name in BOXES:
             _put(fields, name, parse_list(typed.get(name)))
+    if (note := split_items_note(typed.get("for_each.items"))) and note not in typed.notes:
+        typed.notes.append(note)
     if "after" in typed.values:
         fields["after"] = list(_dependencies(typed.get("after")))
 

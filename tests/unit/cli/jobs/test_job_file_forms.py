@@ -111,6 +111,17 @@ def test_the_schema_accepts_short_forms(fields):
         ("parameters: [{name: A, type: number}]", "did you mean kind?"),
         ("tags: prod", 'must be a list, such as ["prod"]'),
         ("environment: {DEBUG: True}", "must be text; put the value in quotes"),
+        ("tags: prod, eu", 'must be a list, such as ["prod", "eu"]'),
+        ("exit_codes: {warning: 24}", "must be a list, such as [24]"),
+        ("wait_expired: fail", "'fail' is not one of miss, skip, run"),
+        ("after_mode: both", "'both' is not one of any, all"),
+        ("approver: yes", "'yes' is not one of none, operator, admin"),
+        ("approve_in_workflow: yes", "must be true or false"),
+        ("limits: {files_bytes: 1G}", "must be a whole number from 0 to"),
+        ("rollout: {batch: 0}", 'to 100000 without quotes, or a percentage such as "10%"'),
+        ("wait_until: 630", 'a time of day such as "06:30" or a duration such as "2h", in quotes'),
+        ("day_starts_at: 390", 'must be a time of day such as "06:30", in quotes'),
+        ("umask: 18", "must be three octal digits such as 022, in quotes"),
         ("misfire: skip", "(policy, window_seconds, max_runs, per_minute)"),
         ("environment: {timeout_seconds: 60}", "`timeout_seconds` is inside [environment]"),
     ],
@@ -120,6 +131,25 @@ def test_errors_show_the_expected_form(read, line, message):
         read("yaml", YAML + line)
     (error,) = raised.value.errors
     assert message in error.message
+
+
+@pytest.mark.parametrize("field", ["wait_until", "must_end_by", "day_starts_at"])
+def test_times_of_day_need_no_quotes(read, field):
+    assert getattr(read("toml", f"{TOML}{field} = 06:30:00"), field) == "06:30"
+    assert getattr(read("yaml", f"{YAML}{field}: 17:30:00"), field) == "17:30"
+    assert getattr(read("yaml", f"{YAML}{field}: 17:30"), field) == "17:30"
+    with pytest.raises(Invalid, match="time of day"):
+        read("toml", f"{TOML}{field} = 06:30:15")
+
+
+def test_items_keep_their_text(read):
+    assert read("yaml", YAML + "for_each: [007, 1:30, 0x10]").for_each.items == (
+        "007",
+        "1:30",
+        "0x10",
+    )
+    job = read("toml", TOML + r'for_each = ["\ufeffnorth", 2027-01-31]')
+    assert job.for_each.items == ("north", "2027-01-31")
 
 
 def test_a_job_field_below_a_table_causes_a_warning(read):
