@@ -144,3 +144,32 @@ def test_a_backfill_reaches_the_second_job_for_every_day_although_the_leader_die
     assert user.seen("load", 7) == days
     leader.start()
     user.fleet.wait_ready()
+
+
+def test_an_empty_list_ends_only_its_own_branch(user):
+    user.job("prepare")
+    user.job("orders", after=["prepare"])
+    user.job("refunds", after=["prepare"], for_each={"from": "prepare"})
+    user.job("total", after=["refunds"])
+    user.job("announce", after=["orders", "total"], after_mode="all")
+    user.job("unmount", logs="$CRONCORD_UPSTREAM_REASON")
+    always = {"after": [{"job": "total", "on": "always"}]}
+    user.node.change("PATCH", "/api/v1/jobs/unmount", always)
+    printed = user.cli("job run prepare --wait-workflow")
+    assert "5 of 6 steps succeeded, 1 with nothing to do; total did not run because" in printed
+    seen = [user.seen(it) for it in ("refunds", "total", "announce", "unmount")]
+    assert seen == [[], [], ["ran"], ["nothing_to_do"]]
+
+
+def test_a_continued_and_renamed_group_is_merged_again_from_one_directory(user, tmp_path):
+    script = (
+        f'[ $CRONCORD_ITEM != b -o -e {tmp_path}/fixed ]; touch "$CRONCORD_FILES/$CRONCORD_ITEM"'
+    )
+    user.job("shops", script, for_each=["a", "b", "c"], rollout={"max_failures": 1})
+    user.job("gather", 'cd "$CRONCORD_UPSTREAM_FILES"', logs="$(echo */*)", after=["shops"])
+    assert "1 with a warning" in user.cli("job run shops --wait-workflow")
+    (tmp_path / "fixed").touch()
+    user.cli("job edit shops --name stores")
+    printed = user.cli(f"run continue {user.runs('stores')[0]['id']} --wait")
+    assert printed.endswith("Workflow succeeded: 2 of 2 steps succeeded.\n")
+    assert user.seen("gather") == ["shops/a shops/c", "stores/a stores/b stores/c"]

@@ -335,7 +335,8 @@ class _Checker:
         return False
 
     def _lacks_item(self, run: Ending, item: str) -> bool:
-        return bool(item) and item not in self._members[run.group]
+        is_active = run.group in {*self._step.active.values()} - {""}
+        return bool(item) and not is_active and item not in self._members[run.group]
 
     def _is_lost(self, run_id: str) -> bool:
         return self._tasks[run_id].run.state == "lost"

@@ -320,9 +320,7 @@ class WorkflowOutcome(NamedTuple):
             return "running"
         if "failure" in results:
             return "failed"
-        if results & {"skipped", "not_run"} or any(it.may_lack_work for it in self.steps):
-            return "incomplete"
-        return "succeeded"
+        return "incomplete" if results & {"skipped", "not_run"} else "succeeded"
 
     @property
     def text(self) -> str:
@@ -330,7 +328,7 @@ class WorkflowOutcome(NamedTuple):
         needed = [step for step in self.steps if step.result != "not_needed" or step.idle_cause]
         done = sum(it.result in ("success", "nothing") and not it.is_outdated for it in needed)
         text = f"{done} of {plural(len(needed), 'step')} succeeded"
-        reasons = [it.group.run.reason for it in needed if it.group and it.result != "not_needed"]
+        reasons = [it.group.run.reason for it in needed if it.group and not it.idle_cause]
         for reason, words in (Reason.WARNING, "a warning"), (Reason.NOTHING_TO_DO, "nothing to do"):
             text += f", {reasons.count(reason)} with {words}" if reason in reasons else ""
         if spare := len(self.steps) - len(needed):
@@ -376,7 +374,8 @@ def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> Workflow
         if job is not None:
             step = by_name[job.name] = _with_upstream(step, job, by_name)
         steps.append(step)
-    return WorkflowOutcome(tuple(steps))
+    missing = (it._replace(result="not_run") if it.may_lack_work else it for it in steps)
+    return WorkflowOutcome(tuple(missing))
 
 
 def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:

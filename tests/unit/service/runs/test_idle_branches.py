@@ -212,6 +212,7 @@ async def test_a_retry_that_finds_nothing_is_a_notified_warning(backend):
             "load did not run because fetch had nothing to do after a failure"
         ),
     )
+    assert (await backend.services.flows.get(ADMIN, first)).parts[1].is_needed
     await backend.wait(120)
     await backend.raise_alarms()
     assert [(it.kind, it.detail) for it in backend.notifications("load")] == [
