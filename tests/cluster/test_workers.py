@@ -206,9 +206,7 @@ def test_a_file_that_is_sent_again_during_a_wait_for_a_lock_is_read_whole(fleet,
     member, gate = fleet.followers()[0], Gate(tmp_path / "gate")
     file, witness, nodes = tmp_path / "orders.csv", tmp_path / "witness", (member.name, "w1")
     holder = fleet.start_run("holder", gate.wait, locks=["db"])
-    wait_for(
-        lambda: member.get(f"/api/v1/runs/{holder}")["state"] == "running", what="the lock's holder"
-    )
+    fleet.wait_run(holder, "running")
     file.write_text("1\n" * 10)
     for node in nodes:
         fleet.start_run(
