@@ -130,8 +130,9 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
     def _end_superseded(self, state: ClusterState, runs: Iterable[Run]) -> list[Run]:
         rows: list[Run] = []
         for run in runs:
-            if run.id in state.open_runs:  # an earlier end may have ended it
-                detail = "another run processes the new version of the file"
+            file = run.wait.new_file if run.wait else None
+            if file and run.id in state.open_runs:  # an earlier end may have ended it
+                detail = f"the new version of {file.path} is left to another run"
                 row = not_launched(run, RunState.MISSED, Reason.FILE_REPLACED, self, detail)
                 rows += end_run(state, row, self)
         return rows

@@ -4,6 +4,8 @@ import pytest
 
 from croncord.domain.model import Dependency, ExitCodes, ForEach, Rollout, WaitCondition
 from croncord.domain.runs.lifecycle import RunState
+from croncord.state.waiting.file_conditions import Finding, ReportFiles
+from croncord.state.waiting.lost_files import UnpinRuns
 from tests.support.builders import at
 from tests.support.state.why_cluster import WhyCluster, launched, rules_of, text_of
 
@@ -36,6 +38,28 @@ async def test_an_expired_wait_names_the_missing_file():
     answer = await cluster.why(at(60))
     assert answer.reason == "wait_expired"
     assert "/in/2026-11-24.csv" in answer.summary
+
+
+async def test_an_item_whose_file_was_replaced_names_the_file():
+    cluster = WhyCluster()
+    wait_for, items = (WaitCondition(file="/in/*", new=True),), ForEach(items=("a", "b"))
+    cluster.add_job(wait_for=wait_for, for_each=items, rollout=Rollout(batch=1))
+
+    def find(ctime):
+        finding = Finding(run_id=cluster.open_runs()[0].id, files=((ctime, "/in/a"),))
+        cluster.do(ReportFiles(at=cluster.now, node="n1", findings=(finding,)))
+
+    cluster.run_until(at(61))
+    find(1)
+    cluster.decide()
+    cluster.finish(*cluster.claim_all())
+    run_ids = tuple(it.id for it in cluster.open_runs())
+    cluster.do(UnpinRuns(at=cluster.now, term=cluster.state.term, run_ids=run_ids))
+    cluster.decide()
+    find(2)
+    answer = await cluster.why(at(60))
+    assert answer.reason == "file_replaced"
+    assert "the new version of /in/a is left to another run" in text_of(answer)
 
 
 async def test_a_stopped_rollout_names_the_canary_and_the_next_step():
