@@ -343,7 +343,7 @@ def overlap_is_not_looked_at(patch: Patch) -> None:
 @bug("ghost")
 def pause_leaves_what_was_decided(patch: Patch) -> None:
     """A pause concerns future ticks only."""
-    patch(jobs, "skip_when_paused", lambda *_arguments: [])
+    patch(jobs, "apply_job_pause", lambda *_arguments: [])
 
 
 @bug("early")

@@ -130,7 +130,7 @@ def what_a_leader_declares_is_no_failure(patch: Patch) -> None:
 @bug("ghost")
 def retries_go_on_in_a_pause(patch: Patch) -> None:
     """Who failed during a pause is tried again. Ours once: seeds 0, 17, 108."""
-    patch(retries, "_may_try_again", lambda *_arguments: True)
+    patch(retries, "pause_of", lambda *_arguments: None)
 
 
 @bug("pace")

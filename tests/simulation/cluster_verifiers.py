@@ -14,7 +14,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
-from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from tests.simulation.cluster_clocks import CLOCKS
 from tests.simulation.cluster_commit_log import Verdict
 from tests.simulation.cluster_descriptions import EPOCH, seconds, told
@@ -233,6 +233,8 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
             return "nothing waited"
         case Reason.REPLACED if not any(_recency(other) >= _recency(row) for other in lane):
             return "nothing newer waited"
+        case Reason.PAUSED if row.state is RunState.MISSED and isinstance(command, PutJob):
+            return ""  # an edit that ends a held run can also resume the job
         case Reason.PAUSED if not (verdict.paused or isinstance(command, PauseJob)):
             return "the job was not paused"
         case Reason.CLUSTER_PAUSED if not (

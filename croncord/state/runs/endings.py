@@ -21,7 +21,7 @@ from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
 from croncord.state.runs.after_end import start_delay, update_next_due
-from croncord.state.runs.holds import fields_in_conflict, follow_pauses
+from croncord.state.runs.holds import fields_in_conflict, follow_pauses, pause_of
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState
@@ -180,7 +180,8 @@ def update_held_runs(
     for run in filter(None, map(state.open_runs.get, run_ids)):
         if names := fields_in_conflict(state, run, job.spec):
             detail = f"{', '.join(names)} changed during the pause"
-            ended = not_launched(run, RunState.MISSED, Reason.PAUSED, command, detail)
+            pause = pause_of(state, run) or Reason.PAUSED  # the edit may have resumed the job
+            ended = not_launched(run, RunState.MISSED, pause, command, detail)
             rows += end_run(state, ended, command)
         else:
             state.put_run(with_version(run, job))
