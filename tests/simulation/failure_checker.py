@@ -325,7 +325,7 @@ class _Checker:
         """Whether it or a later script has succeeded for its time, or for its date on request."""
         run = task.run
         for it in dropwhile(lambda it: it is not task, self._tasks.values()):
-            is_same_share = run.slot in ("", it.run.slot) or self._lacks_item(it.run, run.item)
+            is_same_share = run.slot in ("", it.run.slot) or self._lacks_item(it.run, run)
             has_succeeded = it.run.state == "succeeded" and it.run.id not in self._unrepaired
             if it.job is task.job and has_succeeded and is_same_share:
                 is_for_date = it.is_date_given and it.day == task.day
@@ -334,9 +334,10 @@ class _Checker:
                     return True
         return False
 
-    def _lacks_item(self, run: Ending, item: str) -> bool:
-        is_active = run.group in {*self._step.active.values()} - {""}
-        return bool(item) and not is_active and item not in self._members[run.group]
+    def _lacks_item(self, run: Ending, failed: Ending) -> bool:
+        """Another time of the same date can have another list."""
+        is_same_time = run.nominal_time == failed.nominal_time
+        return bool(failed.item) and is_same_time and failed.item not in self._members[run.group]
 
     def _is_lost(self, run_id: str) -> bool:
         return self._tasks[run_id].run.state == "lost"
