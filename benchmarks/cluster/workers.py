@@ -272,8 +272,9 @@ class Ticks:
 
     def _open(self, node: FleetNode) -> list[Any]:
         states = ("pending", "running")
-        path = "/api/v1/runs?job=everywhere&limit=1&state="
-        return [row for state in states for row in node.get(path + state)["items"]]
+        path = "/api/v1/runs?job=everywhere&limit=1000&state="
+        rows = (row for state in states for row in node.get(path + state)["items"])
+        return [row for row in rows if row["reason"] != "paused"]
 
     def _rows(self, node: FleetNode) -> list[dict[str, Any]]:
         rows, cursor, client = [], "", Client(node)

@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 from tests.hosts.scenario import KEYED, WITNESS, Note, Scenario
 from tests.soak.soak_jobs import HORIZON_SECONDS, SoakJob, soak_jobs
 from tests.soak.soak_verdict import Line, judge, parse_witness
+from tests.support.nodes.fleet import is_active
 from tests.support.system.ssh_hosts import ENDED, Host, wait_for
 
 SETTLE_SECONDS = 300
@@ -103,9 +104,8 @@ def _settle(scenario: Scenario) -> float:
     wait_for(lambda: lab_call(scenario, "POST", "/api/v1/cluster/pause") == 200, 60, "the pause")
 
     def at_rest() -> bool:
-        return all(
-            lab.get(host, "/api/v1/cluster?stale=allow")["open_runs"] == 0 for host in lab.hosts
-        )
+        path = "/api/v1/runs?stale=allow&limit=1000&state=pending&state=running"
+        return not any(is_active(run) for host in lab.hosts for run in lab.get(host, path)["items"])
 
     wait_for(at_rest, SETTLE_SECONDS, "no run to be open")
     return stopped

@@ -10,7 +10,8 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from tests.support.system.ssh_hosts import ENDED, wait_for
+from tests.support.nodes.fleet import is_active
+from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -41,9 +42,9 @@ def releases(lab):
 
 
 def settled(lab, host, name):
-    """Return the runs of a job once none is pending or running."""
+    """Return the runs of a job once none is active."""
     found = lab.get(host, f"/api/v1/runs?job={name}&limit=500")["items"]
-    return found if all(run["state"] in ENDED for run in found) else None
+    return None if any(map(is_active, found)) else found
 
 
 def test_a_dry_run_on_bare_hosts_works_and_changes_nothing(lab, wheel):

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from tests.soak.soak_jobs import HORIZON_SECONDS, soak_jobs
 from tests.soak.soak_verdict import judge, read_witness
-from tests.support.nodes.fleet import Fleet, FleetNode
+from tests.support.nodes.fleet import Fleet, FleetNode, is_active
 
 RECOVERY_SECONDS = 10.0
 CALM_SECONDS = (8.0, 20.0)
@@ -130,7 +130,7 @@ def _settle(soak: Soak) -> float:
     deadline = time.time() + 120
     while time.time() < deadline:
         rows = [row for node in fleet.nodes for row in soak.ledger_of(node)]
-        if not any(row["state"] in ("pending", "running") for row in rows):
+        if not any(map(is_active, rows)):
             break
         time.sleep(2)
     return stopped

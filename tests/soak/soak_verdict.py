@@ -8,6 +8,7 @@ from datetime import datetime
 from pathlib import Path
 
 from tests.soak.soak_jobs import SoakJob
+from tests.support.nodes.fleet import is_active
 
 RAN = frozenset({"succeeded", "failed", "timed_out"})
 NOT_RAN = frozenset({"skipped", "missed"})
@@ -127,5 +128,5 @@ def _compare(verdict: Verdict, node: str, row: dict, starts: list[Line], ended) 
             verdict.blame("ledger-lie", f"{said}, and nothing ran")
         elif (row["job"], now[0].nominal, attempt) not in ended:
             verdict.blame("ledger-lie", f"{said}, and it did not end: {now}")
-    elif state in ("pending", "running"):
+    elif is_active(row):
         verdict.blame("open", said)

@@ -4,7 +4,7 @@ import shlex
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from tests.support.nodes.fleet import Fleet, FleetNode, wait_for
+from tests.support.nodes.fleet import Fleet, FleetNode, is_active, wait_for
 
 
 class Gate:
@@ -53,8 +53,7 @@ class EverySecond:
 
         def ended() -> list[dict] | None:
             runs = runs_of(node, "tick")
-            is_active = any(run["state"] in ("pending", "running") for run in runs)
-            return runs if runs[0]["reason"] == "paused" and not is_active else None
+            return runs if runs[0]["reason"] == "paused" and not any(map(is_active, runs)) else None
 
         return wait_for(ended, what="the last run before the pause to end")
 

@@ -63,6 +63,8 @@ def _summary(state: ClusterState, group: GroupOutcome) -> str:
         return "waiting for approval"
     if run.is_waiting:
         return "waiting for other jobs or files"
+    if run.is_held and run.reason is not None:
+        return f"held: {REASONS[run.reason](job.spec)}"
     if run.is_open or run.group or run.reason is None:
         return group.text
     return f"{group.text}: {REASONS[run.reason](job.spec)}"

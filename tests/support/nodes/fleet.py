@@ -358,6 +358,12 @@ def wait_for(check, seconds: float = HANG_SECONDS, what: str = "a condition"):
         time.sleep(min(max(POLL_SECONDS, waited / 10), 4 * POLL_SECONDS))
 
 
+def is_active(run: dict) -> bool:
+    """Whether a run is still going to end. One that a pause holds is not."""
+    is_held = run["reason"] in ("paused", "cluster_paused")
+    return run["state"] in ("pending", "running") and not is_held
+
+
 def run_cli(*words, **options) -> subprocess.CompletedProcess:
     """Run `croncord` in a process of its own. The options are `env`, `cwd` and the text `stdin`."""
     return fork_server.run(["-m", "croncord", *words], timeout=HANG_SECONDS, **options)

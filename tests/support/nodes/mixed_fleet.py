@@ -18,7 +18,7 @@ from croncord.state.state import ClusterState
 from tests.recording import activity_since_2
 from tests.recording.node_of_release import PASSWORD, SMALL_SNAPSHOTS, whole
 from tests.recording.replay import differences, tables
-from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, wait_for
+from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, is_active, wait_for
 from tests.support.releases import Release
 from tests.support.servers.notification_sinks import HttpSink
 
@@ -266,7 +266,7 @@ class MixedFleet(Fleet):
 
     def _ended_ticks(self) -> list[dict] | None:
         rows = self._rows("tick")
-        return None if {row["state"] for row in rows} & {"running", "pending"} else rows
+        return None if any(map(is_active, rows)) else rows
 
     def _notices(self) -> set[str]:
         return {each["run"]["id"] for each in self._sink.payloads() if each["event"] == "failure"}

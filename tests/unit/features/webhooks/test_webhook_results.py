@@ -128,10 +128,13 @@ async def test_request_that_a_pause_rejected_can_be_repeated_with_its_key(api):
     assert (await call(api, path, headers=key))[1]["run"] == first["run"]
 
 
-async def test_skipped_run_has_a_reason_and_a_summary(api):
+async def test_held_and_dropped_runs_have_a_reason_and_a_summary(api):
     path = await webhook(api, respect_pauses=True)
-    _, reply = await call(api, path)
+    _, first = await call(api, path)
     await api.backend.services.jobs.pause(ADMIN, "deploy")
-    status, reply = await call(api, reply["again"] + "?require_success=true", "GET")
-    assert (status, reply["state"], reply["reason"]) == (424, "skipped", "paused")
-    assert reply["summary"] == "skipped: the job was paused"
+    _, reply = await call(api, first["again"], "GET")
+    assert (reply["state"], reply["summary"]) == ("pending", "held: the job was paused")
+    await api.backend.services.jobs.patch(ADMIN, "deploy", {"target": {"nodes": ["n1"]}})
+    status, reply = await call(api, first["again"] + "?require_success=true", "GET")
+    assert (status, reply["state"], reply["reason"]) == (424, "missed", "paused")
+    assert reply["summary"] == "missed: the job was paused"
