@@ -52,7 +52,7 @@ def _may_wait(scenario, run: Run) -> bool:
     has_failed = any(it.state is not RunState.LOST for it in run.attempts)
     is_retried = has_failed or run.detail.startswith("no further attempt")
     has_no_node = bool(spec.target.nodes or spec.target.labels) and run.node is None
-    waits = spec.locks or spec.jitter_seconds or is_retried or has_no_node
+    waits = spec.locks or spec.jitter_seconds or is_retried or has_no_node or run.was_held
     return bool(waits) or not is_tick(run) or (was_lost(account, run) and bool(run.reconnected))
 
 

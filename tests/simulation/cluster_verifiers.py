@@ -318,7 +318,8 @@ def nothing_starts_too_early_or_beyond_its_window(scenario) -> Found:
             lead = seconds(run.due_at) - witness.began
             yield "early", f"began {lead:.2f} s before it was due: {told(witness)} {told(run)}"
         spec = account.definition_of(run)
-        in_turn = run.trigger is Trigger.CATCH_UP and spec.misfire.policy == "run_all"
+        runs_all = run.trigger is Trigger.CATCH_UP and spec.misfire.policy == "run_all"
+        in_turn = runs_all or run.was_held
         is_prompt = is_tick(run) and run.attempt == 1 and not spec.locks and not in_turn
         if is_prompt and spec.overlap in ("skip", "allow"):
             late = witness.began - seconds(max(run.due_at, run.assigned_at or run.due_at))

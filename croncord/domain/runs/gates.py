@@ -174,6 +174,8 @@ def queues(run: Run) -> bool:
     """Return whether the run waits for the job's active run even if the policy is `skip`."""
     if run.turn is not None:  # the policy was applied to its whole group
         return True
+    if run.was_held:  # the hold, not a slow script, has brought the runs together
+        return True
     overlap = gates_of(run).overlap
     if overlap == "queue_with_inputs":
         return bool(run.environment or run.secrets or run.given or run.approval)

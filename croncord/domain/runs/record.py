@@ -291,6 +291,8 @@ class Run(Value, frozen=True, kw_only=True):
     job."""
     is_deferred: Annotated[bool, since(4)] = False
     """Scheduled while another run was active; see `croncord.domain.runs.deferral`."""
+    was_held: Annotated[bool, since(5)] = False
+    """Released from a hold; see `croncord.state.runs.holds`."""
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Its parameters, and variables for this run only."""
     secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()

@@ -45,7 +45,7 @@ def held(run: Run, reason: Reason, detail: str = "") -> Run:
 
 def _released(run: Run, at: datetime) -> Run:
     """Return the run as queued again. Its misfire window begins anew."""
-    return replace(run, reason=None, detail="", due_at=max(run.due_at, at))
+    return replace(run, reason=None, detail="", was_held=True, due_at=max(run.due_at, at))
 
 
 def follow_pauses(state: ClusterState, runs: Iterable[Run], at: datetime) -> list[Run]:

@@ -144,12 +144,17 @@ def test_a_run_waits_for_the_end_of_both_pauses(order):
     assert len(started(cluster, 4000)) == 1
 
 
-def test_a_held_run_frees_its_lock_and_does_not_block_a_manual_run():
+def test_a_manual_run_gets_the_lock_of_a_held_run_which_then_waits_for_it():
     cluster = Cluster()
     jittered(cluster, locks=("db",))
     pause_job(cluster, paused=True)
     cluster.trigger(cluster.state.job_named("job"))
-    assert [run.trigger for run in started(cluster, 62)] == ["manual"]
+    (manual,) = started(cluster, 62)
+    cluster.run_until(at(4000))
+    pause_job(cluster, paused=False)
+    assert not started(cluster, 4010)
+    cluster.finish(manual)
+    assert [run.trigger for run in (manual, *started(cluster, 4010))] == ["manual", "schedule"]
 
 
 @pytest.mark.parametrize(("pause", "steps"), [(pause_cluster, 1), (pause_job, 0)])
