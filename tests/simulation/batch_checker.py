@@ -89,7 +89,7 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, codes = launch.job, [it.exit_code for it in seen.processes[run.id]]
     if run.state == "succeeded" and (run.slot or not job.takes_items):
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
-        is_repeated = run.attempt > 1 or run.rerun_of
+        is_repeated = run.attempt > 1 or _same_step(seen, launch)[0] is not launch
         may_warn = (is_repeated and NOTHING in codes) or may_lack_inputs(seen, job, run)
         is_right = run.reason in reasons or (reasons and may_warn and run.reason == "warning")
         seen.require(is_right, "a success matches its exit code", run)

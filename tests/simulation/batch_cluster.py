@@ -12,6 +12,7 @@ from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
 from croncord.protocol.ports import LaunchRequest
 from croncord.scheduler.file_watches import follow_watches
 from tests.simulation.batch_history import SAMPLE_SECONDS, BatchHistory, File
+from tests.simulation.cluster_descriptions import seconds
 from tests.simulation.workflow_cluster import ServiceNode, ServiceWorld
 
 _RECOVERY_SECONDS = 6.0
@@ -89,8 +90,8 @@ class BatchWorld(ServiceWorld):
                 file.removed, created = self.time, self.time + delay
                 self.files.append(File(node, path, created, created, created + 6))
 
-    async def sample_health(self, history: BatchHistory) -> None:
-        """Record when the cluster has no excuse for a delay, or must know of an outage."""
+    async def sample(self, history: BatchHistory) -> None:
+        """Record the waiting runs, and when the cluster has no excuse for a delay."""
         known, since = None, self.time
         while True:
             nodes = self.nodes.values()
@@ -102,4 +103,7 @@ class BatchWorld(ServiceWorld):
                 history.healthy.append(self.time)
             elif len(down) == 1 and self.time >= since + _NOTICE_SECONDS:
                 history.outages.append((self.time, *down))
+            for run in self.account.state.open_runs.values():
+                if run.is_waiting and run.wait.since:
+                    history.waits.setdefault(run.id, {})[seconds(run.wait.since)] = self.time
             await asyncio.sleep(SAMPLE_SECONDS)

@@ -149,6 +149,7 @@ class BatchRun(RunRecord):
     wait_end: str | None = field(default=None, kw_only=True)
     """`met`, `released` or `expired`."""
     exit_code: int | None = field(default=None, kw_only=True)
+    is_canary: bool = field(default=False, kw_only=True)
 
     @property
     def had_no_work(self) -> bool:
@@ -181,6 +182,8 @@ class BatchHistory(History):
     """The sampled times at which no fault had been active for some seconds."""
     outages: list[tuple[float, str]] = field(default_factory=list)
     """The sampled times at which the leader must have known that a node was down, with the node."""
+    waits: dict[str, dict[float, float]] = field(default_factory=dict)
+    """By run ID, when each of its waits began and was last seen. A run can wait several times."""
     blackouts: list[Hold] = field(default_factory=list)
     open_failures: list[str] = field(default_factory=list)
     """The run IDs on the failure list at the end."""

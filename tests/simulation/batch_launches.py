@@ -85,7 +85,13 @@ class Launch:
         if all(it.had_no_work for it in runs):
             return "nothing"
         has_too_many = sum(map(self.is_failure, runs)) > self.tolerated_failures
-        if has_too_many or "rollout_stopped" in reasons or states & {"killed", "missed"}:
+        has_bad_canary = any(it.is_canary and it.state in FAILED for it in runs)
+        if (
+            has_too_many
+            or has_bad_canary
+            or "rollout_stopped" in reasons
+            or states & {"killed", "missed"}
+        ):
             return "failure"
         if "skipped" in states:
             return "skipped"

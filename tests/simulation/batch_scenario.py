@@ -89,7 +89,7 @@ async def _busy_minutes(world: BatchWorld, users: ThemeUsers, history: BatchHist
     await users.plan_blackouts()
     await users.create_jobs(_SCHEDULE_SECONDS)
     await users.read_warnings()
-    watchers = [*map(asyncio.create_task, (users.watch_jobs(), world.sample_health(history)))]
+    watchers = [*map(asyncio.create_task, (users.watch_jobs(), world.sample(history)))]
     await asyncio.sleep(10)
     outage = asyncio.create_task(_stop_nodes(world, history, rng))
     if has_many_faults(world.seed):
@@ -137,7 +137,7 @@ async def _month_end(world: BatchWorld, users: ThemeUsers, history: BatchHistory
         await asyncio.sleep(day * DAY_SECONDS + DUE_SECONDS - 5 - world.time)
         for node in world.nodes.values():
             node.boot()
-        sampler = asyncio.create_task(world.sample_health(history))
+        sampler = asyncio.create_task(world.sample(history))
         await asyncio.sleep(rng.uniform(4.5, 6))
         if rng.random() < 0.3 and (leader := world.leader()):
             leader.kill()

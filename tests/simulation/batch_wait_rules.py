@@ -3,7 +3,6 @@
 from collections import Counter
 from datetime import date, timedelta
 from fnmatch import fnmatchcase
-from itertools import pairwise
 
 from tests.simulation.batch_completion import has_gap, has_succeeded, is_settled
 from tests.simulation.batch_days import shift
@@ -15,6 +14,7 @@ from tests.simulation.batch_history import (
     File,
     Process,
 )
+from tests.simulation.batch_jobs import DATED_FILE
 from tests.simulation.batch_launches import LAUNCH_SECONDS, Evidence, Launch
 
 _FILE_SECONDS = 13
@@ -31,15 +31,23 @@ def check_wait(seen: Evidence, launch: Launch, run: BatchRun) -> None:
         state = {"miss": "missed", "skip": "skipped"}.get(job.wait_expired)
         is_right = run.state == state and ended >= deadline - SKEW_SECONDS
         seen.require(is_right, f"expiry with {job.wait_expired}", run)
-    if run.wait_ended or not job.is_group:
-        is_limited = seen.is_prompt(max(deadline, run.created), ended, 4)
-        seen.require(is_limited, "a wait ends at its limit", run)
     for release in seen.requests(launch, "release"):
         if release.result == "accepted" and seen.launch_of[release.subject] is launch:
             seen.require(ended <= release.answered + SKEW_SECONDS, "a release ends the wait", run)
-    if not job.takes_new_files:
-        _check_not_late(seen, job, run, ended)
+    _check_durations(seen, launch, run)
     _check_start(seen, launch, run, deadline)
+
+
+def _check_durations(seen: Evidence, launch: Launch, run: BatchRun) -> None:
+    job, waits = launch.job, seen.history.waits.get(run.id, {})
+    for began, ended in waits.items():
+        deadline = (run.nominal_time if launch.is_scheduled else began) + job.wait_seconds
+        is_limited = seen.is_prompt(max(deadline, began), ended, 4)
+        seen.require(is_limited, "a wait ends at its limit", run)
+        if not job.takes_new_files:
+            _check_not_late(seen, job, run, began, ended)
+    seen.count("waits for a job that began again", len(waits) > 1 and not job.awaited_file)
+    seen.count("waits for a changed file", len(waits) > 1 and job.awaited_file == DATED_FILE)
 
 
 def _check_start(seen: Evidence, launch: Launch, run: BatchRun, deadline: float) -> None:
@@ -69,7 +77,6 @@ def _check_not_early(seen: Evidence, job: BatchJob, run: BatchRun, process: Proc
         if run.state == "succeeded" and has_gap(seen, name, day, process.began):
             seen.require(run.reason, "a date with a failed time warns", run)
         seen.count("waits for the job's own previous date", name == job.name)
-        seen.count("waits that a job reopened", _is_interrupted(complete))
         seen.count("waits for upstream jobs", len(complete) < len(done))
         seen.count("waits for the previous business day", job.awaits_previous)
         seen.count("waits for a group", seen.history.jobs[name].is_group)
@@ -82,17 +89,14 @@ def _check_not_early(seen: Evidence, job: BatchJob, run: BatchRun, process: Proc
         ]
         seen.require(steady, "no start before the file is steady", process)
         seen.require(not steady or steady[0] in recent, "files hold at launch", process)
-        seen.count("waits that a file reopened", _is_interrupted(steady))
 
 
-def _is_interrupted(times: list[float]) -> bool:
-    return any(later - earlier > 1 for later, earlier in pairwise(times))
-
-
-def _check_not_late(seen: Evidence, job: BatchJob, run: BatchRun, ended: float) -> None:
+def _check_not_late(
+    seen: Evidence, job: BatchJob, run: BatchRun, began: float, ended: float
+) -> None:
     met_seconds, limit = 0.0, _FILE_SECONDS if job.awaited_file else 3
     day = _awaited_date(seen, job, run)
-    for time in range(int(run.created) + 1, int(ended)):
+    for time in range(int(began) + 1, int(ended)):
         has_job = not day or all(
             it(seen, job.awaited_job, day, time) for it in (has_succeeded, is_settled)
         )

@@ -2,7 +2,7 @@
 
 from typing import Literal, NamedTuple
 
-from tests.simulation.batch_history import NOTHING, SKEW_SECONDS, WORKED, BatchJob
+from tests.simulation.batch_history import NOTHING, SAMPLE_SECONDS, WORKED, BatchJob
 from tests.simulation.batch_launches import Evidence, Launch
 
 
@@ -76,7 +76,7 @@ def _check_not_outdated(
 ) -> None:
     if _starts(job, before) and {it.result for it in before} <= {"work", "empty"}:
         changed = max(it.worked_at or 0 for it in before)
-        is_current = any(it.first.created >= changed - SKEW_SECONDS for it in own)
+        is_current = any(seen.is_prompt(it.first.created, changed, SAMPLE_SECONDS) for it in own)
         seen.require(
             is_current, "a step runs again when its inputs change", f"{job.name} in {workflow}"
         )

@@ -99,4 +99,5 @@ class BatchUsers(Users):
             wait_ended=run.wait and run.wait.ended_at and parse_time(run.wait.ended_at),
             wait_end=run.wait and run.wait.end,
             exit_code=run.exit_code,
+            is_canary=run.is_canary,
         )
