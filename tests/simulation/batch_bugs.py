@@ -5,12 +5,16 @@ from msgspec.structs import replace
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.runs import business_date, exit_codes
 from croncord.domain.runs.group_verdict import Tally
+from croncord.domain.runs.wait import AwaitedDay
 from croncord.features.calendars.moves import CalendarChange
 from croncord.node.files.watcher import FileWatcher
+from croncord.scheduler.awaited_dates import AwaitedDates
+from croncord.service.jobs.wait_warnings import DateWarnings
 from croncord.state.groups import kills, results, turns
 from croncord.state.groups.group import Group
 from croncord.state.runs import after_end, retries
 from croncord.state.waiting import file_conditions, job_conditions
+from tests.simulation.batch_history import START
 
 
 def _change_result(patch, owner, name: str, change) -> None:
@@ -68,15 +72,23 @@ def nothing_to_do_is_a_plain_success(patch) -> None:
 
 
 def day_starts_at_midnight(patch) -> None:
-    patch(business_date, "business_date", lambda _spec, at: at.date())
+    patch(business_date, "business_date", lambda _spec, at, *_: at.date())
 
 
 def later_scheduled_times_are_not_awaited(patch) -> None:
-    patch(job_conditions, "next_time", lambda *_: None)
+    patch(AwaitedDay, "end_for", lambda *_: START)
+
+
+def every_date_is_the_first(patch) -> None:
+    patch(AwaitedDates, "_last_date_with_runs", lambda *_: None)
+
+
+def late_waits_are_saved_silently(patch) -> None:
+    patch(DateWarnings, "_late_times", lambda *_: ())
 
 
 def job_condition_is_never_met(patch) -> None:
-    patch(job_conditions, "_successful_run", lambda *_: "")
+    patch(job_conditions, "evidence_of", lambda *_: None)
 
 
 def growing_file_is_ready(patch) -> None:

@@ -19,7 +19,7 @@ from tests.simulation.batch_history import (
     BatchJob,
     BatchRun,
 )
-from tests.simulation.batch_hold_rules import check_holds
+from tests.simulation.batch_hold_rules import PAUSES, check_holds
 from tests.simulation.batch_launches import Evidence, Launch
 from tests.simulation.batch_wait_rules import (
     check_new_files,
@@ -99,7 +99,7 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
         return
     if run.state == "failed":
         seen.require({FAILURE, NO_RETRY} & {*codes[-1:]}, "a failure matches its exit code", run)
-    if run.state == "missed" and run.reason != "wait_expired" and not job.locks:
+    if run.state == "missed" and run.reason not in ("wait_expired", *PAUSES) and not job.locks:
         had_fault = seen.history.healthy_seconds(run.ended - 30, run.ended) < 29
         seen.require(had_fault or job.needs_containers, "waiting is no misfire", run)
     seen.require(not SUCCESS_REASONS.keys() & codes[:-1], "finished work is not repeated", run)

@@ -8,6 +8,7 @@ from tests.simulation.batch_history import (
     WORKED,
     Pace,
 )
+from tests.simulation.batch_hold_rules import pauses_of
 from tests.simulation.batch_launches import FAILED, Evidence, Launch, share
 
 
@@ -17,7 +18,11 @@ def check_group(seen: Evidence, launch: Launch) -> None:
     if not launch.processes:
         return
     revisions = {it.revision for it in launch.processes}
-    seen.require(len(revisions) == 1, "a group keeps its version", launch)
+    was_held = any(
+        it.began < launch.ended and launch.first.created < it.ended
+        for it in pauses_of(seen, launch)
+    )
+    seen.require(len(revisions) == 1 or was_held, "a group keeps its version", launch)
     seen.count("groups of an edited job", revisions != {0})
     pace = launch.job.paces[min(revisions)]
     _check_pace(seen, launch, pace)

@@ -103,7 +103,7 @@ class BatchJob:
 
 @dataclass
 class BatchRequest(Request):
-    """Further kinds are `release` and `kill_group`."""
+    """Further kinds are `release`, `kill_group` and `edit`."""
 
     business_date: date | None = None
     waits: bool = True

@@ -3,25 +3,27 @@
 from tests.simulation.batch_history import SKEW_SECONDS, BatchJob, BatchRun, Hold
 from tests.simulation.batch_launches import LAUNCH_SECONDS, Evidence, Launch
 
+PAUSES = ("paused", "cluster_paused")
 _PLANNED_AHEAD_SECONDS = 1 + SKEW_SECONDS
 
 
 def check_holds(seen: Evidence, launch: Launch) -> None:
-    for kind, holds in (("pause", _pauses(seen, launch)), ("blackout", _blackouts(seen, launch))):
+    for kind, holds in (("pause", pauses_of(seen, launch)), ("blackout", _blackouts(seen, launch))):
         for hold in holds:
             _check_hold(seen, launch, kind, hold)
     for run in launch.runs:
-        if run.state == "skipped" and run.reason in ("paused", "cluster_paused", "calendar"):
+        if run.state == "skipped" and run.reason in (*PAUSES, "calendar"):
             _check_skip(seen, launch, run)
         if run.state == "missed" and run.reason == "wait_expired":
             seen.require(_is_listed_or_done(seen, launch.job, run), "an expiry stays open", run)
+        if run.state == "missed" and run.reason in PAUSES:
+            edits = (it for it in seen.history.requests if it.kind == "edit" and it.job == run.job)
+            was_edited = any(it.sent <= run.ended + SKEW_SECONDS for it in edits)
+            is_reported = was_edited and _is_listed_or_done(seen, launch.job, run)
+            seen.require(is_reported, "only an edit ends a held run", run)
 
 
-def holds_of(seen: Evidence, launch: Launch) -> list[Hold]:
-    return [*_pauses(seen, launch), *_blackouts(seen, launch)]
-
-
-def _pauses(seen: Evidence, launch: Launch) -> list[Hold]:
+def pauses_of(seen: Evidence, launch: Launch) -> list[Hold]:
     subjects = {
         "schedule": ("", launch.job.name),
         "step": ("", launch.job.name),
@@ -57,7 +59,7 @@ def _check_skip(seen: Evidence, launch: Launch, run: BatchRun) -> None:
         kind, holds = "blackout", _blackouts(seen, launch)
     else:
         kind = "pause"
-        holds = [it for it in _pauses(seen, launch) if launch.is_scheduled or it.job]
+        holds = [it for it in pauses_of(seen, launch) if launch.is_scheduled or it.job]
     times = (run.created, run.nominal_time) if launch.is_scheduled else (run.created,)
     # A command can be committed long after its time if there are faults.
     is_new = any(

@@ -70,7 +70,8 @@ class Launch:
 
     def is_absent(self, run: BatchRun) -> bool:
         """Whether its node was down or unable to run the job."""
-        return bool(self.job.nodes) and run.state == "missed" and run.reason != "wait_expired"
+        is_missed = run.state == "missed" and run.reason in ("node_down", "no_target")
+        return is_missed and bool(self.job.nodes)
 
     def is_failure(self, run: BatchRun) -> bool:
         """Whether it counts against `max_failures`."""

@@ -49,6 +49,10 @@ def run_seed(seed: int) -> Report:
     report.violations += [("leftover", it) for it in _leftovers(world.account.state)]
     report.counts["leader changes"] = len({it.term for it in world.account.entries.values()}) - 1
     report.counts["restarts from a snapshot"] = world.snapshot_restarts
+    report.counts.update("job pauses" if it.job else "cluster pauses" for it in history.pauses)
+    report.counts.update(
+        f"{it.kind} requests" for it in history.requests if it.result == "accepted"
+    )
     return report
 
 

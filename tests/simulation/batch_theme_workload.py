@@ -10,7 +10,7 @@ from croncord.features.calendars.service import CalendarService
 from croncord.operations import Input
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.jobs import JobQuery
-from croncord.operations.runs import FlowView
+from croncord.operations.runs import FlowView, RunView
 from tests.simulation.batch_cluster import BatchWorld
 from tests.simulation.batch_days import DAY_SECONDS
 from tests.simulation.batch_history import DATES, BatchHistory, BatchRequest, Hold
@@ -90,15 +90,26 @@ class ThemeUsers(BatchUsers):
 
     async def _correct_input(self) -> None:
         """Send the file of a queued run again, or repeat a job upstream of it."""
-        runs = await self._runs("pending")
-        for run in self._one_of([it for it in runs if it.wait and it.wait.end == "met"]):
+        for run in self._one_of(await self._next_queued_runs()):
             job = self._history.jobs[run.job]
             if job.awaited_job:
                 name = self._rng.choice(self._history.with_upstream(job.awaited_job)).name
                 await self._run_for(name, date.fromisoformat(run.business_date))
-            elif not job.takes_new_files:
+            else:
                 path = job.awaited_file.format(date=run.business_date)
                 self._world.send_again(run.wait.node, path, self._rng.choice([0, 0, 8]))
+
+    async def _next_queued_runs(self) -> list[RunView]:
+        """Return runs that wait only for a lock, as soon as there are any."""
+        for _ in range(8):
+            await asyncio.sleep(1)
+            runs = [it for it in await self._runs("pending") if it.wait and it.wait.end == "met"]
+            if queued := [it for it in runs if self._history.jobs[it.job].locks]:
+                return queued
+        return []
+
+    async def _repair(self) -> None:
+        await self._resume_one_of([it for it in await self._runs("failed") if it.group])
 
     async def _hold(self) -> None:
         name = "" if self._rng.random() < 0.25 else self._rng.choice(list(self._history.jobs))

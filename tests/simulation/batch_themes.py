@@ -117,6 +117,13 @@ def _rollout_jobs(rng: random.Random) -> list[BatchJob]:
             retries=rng.choice([0, 1]),
             has_blackouts=True,
         ),
+        job(
+            "reindex",
+            *[Pace(0, 1, 5)] * 2,
+            items=tuple("abcde"),
+            times=(10, 64),
+            has_blackouts=True,
+        ),
         BatchJob("notify", after="sync", after_on="always"),
         BatchJob(
             "report", times=(16, 45, 75), awaited_file=DATED_FILE, has_blackouts=True, **_limit(rng)
@@ -134,7 +141,8 @@ def _waiting_jobs(rng: random.Random) -> list[BatchJob]:
         job("extract", times=(11, 26, 95), exit_codes=(0,) * 5 + (FAILURE,), slowness=2),
         job("load", after="extract", exit_codes=(0,) * 7 + (FAILURE,)),
         job("report", times=(12, 28, 60), awaited_job="load", **queued, **_limit(rng)),
-        job("audit", times=(13,), awaited_job=rng.choice(["extract", "load"]), **_limit(rng)),
+        job("rates", times=(10, 15, 20, 36), exit_codes=(0, 0, FAILURE)),
+        job("audit", times=(13, 50), awaited_job="rates", **_limit(rng)),
         job("orders", times=(20, 40, 60), awaited_file=DATED_FILE, **queued, **_limit(rng)),
         job(
             "totals",
@@ -227,13 +235,13 @@ ROLLOUTS = Theme(
 WAITS = Theme(
     _waiting_jobs,
     {"correct_input": 6, "manual": 3, "several_dates": 1, "backfill": 3, "resume": 2, "hold": 1},
-    started=("report", "report", "audit", "orders", "extract"),
+    started=("report", "report", "orders", "extract"),
     backfilled=("extract", "orders", "totals", "totals", "close"),
     backfill_periods=((-1, 90), (-4, DAY_SECONDS + 30), (-3, 2 * DAY_SECONDS + 60)),
 )
 WORKFLOWS = Theme(
     _workflow_jobs,
-    {"manual": 2, "resume": 6, "rerun": 1, "backfill": 1, "hold": 1},
+    {"manual": 2, "repair": 5, "resume": 2, "rerun": 1, "backfill": 1, "hold": 1},
     started=("prepare", "export", "fetch"),
     backfilled=("export",),
 )

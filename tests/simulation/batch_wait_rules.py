@@ -19,6 +19,8 @@ from tests.simulation.batch_launches import LAUNCH_SECONDS, Evidence, Launch
 
 _FILE_SECONDS = 13
 """Two checks that are five seconds apart, and the report."""
+_LATE_WAIT_SECONDS = 30 + STEADY_SECONDS
+"""A wait that begins after its limit still has the time to find what is there."""
 
 
 def check_wait(seen: Evidence, launch: Launch, run: BatchRun) -> None:
@@ -42,7 +44,9 @@ def _check_durations(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, waits = launch.job, seen.history.waits.get(run.id, {})
     for began, ended in waits.items():
         deadline = (run.nominal_time if launch.is_scheduled else began) + job.wait_seconds
-        is_limited = seen.is_prompt(max(deadline, began), ended, 4)
+        if began >= deadline - SKEW_SECONDS:
+            deadline = began + _LATE_WAIT_SECONDS
+        is_limited = seen.is_prompt(deadline, ended, 4)
         seen.require(is_limited, "a wait ends at its limit", run)
         if not job.takes_new_files:
             _check_not_late(seen, job, run, began, ended)
@@ -136,11 +140,14 @@ def check_warnings(seen: Evidence, job: BatchJob) -> None:
     """Saving must warn if a scheduled run's wait expires before the awaited date can be complete."""
     if not job.awaited_job or job.awaits_previous:
         return
+    upstream = seen.history.with_upstream(job.awaited_job)
+    if any(it.has_blackouts for it in (job, *upstream)):  # they take away scheduled times
+        return
     if any(
-        later > time + job.wait_seconds and upstream.zone.date_at(later) == job.zone.date_at(time)
+        later > time + job.wait_seconds and it.zone.date_at(later) == job.zone.date_at(time)
         for time in job.times
-        for upstream in seen.history.with_upstream(job.awaited_job)
-        for later in upstream.times
+        for it in upstream
+        for later in it.times
     ):
         warns = any(job.awaited_job in it for it in seen.history.warnings[job.name])
         seen.require(warns, "saving warns about a hopeless wait", job.name)

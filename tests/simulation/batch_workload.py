@@ -43,7 +43,10 @@ class BatchUsers(Users):
             )
 
     async def _resume(self) -> None:
-        for run in self._one_of(await self._runs("failed", "killed", "missed", "lost", "skipped")):
+        await self._resume_one_of(await self._runs("failed", "killed", "missed", "lost", "skipped"))
+
+    async def _resume_one_of(self, runs: list[RunView]) -> None:
+        for run in self._one_of(runs):
             await self._follow(
                 self._about("resume", run), lambda it, run=run: it.reruns.resume(USER, run.id)
             )
@@ -69,6 +72,7 @@ class BatchUsers(Users):
         job = self._rng.choice(list(self._history.jobs.values()))
         fields = revision_fields(job, self._rng.randrange(len(job.paces)))
         fields["description"] = f"edit {next(self._numbers)}"
+        self._history.requests.append(BatchRequest("edit", job.name, self._world.time))
         with suppress(Conflict, VersionChanged):  # another user was faster
             await self._retry(lambda it: it.jobs.patch(USER, job.name, fields))
 
