@@ -59,7 +59,7 @@ def _ending(run: Run) -> Ending:
         rerun_of=run.rerun_of,
         business_date=run.business_date,
         created=seconds(run.decided_at),
-        wait_ended=None,
+        wait_ended=seconds(run.wait.ended_at) if run.wait and run.wait.ended_at else None,
         node="" if run.item else run.target,
         item=run.item,
         file="".join(it.met_by for it in files),

@@ -139,10 +139,18 @@ def task_of(history: FailureHistory, run: Ending) -> Task:
         request=request,
         value=_value(history, run, request),
         file=_file(history, run),
-        day=given_day or business_date(first.nominal_time),
+        day=given_day or _day(history, first),
         is_awaited=any(it.awaited_job == job.name for it in history.jobs.values()),
         is_repair=_is_repair(history, run),
     )
+
+
+def _day(history: FailureHistory, first: Ending) -> date:
+    """The date of an `@after-end` run advances until it has its file. A retry keeps it."""
+    if not history.jobs[first.job].after_end_seconds:
+        return business_date(first.nominal_time)
+    starts = [it.began for it in history.executions if it.run_id == first.id]
+    return business_date(min([first.wait_ended or first.ended, *starts]))
 
 
 def _is_repair(history: FailureHistory, run: Ending) -> bool:
