@@ -3,6 +3,7 @@
 import ast
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -101,16 +102,21 @@ def test_a_seed_always_gives_the_same_report():
     assert run_seed(0) == run_seed(0)
 
 
+def imports_of(module: str) -> Iterator[str]:
+    path = Path(__file__).with_name(module.removeprefix("tests.simulation.") + ".py")
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.ImportFrom):
+            yield node.module
+        elif isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+
+
 def test_the_checkers_do_not_import_the_product():
-    own = {"workflow_checker", "workflow_steps", "workflow_history"}
-    own |= {"batch_checker", "batch_launches", "batch_history", "batch_days"}
-    own |= {"batch_group_rules", "batch_wait_rules"}
-    own |= {"failure_checker", "failure_work", "failure_history"}
-    imported = set()
-    for name in own:
-        for node in ast.walk(ast.parse(Path(__file__).with_name(f"{name}.py").read_text())):
-            if isinstance(node, ast.ImportFrom):
-                imported.add(node.module.removeprefix("tests.simulation.").partition(".")[0])
-            elif isinstance(node, ast.Import):
-                imported.update(alias.name.partition(".")[0] for alias in node.names)
-    assert imported - own <= sys.stdlib_module_names
+    """Not even through another module of the simulation."""
+    own = [f"tests.simulation.{it}_checker" for it in ("workflow", "batch", "failure")]
+    for module in own:  # grows with each module that is found
+        for name in imports_of(module):
+            if not name.startswith("tests.simulation."):
+                assert name.partition(".")[0] in sys.stdlib_module_names, f"{module} imports {name}"
+            elif name not in own:
+                own.append(name)
