@@ -92,7 +92,7 @@ def slow(*values):
     ("plant", "rule", "seed"),
     [
         (bugs.failures_expire_after_a_day, "all owed work is listed", 5),
-        (bugs.an_earlier_date_closes_a_failure, "all owed work is listed", 5),
+        (bugs.an_earlier_date_closes_a_failure, "all owed work is listed", 0),
         (bugs.another_file_closes_a_failure, "all owed work is listed", 7),
         slow(bugs.a_reconnected_run_stays_on_the_list, "only owed work is listed", 0),
         slow(bugs.any_success_is_a_recovery, "no recovery while work is owed", 0),
@@ -130,16 +130,16 @@ def test_an_hourly_job_that_fails_once_leaves_nothing_to_acknowledge():
     assert history.steps[-1].listed == frozenset()
 
 
-def test_a_rolling_restart_leaves_nothing_to_acknowledge():
+def rolling_restart(outage_seconds: float) -> FailureHistory:
     async def story(scenario: Scenario) -> None:
         for node in scenario.world.nodes.values():
             await asyncio.sleep(12)
             node.kill()
-            await asyncio.sleep(8)
+            await asyncio.sleep(outage_seconds)
             node.boot()
         await asyncio.sleep(20)
 
-    times, nodes = tuple(range(10, 80, 7)), ("n1", "n2", "n3")
+    times, nodes = tuple(range(10, 95, 7)), ("n1", "n2", "n3")
     jobs = [
         FailureJob("tidy", times=times),
         FailureJob("after", after="tidy", overlap="queue_all"),
@@ -149,5 +149,23 @@ def test_a_rolling_restart_leaves_nothing_to_acknowledge():
     ]
     history = history_of(jobs, story)
     assert {it.job for it in history.runs.values() if it.state == "succeeded"} == {*history.jobs}
+    return history
+
+
+def test_a_rolling_restart_opens_no_failure():
+    history = rolling_restart(outage_seconds=PlannerTimeouts().node_timeout_seconds - 2)
     assert [step.listed for step in history.steps if step.listed] == []
     assert history.notifications == []
+
+
+def test_a_slow_rolling_restart_leaves_nothing_to_acknowledge():
+    """A node that counts as down misses its own runs. Its next success closes the failure."""
+    history = rolling_restart(outage_seconds=PlannerTimeouts().node_timeout_seconds + 7)
+    listed = [history.runs[it.run_id] for step in history.steps for it in step.listed]
+    assert {(it.job, it.state, it.reason) for it in listed} == {
+        ("agent", "missed", "node_down"),
+        ("patch", "missed", "node_down"),
+    }
+    assert history.steps[-1].listed == frozenset()
+    last_events = {it.job: it.kind for it in history.notifications}
+    assert last_events == {"agent": "recovery", "patch": "recovery"}

@@ -85,7 +85,7 @@ def test_succeeded_means_done_under_200_seeds():
         (bugs.workflow_succeeds_with_steps_missing, "false-workflow", 0),
         (bugs.backfill_steps_are_skipped_as_overlap, "dropped-step", 3),
         (bugs.held_lock_skips_scheduled_run, "starved", 0),
-        (bugs.rerun_loses_upstream_outputs, "wrong-repeat", 0),
+        (bugs.rerun_loses_upstream_outputs, "wrong-repeat", 2),
         (bugs.reused_key_returns_other_request, "false-webhook", 2),
         (bugs.locks_are_ignored, "shared-lock", 0),
         (bugs.dropped_request_is_not_notified, "dropped-request", 0),
