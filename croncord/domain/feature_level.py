@@ -152,6 +152,8 @@ _Marked = tuple[str, Any, _Marks]
 
 def needed_level(value: object) -> int:
     """Return the lowest feature level at which a command or value can be committed."""
+    if isinstance(value, dict):
+        value = tuple(value.values())
     if isinstance(value, tuple):
         return max(map(needed_level, value), default=1)
     kind: type = type(value)
@@ -208,7 +210,7 @@ def _marks(kind: inspect.Type) -> _Marks:
 
 
 def structs_in(kind: inspect.Type) -> list[type]:
-    """Return the struct types that a field of this type may hold, directly or in a tuple."""
+    """Return the struct types that a field of this type may hold, also in a tuple or dict."""
     match kind:
         case inspect.StructType():
             return [kind.cls]
@@ -218,4 +220,6 @@ def structs_in(kind: inspect.Type) -> list[type]:
             return [cls for item in kind.types for cls in structs_in(item)]
         case inspect.VarTupleType():
             return structs_in(kind.item_type)
+        case inspect.DictType():
+            return structs_in(kind.value_type)
     return []

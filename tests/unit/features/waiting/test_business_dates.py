@@ -46,7 +46,7 @@ def test_the_date_changes_once_also_across_clock_changes(zone, starts_at, day, i
     assert found == [day - DAY] * 200 + [day] * 200
 
 
-@pytest.mark.parametrize("text", ["", "24:00", "5", "05:00:00", "05:00\n"])
+@pytest.mark.parametrize("text", ["", "24:00", "5", "05:00:30", "05:00\n"])
 async def test_an_invalid_start_of_day_is_refused(backend, text):
     with pytest.raises(Invalid, match="day_starts_at"):
         await backend.job("a", day_starts_at=text)

@@ -9,6 +9,7 @@ import pytest
 
 from croncord.domain.feature_level import LEVEL, drop_unset, needed_level, since
 from croncord.domain.model import JobSpec, Value
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import StoreError
 from croncord.raft import journal as journals
 from croncord.raft.engine.pysyncobj_base import Halted
@@ -30,6 +31,7 @@ from croncord.state.commands import AnyCommand
 from croncord.state.jobs import PutJob
 from croncord.state.saved_views import PutView
 from croncord.state.snapshot import StateCopy
+from croncord.state.waiting.date_results import DateResult, Ended
 from tests.recording.formats_of_release import formats
 from tests.support.builders import NOON, Cluster, node
 from tests.support.raft_endpoints import SECRET, End, turn_until
@@ -86,6 +88,11 @@ def test_unset_fields_with_mutable_defaults_are_left_out_of_json():
     assert fields["notes"] == ["a"]
 
 
+def test_the_level_check_enters_dictionaries():
+    ended = Ended(run="r", state=RunState.MISSED, reason=Reason.FILE_REPLACED)
+    assert needed_level(DateResult(problems={"n1": ended})) == 5
+
+
 def struct_types(kind):
     """Yield every struct type that a type contains, at any depth."""
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
@@ -115,7 +122,7 @@ def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_d
         for outer, (kind, *_) in described.items()
         if path.startswith(f"{outer}.")
         if described[".".join(path.split(".")[:2])][2] < level  # else the command's field is marked
-        if any(container in kind for container in ("dict(", "list(", "set("))
+        if any(container in kind for container in ("list(", "set("))
     ]
     assert hidden == []
 
