@@ -140,6 +140,12 @@ class ReplicatedState(Protocol):
     def subscribe(self, listener: Callable[..., None]) -> Callable[[], None]:
         """Call the listener after each change. Return an unsubscribe function."""
 
+    def on_restored(self, listener: Callable[[], None], /) -> Callable[[], None]:
+        """Call the listener when a snapshot replaces the state. Return an unsubscribe function.
+
+        This node never sees the run records that the skipped commands finalized.
+        """
+
 
 class Replica(ReplicatedState, Protocol):
     """A member's full copy of the replicated state."""
@@ -169,12 +175,6 @@ class Replica(ReplicatedState, Protocol):
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
         """Call the listener for each applied command. Return an unsubscribe function."""
-
-    def on_restored(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call the listener when a snapshot replaces the state. Return an unsubscribe function.
-
-        This node never sees the run records that the skipped commands finalized.
-        """
 
     def set_follow_up_planner(self, what_follows: FollowUpPlanner) -> None:
         """Commit a run request's follow-up commands together with it, saving a round trip.

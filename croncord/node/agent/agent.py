@@ -165,6 +165,7 @@ class Agent:
         """Manage this node's runs until cancelled. Scripts keep running after that."""
         self._spawn(self._results.run())
         unsubscribe = self._replica.subscribe(lambda *_: self._wakeup.set())
+        ignore_snapshots = self._replica.on_restored(self._wakeup.set)
         try:
             for key in await self._runner.start():
                 self._launched.add(key)
@@ -176,6 +177,7 @@ class Agent:
                 await self._wakeup.wait()
         finally:
             unsubscribe()
+            ignore_snapshots()
             tasks = {*self._tasks.values(), *self._background}
             for task in tasks:
                 task.cancel()

@@ -172,6 +172,10 @@ class Attachment:
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
+    def on_restored(self, _listener: Callable[[], None], /) -> Callable[[], None]:
+        """Do nothing, because a worker receives no snapshots."""
+        return lambda: None
+
     async def _ask(self, question: WorkerRequest, kind: type[T]) -> T:
         """Send a request to the member, waiting briefly for a connection if there is none."""
         with suppress(TimeoutError):

@@ -54,6 +54,19 @@ async def test_an_end_is_told_as_it_was(world, play, spec, state, reason):
     assert run.detail == play.start_error
 
 
+async def test_a_run_that_arrives_in_a_snapshot_is_started(world, monkeypatch):
+    applier = world.replica._applier
+    await world.pass_time(1)
+    with monkeypatch.context() as without_commands:
+        without_commands.setattr(applier, "_listeners", [])
+        run_id = await world.trigger()
+    await world.pass_time(1)
+    assert world.machine.starts == []
+    applier.restore(world.replica.status().applied_index, (applier.state, applier._requests))
+    await world.pass_time(3)
+    assert world.run(run_id).state is RunState.SUCCEEDED
+
+
 async def test_a_run_of_another_node_is_left_alone(world):
     run_id = await world.trigger(node="n2")
     await world.pass_time(5)
