@@ -19,7 +19,7 @@ from tests.simulation.batch_history import (
     BatchJob,
     BatchRun,
 )
-from tests.simulation.batch_hold_rules import PAUSES, check_holds
+from tests.simulation.batch_hold_rules import HOLDS, check_holds
 from tests.simulation.batch_launches import Evidence, Launch
 from tests.simulation.batch_wait_rules import (
     check_new_files,
@@ -99,7 +99,7 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
         return
     if run.state == "failed":
         seen.require({FAILURE, NO_RETRY} & {*codes[-1:]}, "a failure matches its exit code", run)
-    if run.state == "missed" and run.reason not in ("wait_expired", *PAUSES) and not job.locks:
+    if run.state == "missed" and run.reason not in ("wait_expired", *HOLDS) and not job.locks:
         had_fault = seen.history.healthy_seconds(run.ended - 30, run.ended) < 29
         seen.require(had_fault or job.needs_containers, "waiting is no misfire", run)
     seen.require(not SUCCESS_REASONS.keys() & codes[:-1], "finished work is not repeated", run)
@@ -210,13 +210,21 @@ def _same_step(seen: Evidence, launch: Launch) -> list[Launch]:
 
 def _was_superseded(seen: Evidence, launch: Launch) -> bool:
     """Whether this step or an earlier one was repeated before the cluster knew its result."""
+    names = {it.name for it in seen.history.with_upstream(launch.job.name)}
+    steps = (it for name in names for it in seen.launches[name])
+    own = [it for it in steps if it.first.workflow == launch.first.workflow]
+    # The launches that it follows are the newest of their jobs that it could have known.
+    inputs = {it.job.name: it for it in own if it.first.created <= launch.first.created}
     step = launch
     while step is not None:
-        later = (it.first.created for it in _same_step(seen, step))
-        if any(it > step.first.created and seen.is_prompt(launch.ended, it, 0) for it in later):
-            return True
+        inputs[step.job.name] = step
         step = seen.launch_of.get(step.first.upstream)
-    return False
+    later = (
+        it.first.created
+        for it in own
+        if it.job.name in inputs and it.first.created > inputs[it.job.name].first.created
+    )
+    return any(seen.is_prompt(launch.ended, it, 0) for it in later)
 
 
 def _is_done(launch: Launch, time: float) -> bool:

@@ -103,7 +103,7 @@ class BatchJob:
 
 @dataclass
 class BatchRequest(Request):
-    """Further kinds are `release`, `kill_group` and `edit`."""
+    """Further kinds are `release`, `kill_group`, `edit` and `freeze`."""
 
     business_date: date | None = None
     waits: bool = True

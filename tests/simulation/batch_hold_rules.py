@@ -3,7 +3,7 @@
 from tests.simulation.batch_history import SKEW_SECONDS, BatchJob, BatchRun, Hold
 from tests.simulation.batch_launches import LAUNCH_SECONDS, Evidence, Launch
 
-PAUSES = ("paused", "cluster_paused")
+HOLDS = ("paused", "cluster_paused", "calendar")
 _PLANNED_AHEAD_SECONDS = 1 + SKEW_SECONDS
 
 
@@ -12,15 +12,13 @@ def check_holds(seen: Evidence, launch: Launch) -> None:
         for hold in holds:
             _check_hold(seen, launch, kind, hold)
     for run in launch.runs:
-        if run.state == "skipped" and run.reason in (*PAUSES, "calendar"):
+        if run.state == "skipped" and run.reason in HOLDS:
             _check_skip(seen, launch, run)
         if run.state == "missed" and run.reason == "wait_expired":
             seen.require(_is_listed_or_done(seen, launch.job, run), "an expiry stays open", run)
-        if run.state == "missed" and run.reason in PAUSES:
-            edits = (it for it in seen.history.requests if it.kind == "edit" and it.job == run.job)
-            was_edited = any(it.sent <= run.ended + SKEW_SECONDS for it in edits)
-            is_reported = was_edited and _is_listed_or_done(seen, launch.job, run)
-            seen.require(is_reported, "only an edit ends a held run", run)
+        if run.state == "missed" and run.reason in HOLDS:
+            is_reported = _is_listed_or_done(seen, launch.job, run)
+            seen.require(is_reported and _cannot_continue(seen, run), "a held run continues", run)
 
 
 def pauses_of(seen: Evidence, launch: Launch) -> list[Hold]:
@@ -68,6 +66,13 @@ def _check_skip(seen: Evidence, launch: Launch, run: BatchRun) -> None:
         for time in times
     )
     seen.require(is_new and not launch.processes, f"a {kind} discards no run", run)
+
+
+def _cannot_continue(seen: Evidence, run: BatchRun) -> bool:
+    """Whether a user has edited the job, or has declared a blackout beyond its end date."""
+    kind = "freeze" if run.reason == "calendar" else "edit"
+    requests = (it for it in seen.history.requests if it.kind == kind and it.job in ("", run.job))
+    return any(it.sent <= run.ended + SKEW_SECONDS for it in requests)
 
 
 def _is_listed_or_done(seen: Evidence, job: BatchJob, run: BatchRun) -> bool:

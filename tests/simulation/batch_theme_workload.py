@@ -125,6 +125,7 @@ class ThemeUsers(BatchUsers):
             self._save_periods(FREEZE, (0, DAY_SECONDS)),
             self._save_periods(FREEZE, _LATER),
         )
+        self._history.requests.append(BatchRequest("freeze", "", self._world.time))
         await self._keep(self._history.blackouts, "", begin, end)
 
     async def _keep(self, holds: list[Hold], name: str, begin: Operation, end: Operation) -> None:

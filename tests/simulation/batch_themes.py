@@ -106,6 +106,7 @@ def _rollout_jobs(rng: random.Random) -> list[BatchJob]:
     return [
         job("patch", slow, slow, nodes=_NODES, times=(12, 80), exit_codes=(0,) * 7 + (NOTHING,)),
         BatchJob("verify", after="patch", has_blackouts=True),
+        BatchJob("revert", after="patch", after_on="failure"),
         job("scan", Pace(batch=2), Pace(), nodes=_NODES, times=(35, 70), needs_containers=True),
         job(
             "sync",
@@ -139,10 +140,15 @@ def _waiting_jobs(rng: random.Random) -> list[BatchJob]:
     queued = {"locks": ("db",)}
     return [
         job("extract", times=(11, 26, 95), exit_codes=(0,) * 5 + (FAILURE,), slowness=2),
-        job("load", after="extract", exit_codes=(0,) * 7 + (FAILURE,)),
+        job(
+            "load",
+            after="extract",
+            exit_codes=(0,) * 9 + (FAILURE,),
+            items=rng.choice([(), ("a", "b")]),
+        ),
         job("report", times=(12, 28, 60), awaited_job="load", **queued, **_limit(rng)),
-        job("rates", times=(10, 15, 20, 36), exit_codes=(0, 0, FAILURE)),
-        job("audit", times=(13, 50), awaited_job="rates", **_limit(rng)),
+        BatchJob("rates", times=(8, 13, 18, 23, 36), exit_codes=(0, 0, FAILURE)),
+        BatchJob("audit", times=(13, 50), awaited_job="rates", **_limit(rng)),
         job("orders", times=(20, 40, 60), awaited_file=DATED_FILE, **queued, **_limit(rng)),
         job(
             "totals",
@@ -165,8 +171,13 @@ def _workflow_jobs(rng: random.Random) -> list[BatchJob]:
     tolerant = {"paces": (Pace(batch=2),) * 2, "max_failures": 1}
     often_failing = (0, 0, FAILURE)
     return [
-        job("prepare", times=(12, 30, 48, 66), most_items=2, exit_codes=(0,) * 9 + (NOTHING,)),
-        job("orders", after="prepare", exit_codes=(0,) * 5 + (NOTHING, FAILURE)),
+        job(
+            "prepare",
+            times=(12, 27, 42, 57, 72, 87),
+            most_items=2,
+            exit_codes=(0,) * 9 + (NOTHING,),
+        ),
+        job("orders", after="prepare", exit_codes=(0,) * 5 + (NOTHING, NOTHING, FAILURE)),
         job("refunds", after="prepare", takes_items=True, exit_codes=often_failing, **tolerant),
         job("merge", after="refunds"),
         job("unmount", after="merge", after_on="always"),

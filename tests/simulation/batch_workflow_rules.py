@@ -58,7 +58,7 @@ def _check_step(
     if not _starts(job, before):
         rule = f"no step after {_omitted(before).result}"
         seen.require(not any(it.processes for it in own), rule, subject)
-        if job.joined and results == {"work", "gate"}:
+        if job.joined and _omitted(before).result == "gate" and _last_work([], before):
             summary = seen.history.summaries[workflow]
             seen.require(job.name in summary, "a workflow names the steps behind a gate", summary)
         return
