@@ -123,7 +123,7 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     yield _quorum(cluster)
     yield _spare(cluster)
     if cluster.paused:
-        summary = "the cluster is paused: scheduled runs are skipped"
+        summary = "the cluster is paused: scheduled runs are skipped, and pending ones held"
         yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
     for check, run_check, ok_message in (
         (

@@ -479,7 +479,7 @@ PAUSE_JOB = Operation(
     "POST /api/v1/jobs/{job}/pause",
     JobRef,
     JobAnswer,
-    "Pause a job. Its scheduled runs are skipped until you resume it",
+    "Pause a job. Until you resume it, pending runs are held and due times skipped",
     role="operator",
     is_idempotent=True,
 )

@@ -64,7 +64,7 @@ REASONS = MappingProxyType(
         "queue_full": "too many runs were already queued",
         "replaced": "replaced by a newer run",
         "late": "too late to start under the misfire policy",
-        "no_target": "no node matched the job's target",
+        "no_target": "no node in the job's target could run it",
         "no_capacity": "all matching nodes were at capacity",
         "node_down": "the node was unavailable",
         "node_left": "the ephemeral worker left the cluster",
@@ -92,6 +92,15 @@ TRIGGERS = MappingProxyType(
         "every_node": "on every node",
         "elsewhere": "externally",
         "trial": "as a test run",
+    }
+)
+
+_HOLDS = MappingProxyType(
+    {
+        "paused": "held until the job is resumed",
+        "cluster_paused": "held until the cluster is resumed",
+        "calendar": "held until the job's calendars allow it",
+        "rollout_held": "held while a node that the rollout has changed is down",
     }
 )
 
@@ -134,6 +143,11 @@ def extent(state: str, summary: str) -> str:
 def reason_words(reason: str | None) -> str:
     """Return a reason as a lowercase clause; empty for None."""
     return REASONS.get(reason, reason.replace("_", " ")) if reason else ""
+
+
+def hold_words(run: RunView) -> str:
+    """Return why a run is held, as a lowercase clause; empty if it is not."""
+    return _HOLDS.get(run.reason or "", "") if run.state == "pending" else ""
 
 
 def instant(text: str | datetime | None) -> datetime | None:

@@ -10,6 +10,7 @@ from croncord.cli.jobs.checks import check_changes
 from croncord.cli.jobs.edit import print_saved
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.selection import selected_jobs
+from croncord.cli.output import echo
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
 from croncord.jobfiles.plan import JobChange, in_saving_order
@@ -28,8 +29,8 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     add_override_option(delete)
     delete.add_argument("--kill", action="store_true", help="also kill the jobs' active runs")
     for name, about in (
-        ("pause", "their scheduled runs are skipped until you resume them"),
-        ("resume", "they run on their schedules again"),
+        ("pause", "pending runs are held and due times skipped until you resume them"),
+        ("resume", "held runs continue, and they run on their schedules again"),
     ):
         example = f"croncord job {name} backup report\ncroncord job {name} --with-tag billing"
         add_bulk_options(
@@ -45,6 +46,10 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
     if not is_bulk(args):
         reply = await client.call(operation, ops.JobRef(job=args.jobs[0]))
         await print_saved(client, reply, done.capitalize(), as_json=args.json)
+        if reply.value.running and not pauses and not args.json:
+            echo(
+                f"It has {fmt.plural(reply.value.running, 'active run')}, including any that the pause held."
+            )
         return 0
 
     async def perform(item: Item) -> str:
@@ -53,6 +58,9 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
 
     jobs = await selected_jobs(client, args)
     items = [Item(job, "unchanged") if job["paused"] == pauses else Item(job) for job in jobs]
+    for item in items:
+        if active := item.job["running"]:
+            item.detail = f"has {fmt.plural(active, 'running or held run')}"
     return await run_bulk(args, items, perform, confirm="never")
 
 

@@ -49,6 +49,12 @@ def counts_as_failure(run: Run) -> bool:
     return member_result(run) == "failed" or bool(run.turn and run.turn.expects_node)
 
 
+def has_changed_node(run: Run) -> bool:
+    """Whether a finished member's script may have done work on its node of an every-node job."""
+    has_worked = run.claimed_at is not None and member_result(run) != "nothing"
+    return run.is_node_of_group and (has_worked or bool(run.attempts))
+
+
 class Tally(Value, frozen=True, kw_only=True):
     """The results of a group's finished members."""
 

@@ -276,7 +276,11 @@ async def kill_run(call: Call[args.KillRun]) -> Json:
     return _run_details(call, await call.services.runs.kill(call.caller, request))
 
 
-@_tool("run", args.JobRef, "Pause a job. Its scheduled runs are skipped until it is resumed.")
+@_tool(
+    "run",
+    args.JobRef,
+    "Pause a job. Until it is resumed, pending runs are held and due times skipped.",
+)
 async def pause_job(call: Call[args.JobRef]) -> Json:
     return pick(await call.services.jobs.pause(call.caller, call.input.job), _JOB_ROW)
 

@@ -41,7 +41,7 @@ _OWN_CONTAINER: Final = _Cause(
 
 
 class JobChecksService:
-    """Finds the jobs that lack nodes or users, or start their own containers."""
+    """Finds the jobs that lack nodes or users, have a held rollout, or start their own containers."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -52,9 +52,15 @@ class JobChecksService:
         state = await self._state_client.read(stale=bool(given.stale))
         admission = Admission.from_reports(state, self._state_client.node_reports())
         names: dict[_Cause, list[str]] = {}
+        firsts = (next(iter(runs.values())) for runs in state.held_by_leader.values())
+        held = {it.job_id: it.detail for it in firsts if it.reason is Reason.ROLLOUT_HELD}
         async for job in paced(seen_jobs(state, caller)):
             for cause in _causes(job, Requirements.of(state, job), admission):
                 names.setdefault(cause, []).append(job.name)
+            if job.id in held:
+                names.setdefault(
+                    _Cause("rollouts", f"the rollout is held: {held[job.id]}"), []
+                ).append(job.name)
         commonest = sorted(names, key=lambda cause: -len(names[cause]))[:_CAUSES_SHOWN]
         return JobChecksView(items=[_warning(cause, names[cause]) for cause in commonest])
 

@@ -1,6 +1,7 @@
 """Warnings about a job definition that is valid but will probably not do what its author expects."""
 
 import re
+import shlex
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import islice
@@ -40,7 +41,7 @@ from croncord.service.jobs.wait_warnings import (
 )
 from croncord.service.lookup import may_use_secret
 from croncord.state.runs.after_end import has_scheduled_run
-from croncord.state.runs.holds import fields_in_conflict, follows_edits, runs_to_update
+from croncord.state.runs.holds import EDITED, fields_in_conflict, follows_edits, runs_to_update
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
@@ -258,6 +259,12 @@ class JobWarnings:
             yield (
                 f"The pause holds {plural(len(runs), 'run')}, which will continue when you resume the "
                 "job. To cancel a run instead, kill it."
+            )
+        ended = {it.id for it in self._state.recent.get(old.id, ()) if it.detail.endswith(EDITED)}
+        if ended and any(it.run.id in ended for it in self._state.failures.of_job(old.id)):
+            yield (
+                "An edit has ended runs that a pause held. To repeat them with the new definition, "
+                f"run `croncord failure rerun --job {shlex.quote(old.name)}`."
             )
 
     def _first_steps(self, name: str) -> frozenset[str]:

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.runs.group_verdict import member_result, tally_of
+from croncord.domain.runs.group_verdict import has_changed_node, member_result, tally_of
 from croncord.domain.runs.outcome import counted_runs, current_runs
 from croncord.domain.runs.record import Handover, Run
 from croncord.domain.runs.status import status
@@ -50,7 +50,11 @@ class GroupHistory:
             first = replace(first, fire_dependents=self._rows[0].fire_dependents)
         elif tally_of(current).verdict == "tolerated":  # the dependent jobs have started already
             first = replace(first, fire_dependents=False)
-        return first, _repetition(current, first, undone)
+        repetition = _repetition(current, first, undone)
+        if state.has(Rule.ROLLOUT_EVIDENCE):
+            changed = {it.target for it in self._rows if has_changed_node(it)}
+            repetition = replace(repetition, changed_nodes=tuple(sorted(changed)))
+        return first, repetition
 
     def to_rerun(self) -> tuple[Run, GroupRepetition]:
         """Select only this member. Raises Conflict."""

@@ -90,6 +90,19 @@ def changed_nodes(state: ClusterState, member: Run) -> list[str]:
     ]
 
 
+def restart_canaries(state: ClusterState, group_id: str) -> None:
+    """Make a group that gets a new script prove it with canaries before its other members start."""
+    group, members = GROUPS.of(state).get(group_id), state.group_index.members.get(group_id)
+    if group is None or members is None or not group.first:
+        return
+    GROUPS.of(state)[group_id] = replace(group, passed_canaries=0)
+    for run in state.in_order(members.with_turn.values()):
+        if run.id in members.pending:
+            state.put_run(replace(run, turn=None))
+        elif run.turn is not None:  # it runs the old script
+            state.put_run(replace(run, turn=replace(run.turn, is_canary=False)))
+
+
 def with_node_expected(state: ClusterState, run: Run) -> Run:
     """Count a member that missed its node as a failure, unless a user removed or relabeled it."""
     if run.turn is None or member_result(run) != "absent" or not state.has(Rule.ROLLOUT_EVIDENCE):

@@ -1,8 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Repeats members of a finished run group, under the current version of its job."""
 
+from typing import Annotated
+
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.runs.group_verdict import Tally
 from croncord.domain.runs.record import Handover, Run, run_id
 from croncord.state.command import Part
@@ -33,13 +36,17 @@ class GroupRepetition(Part, frozen=True, kw_only=True):
     """What those members pass on, each with its position."""
     failed: tuple[int, ...] = ()
     """The positions of the repeated members whose last execution failed or was killed."""
+    changed_nodes: Annotated[tuple[str, ...], since(5)] = ()
+    """See `Group.changed_nodes`."""
 
 
 def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -> list[Run]:
     """Return the new members, given the admitted first one. The canary applies again."""
     kept, others = repetition.kept, repetition.others
     size = kept.total + 1 + len(others)
-    GROUPS.of(state)[first.group] = replace(new_group(state, first), size=size, tally=kept)
+    GROUPS.of(state)[first.group] = replace(
+        new_group(state, first), size=size, tally=kept, changed_nodes=repetition.changed_nodes
+    )
     for index, handover in repetition.handovers:
         store_handover(state, first.group, index, handover)
     members, failed = [first, *(_like(first, it) for it in others)], set(repetition.failed)

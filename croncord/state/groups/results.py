@@ -14,7 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.runs.group_verdict import counts_as_failure, member_result
+from croncord.domain.runs.group_verdict import counts_as_failure, has_changed_node, member_result
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import MEMBER_RESULTS_WORST_FIRST
@@ -114,8 +114,7 @@ def _with_evidence(state: ClusterState, group: Group, run: Run) -> Group:
     has_passed = result == "succeeded" or (result == "nothing" and not needs_work)
     if has_passed and run.turn and run.turn.is_canary:
         group = replace(group, passed_canaries=group.passed_canaries + 1)
-    has_worked = bool(run.attempts) or (run.claimed_at is not None and result != "nothing")
-    if needs_work and has_worked and run.is_node_of_group:
+    if needs_work and has_changed_node(run):
         group = replace(group, changed_nodes=(*group.changed_nodes, run.target))
     return group
 

@@ -17,11 +17,19 @@ from croncord.domain.runs.record import Run
 from croncord.state.command import Command
 from croncord.state.failures.auto_pause import count_result
 from croncord.state.failures.recording import record_group, record_run
+from croncord.state.groups.group import restart_canaries
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
 from croncord.state.runs.after_end import start_delay, update_next_due
-from croncord.state.runs.holds import fields_in_conflict, follow_pauses, pause_of
+from croncord.state.runs.holds import (
+    CODE,
+    EDITED,
+    changed_fields,
+    fields_in_conflict,
+    follow_pauses,
+    pause_of,
+)
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState
@@ -177,15 +185,20 @@ def update_held_runs(
 ) -> list[Run]:
     """Give the runs from `runs_to_update` the job's new version, or end them if it does not fit."""
     rows: list[Run] = []
+    unproven: set[str] = set()
     for run in filter(None, map(state.open_runs.get, run_ids)):
         if names := fields_in_conflict(state, run, job.spec):
-            detail = f"{', '.join(names)} changed during the pause"
+            detail = f"{', '.join(names)} {EDITED}"
             pause = pause_of(state, run) or Reason.PAUSED  # the edit may have resumed the job
             ended = not_launched(run, RunState.MISSED, pause, command, detail)
             rows += end_run(state, ended, command)
         else:
+            if changed_fields(state, run, job.spec, CODE):
+                unproven.add(run.group)
             state.put_run(with_version(run, job))
             state.prune_versions(job.id)
+    for group_id in sorted(unproven):
+        restart_canaries(state, group_id)
     return rows
 
 

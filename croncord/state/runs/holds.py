@@ -30,6 +30,9 @@ _SHAPE: Final = (
     "approve_in_workflow",
 )
 """The fields that were applied when a run was created."""
+CODE: Final = ("script", "container")
+EDITED: Final = "changed during the pause"
+"""The end of the detail of a held run that an edit has ended."""
 
 
 def pause_of(state: ClusterState, run: Run) -> Reason | None:
@@ -98,9 +101,14 @@ def runs_to_update(state: ClusterState, old: Job | None, spec: JobSpec) -> list[
 
 def fields_in_conflict(state: ClusterState, run: Run, spec: JobSpec) -> list[str]:
     """Return the changed fields that keep a held run from continuing with a new definition."""
-    own = state.job_version(run.job_id, run.job_version)
     # One record cannot name two scripts for its attempts.
-    names = (*_SHAPE, "script", "container") if run.attempts or run.claimed_at else _SHAPE
+    names = (*_SHAPE, *CODE) if run.attempts or run.claimed_at else _SHAPE
+    return changed_fields(state, run, spec, names)
+
+
+def changed_fields(state: ClusterState, run: Run, spec: JobSpec, names: Iterable[str]) -> list[str]:
+    """Return those of the fields in which a definition differs from the run's own."""
+    own = state.job_version(run.job_id, run.job_version)
     return [it for it in names if own and getattr(own.spec, it) != getattr(spec, it)]
 
 

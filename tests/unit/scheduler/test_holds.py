@@ -194,6 +194,23 @@ def test_held_runs_get_the_script_that_was_fixed_during_the_pause(pause):
     assert (run.item, run.script_sha256) == ("b", script_sha256("fixed\n"))
 
 
+@pytest.mark.parametrize("has_passed", [True, False])
+def test_a_script_that_was_changed_during_the_pause_needs_a_new_canary(pause, has_passed):
+    cluster = Cluster()
+    cluster.add_job(schedule=ONCE, **ITEMS | {"rollout": Rollout(first=1)})
+    (first,) = started(cluster, 60)
+    pause(cluster, paused=True)
+    if has_passed:
+        cluster.finish(first)
+    edit(cluster, script="broken\n")
+    cluster.finish(first)
+    pause(cluster, paused=False)
+    (canary,) = started(cluster, 61)
+    cluster.finish(canary, RunState.FAILED)
+    assert not started(cluster, 100)
+    assert [row.state for row in cluster.rows] == ["succeeded", "failed", "skipped"]
+
+
 def test_one_edit_can_fix_the_script_and_resume():
     cluster = Cluster()
     due = jittered(cluster)

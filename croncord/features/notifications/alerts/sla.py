@@ -187,6 +187,8 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
     """Return a sentence that says why the job has no success."""
     if isinstance(cause, Run):
         what = "is still running" if cause.claimed_at else "has not started"
+        if cause.is_held and cause.reason is not None:
+            what += f" ({cause.reason.replace('_', ' ')})"
     elif cause.reason == Reason.DEPENDENCY_FAILED:
         what = "was skipped because an earlier step failed"
     elif cause.reason == Reason.WARNING:

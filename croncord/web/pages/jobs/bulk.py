@@ -51,7 +51,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "pause": Action(
         "Pause",
         "paused",
-        "Scheduled runs are skipped until you resume the jobs. Runs in progress continue.",
+        "Until you resume the jobs, pending runs are held and due times skipped. Running scripts continue.",
         lambda jobs, caller, job: jobs.pause(caller, job.id),
     ),
     "resume": Action(

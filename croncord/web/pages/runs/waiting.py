@@ -1,4 +1,4 @@
-"""The waiting runs that the overview and the job page list."""
+"""The waiting and held runs that the overview and the job page list."""
 
 from collections.abc import Iterable
 from typing import Final, NamedTuple
@@ -21,7 +21,8 @@ class WaitingRuns(NamedTuple):
 
 
 def waiting_runs(state: ClusterState, caller: Caller, active: Iterable[Run]) -> WaitingRuns:
-    waiting = [run for run in active if run.is_waiting and sees_job_id(state, caller, run.job_id)]
+    stopped = (run for run in active if run.is_waiting or run.is_held)
+    waiting = [run for run in stopped if sees_job_id(state, caller, run.job_id)]
     triggers = {(run.nominal_time, run.job, run.flow_id): run for run in waiting}
     shown = (redact_wait(state, caller, triggers[key]) for key in sorted(triggers)[:_SHOWN])
     return WaitingRuns([run_view(run) for run in shown], len(waiting))

@@ -1,9 +1,10 @@
-"""What users are told about runs that a pause holds."""
+"""What users are told about held runs."""
 
 import pytest
 
-from croncord.operations import Input
+from croncord.operations import Input, ReadInput
 from croncord.operations.jobs import JobQuery
+from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.jobs.check import JobCheck
 from croncord.service.runs.pending_reason import waits_for
 from tests.support.backend.planner import planner_backend
@@ -55,3 +56,27 @@ async def test_a_paused_job_says_how_many_runs_it_holds(backend):
     await backend.services.jobs.pause(ADMIN, "report")
     found = await backend.services.get(JobCheck).warnings(ADMIN, JobQuery(job="report"))
     assert [it for it in found.warnings if it.startswith("The pause holds 1 run, ")]
+
+
+async def test_an_edit_that_has_ended_a_held_run_says_how_to_repeat_it(backend):
+    await backend.services.jobs.pause(ADMIN, "report")
+    await backend.services.jobs.patch(ADMIN, "report", {"wait_for": []})
+    found = await backend.services.get(JobCheck).warnings(ADMIN, JobQuery(job="report"))
+    assert [it for it in found.warnings if "`croncord failure rerun --job report`" in it]
+
+
+async def test_a_continued_rollout_still_holds_for_its_dead_canary_and_doctor_says_so(backend):
+    await backend.job("patch", target={"every_node": True}, rollout={"batch": 1})
+    run_id = await backend.start("patch")
+    await backend.end("patch")
+    await backend.end("patch")
+    await backend.end("patch", "failed")
+    backend.down = {"n2"}
+    await backend.services.reruns.resume(ADMIN, run_id)
+    await backend.wait(60)
+    assert not backend.running("patch")
+    checks = await backend.services.get(JobChecksService).checks(ADMIN, ReadInput())
+    assert [it.message for it in checks.items] == ["patch: the rollout is held: n2 is down"]
+    backend.down = set()
+    await backend.wait(1)
+    assert [it.target for it in backend.running("patch")] == ["n3"]

@@ -82,7 +82,7 @@ async def test_the_drain_and_pause_buttons_do_what_they_say(page_client):
     assert 'action="/nodes/n2/undrain"' in page
     await page_client.post("/nodes/n2/undrain")
     await page_client.post("/cluster/pause")
-    assert "The cluster is paused: scheduled runs are skipped." in await page_client.text(
+    assert "The cluster is paused: scheduled runs are skipped, and" in await page_client.text(
         "/cluster"
     )
     await page_client.post("/cluster/resume")
@@ -149,3 +149,17 @@ async def test_a_job_shows_whichever_of_its_fields_are_as_usual(page_client, fie
     await page_client.sign_in()
     for path in ("", "/edit", "/run", "/versions/1"):
         check_html(await page_client.text(f"/jobs/third{path}"))
+
+
+async def test_pages_list_a_held_run_with_its_cause(page_client):
+    backend = page_client.backend
+    await backend.job("first")
+    await backend.job("step", after=["first"])
+    await page_client.sign_in()
+    await page_client.post("/cluster/pause")
+    await backend.ran("first")
+    (held,) = backend.replica.state.open_runs.values()
+    for path in ("/", "/jobs/step", f"/runs/{held.id}"):
+        text = await page_client.text(path)
+        assert "held until the cluster is resumed" in text, path
+        assert "the cluster was paused" not in text, path
