@@ -146,7 +146,7 @@ class _Checker:
         if known and known.task.run.slot == task.run.slot:  # even with other values
             work = known.work
         elif known:  # it had reached no node or item, and its rerun has
-            self._debts = [it for it in self._debts if it.work != known.work]
+            self._debts = [it for it in self._debts if it.is_held or it.work != known.work]
         for debt in self._with_work(work):
             self.report.counts["failures after an acknowledgment"] += debt.is_acknowledged
             debt.is_acknowledged = debt.may_be_gone = False
@@ -173,7 +173,7 @@ class _Checker:
         replaced = {it.work for it in own if it.task.run.slot != run.slot and self._was_listed(it)}
         for debt in debts:
             is_same_share = debt.work.node in nodes and debt.work.item == run.item
-            if debt in own or debt.work in replaced:
+            if debt in own or (debt.work in replaced and not debt.is_held):
                 self._close(debt, "a late success" if debt.task.run.id == run.id else "its rerun")
                 self.report.counts["reruns with other values"] += debt.work.value != task.work.value
             elif is_same_share and self._stands_in(task, debt, own):
