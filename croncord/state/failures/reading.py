@@ -89,7 +89,8 @@ def new_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure:
     return OpenFailure(
         job_id=job.id,
         work=work_of_run(state, job, run),
-        run=RunEntry.of(run),
+        # The entry has none if the run began its workflow run because the first node was down.
+        run=replace(RunEntry.of(run), flow=run.flow_id),
         business_date=run.business_date,
         last_due=None if run.is_date_given else run.nominal_time,
         group=run.group,

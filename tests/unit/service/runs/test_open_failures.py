@@ -4,7 +4,9 @@ from datetime import timedelta
 
 import pytest
 
+from croncord.domain.model import Target
 from croncord.domain.notifications.text import headline
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Conflict
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.features.backfills.service import BackfillService
@@ -20,7 +22,7 @@ from croncord.state.failures import recording
 from croncord.state.waiting.file_conditions import Finding, ReportFiles
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
-from tests.support.builders import NOON, attention
+from tests.support.builders import NOON, Cluster, attention
 from tests.support.state.snapshots import through_snapshot
 
 DAY = timedelta(days=1)
@@ -316,6 +318,22 @@ async def test_each_node_has_an_entry_and_the_last_one_recovers(backend):
     assert "recovery" not in kinds(backend)
     await ran(backend, "succeeded", node="n2")
     assert kinds(backend) == ["failure"] * 3 + ["recovery"]
+
+
+def test_a_node_owes_each_of_its_dates_while_the_first_node_is_down():
+    cluster = Cluster("n1", "n2", leader="n2")
+    job = cluster.add_job(
+        "load", "1 12 * * *", target=Target(every_node=True), recovery="same_date"
+    )
+    cluster.silent["n1"] = 60
+    cluster.decide()
+    for days, state in enumerate((RunState.FAILED, RunState.FAILED, RunState.SUCCEEDED)):
+        cluster.now = NOON + days * DAY + timedelta(minutes=1)
+        cluster.decide()
+        (run,) = cluster.claim_all()
+        cluster.finish(run, state)
+    dates = [it.work.date for it in cluster.state.failures.of_job(job.id, "n2/")]
+    assert dates == [NOON.date(), NOON.date() + DAY]
 
 
 @pytest.mark.parametrize("failing", [{"n1", "n2", "n3"}, {"n1", "n2"}, {"n2", "n3"}, {"n2"}])
