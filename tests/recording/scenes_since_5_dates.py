@@ -3,7 +3,7 @@
 from datetime import date, timedelta
 
 from croncord.domain.model import Dependency, Job, WaitCondition
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
@@ -54,6 +54,19 @@ def upstream_work_reopens_a_wait_and_its_failure_gives_a_warning() -> Scene:
     failed = _run(cluster, extract, RunState.FAILED, fire_dependents=False)
     cluster.claim(run)
     cluster.do(AcknowledgeFailure, job_id=extract.id, run_id=failed.id)
+    assert cluster.finish(cluster.start(run)).reason == "warning"
+    return cluster
+
+
+@scene
+def an_upstream_time_that_a_pause_skipped_gives_a_warning() -> Scene:
+    cluster = listened("chat")
+    load = cluster.job("load", after=(Dependency(job="extract"),))
+    extract = cluster.job("extract")
+    report = cluster.job("report", wait_for=LOAD)
+    cluster.tick(extract, state=RunState.SKIPPED, reason=Reason.PAUSED, business_date=DAY)
+    _run(cluster, load)
+    run = _begin(cluster, cluster.run(report), load)
     assert cluster.finish(cluster.start(run)).reason == "warning"
     return cluster
 

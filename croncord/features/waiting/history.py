@@ -27,6 +27,7 @@ from croncord.state.groups.results import with_group_results
 from croncord.state.leader_task import LeaderTask
 from croncord.state.port import ReplicaStatus, ReplicatedState
 from croncord.state.waiting.commands import FoundResult, PutDateResults
+from croncord.state.waiting.completeness import steps_up_to
 from croncord.state.waiting.date_results import DateResult, counts_alone, date_result, with_run
 
 DATES_AT_ONCE: Final = 100
@@ -54,17 +55,10 @@ class ResultSearch(LeaderTask):
         if not wanted:
             return
         redated: dict[str, list[Run]] = {}
-        found = []
-        for job, day, known in wanted:
-            if job.id not in redated:
-                redated[job.id] = await self._redated_runs(job)
-            runs = [*await self._runs_on(job, day), *redated[job.id]]
-            result = self._result(job, day, runs)
-            result = known if _lacks_records(known, result, runs) else result
-            if known.has_history and known.successful_run == result.successful_run:
-                result = replace(result, gaps=known.gaps)  # retention may have deleted their runs
-            result = replace(result, has_history=True)
-            found.append(FoundResult(job_id=job.id, day=day, replaces=known, result=result))
+        found = [await self._search(job, day, known, redated) for job, day, known in wanted]
+        for job, day, known in self._upstream_of(wanted):
+            if (upstream := await self._search(job, day, known, redated)).result.gaps:
+                found.append(upstream)
         if changed := tuple(it for it in found if it.result != it.replaces):
             at, by = self._clock.now(), f"node:{status.name}"
             await self._replica.propose(
@@ -74,6 +68,30 @@ class ResultSearch(LeaderTask):
         self._searched = {it for it in self._searched if stored(*it).has_history} | {
             (it.job_id, it.day) for it in found if stored(it.job_id, it.day) == it.result
         }
+
+    async def _search(
+        self, job: Job, day: date, known: DateResult, redated: dict[str, list[Run]]
+    ) -> FoundResult:
+        if job.id not in redated:
+            redated[job.id] = await self._redated_runs(job)
+        runs = [*await self._runs_on(job, day), *redated[job.id]]
+        result = self._result(job, day, runs)
+        result = known if _lacks_records(known, result, runs) else result
+        if known.has_history and known.successful_run == result.successful_run:
+            result = replace(result, gaps=known.gaps)  # retention may have deleted their runs
+        result = replace(result, has_history=True)
+        return FoundResult(job_id=job.id, day=day, replaces=known, result=result)
+
+    def _upstream_of(
+        self, wanted: list[tuple[Job, date, DateResult]]
+    ) -> Iterator[tuple[Job, date, DateResult]]:
+        state = self._replica.state
+        seen = {(job.id, day) for job, day, _ in wanted}
+        for job, day, _ in wanted:
+            for step in steps_up_to(state, job):
+                if (step.job.id, day) not in seen:
+                    seen.add((step.job.id, day))
+                    yield step.job, day, date_result(state, step.job.id, day)
 
     def _unsearched(self) -> Iterator[tuple[Job, date, DateResult]]:
         state = self._replica.state

@@ -12,6 +12,7 @@ from croncord.cli.runs.start import start
 from croncord.cli.runs.workflows import describe_result, print_steps, report_workflow
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
+from croncord.domain.runs.status import status
 from croncord.features.workflows.operations import CONTINUE_WORKFLOW
 from croncord.operations import Json
 from croncord.operations.runs import (
@@ -134,8 +135,9 @@ async def continue_flow(client: Transport, args: argparse.Namespace) -> int:
     elif run.fire_dependents:
         message += " Its downstream steps will follow."
     if run.finished_at:
+        has_work_left = run.group and status(run).group not in ("succeeded", "nothing", "left")
         message = (
             f"The retry of this run is run {run.id}, which has already finished: {run.state}. "
-            f"To repeat it, run `croncord run {'continue' if run.group else 'rerun'} {run.id}`."
+            f"To repeat it, run `croncord run {'continue' if has_work_left else 'rerun'} {run.id}`."
         )
     return await report_retry(client, args, reply, message)

@@ -1,6 +1,6 @@
 """Warnings for waits that cannot be met, are met late, or may refer to the wrong date."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import date, datetime, timedelta
 from heapq import merge
 from itertools import islice
@@ -29,14 +29,17 @@ _INSTANT: Final = timedelta(milliseconds=1)
 class DateWarnings:
     """Compares a job's next business dates with the schedules of the jobs that it waits for."""
 
-    def __init__(self, state: ClusterState, job: Job, now: datetime) -> None:
+    def __init__(
+        self, state: ClusterState, job: Job, now: datetime, sees: Callable[[Job], bool]
+    ) -> None:
         self._state = state
         self._dates = AwaitedDates(state)
         self._job = job
         self._now = now
+        self._sees = sees
 
     async def of(self, upstream: dict[WaitCondition, Job]) -> list[str]:
-        steps = self._dates.scheduled_steps(self._job)
+        steps = self._visible_steps(self._job)
         upcoming = merge(*(self._dates.first_times(it, self._now) for it in steps))
         times: dict[date, datetime] = {}
         async for day, tick in paced(islice(upcoming, _DATES_COMPARED * len(steps))):
@@ -71,7 +74,7 @@ class DateWarnings:
     def _late_times(
         self, other: Job, awaited: dict[date, date], times: dict[date, datetime]
     ) -> Iterator[str]:
-        spec, steps = self._job.spec, self._dates.scheduled_steps(other)
+        spec, steps = self._job.spec, self._visible_steps(other)
         for own, tick in islice(times.items(), _TIMES_COMPARED):
             last_times = (self._last_time(it, awaited[own]) for it in steps)
             last = max(filter(None, last_times), default=tick)
@@ -86,6 +89,11 @@ class DateWarnings:
                 yield f"{cause} Its wait would expire first. Set a later wait_until or schedule."
             elif last - tick > _LATE or (following is not None and following <= last):
                 yield f"{cause} Schedule this job later, or use `after` to follow each run."
+
+    def _visible_steps(self, job: Job) -> list[Job]:
+        """Return the scheduled steps whose times a warning may show."""
+        steps = self._dates.scheduled_steps(job)
+        return [it for it in steps if it is self._job or self._sees(it)]
 
     def _last_time(self, job: Job, day: date) -> datetime | None:
         end = self._dates.end_of(job, day)

@@ -231,7 +231,8 @@ class JobWarnings:
         found = ((it, self._graph.job_named(it.job)) for it in spec.wait_for if it.job != spec.name)
         upstream = {it: job for it, job in found if job and sees(self._caller, job)}
         job = Timetable.if_saved(spec, old, self._state.calendars, self._now).job
-        return await DateWarnings(self._graph, job, self._now).of(upstream)
+        dates = DateWarnings(self._graph, job, self._now, lambda it: sees(self._caller, it))
+        return await dates.of(upstream)
 
     def _waiting_runs(self, spec: JobSpec, old: Job) -> Iterator[str]:
         is_edited = spec != redact_job(self._state, self._caller, old).spec

@@ -35,4 +35,16 @@ def file_status(
     if not nodes:
         subject = f"{run.required_node} is not" if run.required_node else "no matching node is"
         return f"{subject} available to check it"
-    return "; ".join(f"{join_names(names)}: {text}" for text, names in sorted(nodes.items()))
+    seen = "; ".join(f"{join_names(names)}: {text}" for text, names in sorted(nodes.items()))
+    return seen + _ways_out(run, condition, nodes)
+
+
+def _ways_out(run: Run, condition: Condition, nodes: dict[str, list[str]]) -> str:
+    """Return advice if no node has the version of a `new` file that an absent node received."""
+    found = condition.found
+    if found is None or any(found.node in names for names in nodes.values()):
+        return ""
+    if not nodes.keys() <= {STATUS_TEXTS["other_file"], STATUS_TEXTS["missing"]}:
+        return ""
+    kill = f"croncord run kill {run.id}{' --group' if run.group else ''}"
+    return f"; bring {found.node} back, or give up this file with `{kill}`"

@@ -58,7 +58,7 @@ def evidence_of(state: ClusterState, job: Job, day: AwaitedDay) -> Evidence | No
     result = date_result(state, job.id, day.date)
     if not is_sufficient(result, day) or blocker_of(state, job, day):
         return None
-    gaps = (FailedRun(run=it.run, job_id=job.id) for it in result.gaps)
+    gaps = _gaps(state, job, day)
     excused = (FailedRun(run=it.run.id, job_id=it.job_id) for _, it in _failures(state, job, day))
     return Evidence(result.successful_run, next(gaps, None) or next(excused, None))
 
@@ -95,6 +95,13 @@ def settled_at(state: ClusterState, job: Job, day: AwaitedDay) -> datetime | Non
         run for it in steps_up_to(state, job) for run in state.runs_of_date(it.job.id, day.date)
     )
     return max(filter(None, (_file_search_end(state, run) for run in runs)), default=None)
+
+
+def _gaps(state: ClusterState, job: Job, day: AwaitedDay) -> Iterator[FailedRun]:
+    steps = [Step(job)] if job.spec.recovery == "any_success" else steps_up_to(state, job)
+    for step in steps:
+        for gap in date_result(state, step.job.id, day.date).gaps:
+            yield FailedRun(run=gap.run, job_id=step.job.id)
 
 
 def _failures(state: ClusterState, job: Job, day: AwaitedDay) -> Iterator[tuple[Step, OpenFailure]]:

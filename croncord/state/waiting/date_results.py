@@ -11,10 +11,11 @@ from typing import Annotated, Final
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule, since
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.gates import Source, source_of
-from croncord.domain.runs.lifecycle import MaybeReason, RunState, Trigger
+from croncord.domain.runs.lifecycle import MaybeReason, Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.state.failures.reading import work_of_run
@@ -24,6 +25,7 @@ DATES_KEPT: Final = 62
 """Per job, in addition to the dates that runs wait for."""
 GAPS_KEPT: Final = 50
 """Per date. One is enough for a warning; the others matter once that one was rerun."""
+_DROPPED: Final = (Reason.PAUSED, Reason.CLUSTER_PAUSED, Reason.RESTORED, Reason.WAIT_EXPIRED)
 
 
 class Ended(Value, frozen=True, kw_only=True):
@@ -89,11 +91,15 @@ def record_result(state: ClusterState, run: Run) -> None:
     if job is None:
         return
     is_awaited = job.id in state.waits.for_jobs or state.has_waiters(job.name)
-    if is_awaited and run.business_date is not None:
-        result = with_run(state, job, date_result(state, job.id, run.business_date), run)
-        store_result(state, job.id, run.business_date, result)
-    else:
+    has_steps = state.has(Rule.WAIT_WARNINGS) and bool(state.jobs_after(job.name))
+    if run.business_date is None or not (is_awaited or has_steps):
         forget_results(state, job.id)
+        return
+    known = date_result(state, job.id, run.business_date)
+    result = with_run(state, job, known, run)
+    # A wait for a later step needs only the dates that have had a gap.
+    if is_awaited or result.gaps or known != DateResult():
+        store_result(state, job.id, run.business_date, result)
 
 
 def store_result(state: ClusterState, job_id: str, day: date, result: DateResult) -> None:
@@ -125,6 +131,7 @@ def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[G
         return ()
     rule = status(run)
     has_failed = rule.owed == "still" or (rule.dependents == "failure" and rule.job != "dropped")
+    has_failed = has_failed or _is_dropped(job, run)
     if not has_failed and not known.gaps:
         return ()
     work = work_of_run(state, job, run)
@@ -144,6 +151,17 @@ def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[G
         return is_same_node and is_same_work
 
     return tuple(it for it in known.gaps if not is_filled(it))
+
+
+def _is_dropped(job: Job, run: Run) -> bool:
+    """Whether the run was skipped although the job's definition asks for its work."""
+    # The next run of an `@after-end` job takes over the work.
+    if run.state is not RunState.SKIPPED or after_end_delay(job.spec) is not None:
+        return False
+    if run.reason in (Reason.QUEUE_FULL, Reason.EXPIRED):
+        # For other runs, a full queue is the concurrency policy.
+        return run.trigger is Trigger.AFTER or bool(job.spec.wait_for)
+    return run.reason in _DROPPED
 
 
 def _with_deciding_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:

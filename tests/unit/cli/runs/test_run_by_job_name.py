@@ -87,3 +87,18 @@ def test_a_group_is_killed_and_continued_by_job_name(croncord, node):
     assert not node.state.open_runs
     assert "that did not succeed" in croncord("run", "continue", "sync")[1]
     assert sorted(run.item for run in node.state.open_runs.values()) == ["eu", "us"]
+
+
+@pytest.mark.parametrize(("state", "verb"), [("succeeded", "rerun"), ("failed", "continue")])
+def test_a_second_continue_advises_a_command_that_works(croncord, node, state, verb):
+    node.do(node.backend.job("sync", for_each={"items": ["eu", "us"]}))
+    first = node.do(node.backend.run("sync")).id
+    croncord("run", "kill", first, "--group")
+    croncord("run", "continue", first)
+    for run_id in list(node.state.open_runs):
+        node.do(node.backend.launch(run_id))
+        node.do(node.backend.finish(run_id, state))
+    advice = croncord("run", "continue", first)[1].split("`")[1].split()
+    assert advice[:3] == ["croncord", "run", verb]
+    assert croncord(*advice[1:])[0] == 0
+    assert node.state.open_runs

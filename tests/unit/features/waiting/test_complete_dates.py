@@ -345,3 +345,64 @@ async def test_saving_warns_of_a_wait_that_is_met_late_or_never(backend, extract
     await workflow(backend, {"schedule": extract}, **report)
     found = (await backend.services.jobs.checks.warnings(ADMIN, JobQuery(job="report"))).warnings
     assert [expected in it for it in found] == ([True] if expected else [])
+
+
+async def skip_by_pause(backend, name):
+    """Pause the job for the next hour, and return the run that this skips."""
+    await backend.services.jobs.patch(ADMIN, name, {"paused": True})
+    await backend.wait(HOUR)
+    await ran(backend)
+    await backend.services.jobs.patch(ADMIN, name, {"paused": False})
+    return next(it for it in backend.runs(name) if it.reason == "paused")
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+@pytest.mark.parametrize(("paused", "hour"), [("extract", 13), ("extract", 14), ("load", 13)])
+async def test_a_time_that_a_pause_skipped_warns_until_it_is_rerun(
+    backend, paused, hour, is_repaired
+):
+    await workflow(backend, {"schedule": TWICE})
+    for it in (13, 14):
+        if it == hour:
+            skipped = await skip_by_pause(backend, paused)
+        else:
+            await backend.wait(HOUR)
+            await ran(backend)
+    if is_repaired:
+        await rerun(backend, skipped)
+        await ran(backend)
+    await backend.start("report")
+    assert await ran(backend) == ["report"]
+    assert result(backend) == (("succeeded", None, "") if is_repaired else warned_of(skipped))
+
+
+async def test_a_skipped_upstream_time_from_before_the_dependency_is_read_from_the_history(backend):
+    await backend.job("extract", schedule=TWICE)
+    skipped = await skip_by_pause(backend, "extract")
+    await backend.job("load", after=["extract"])
+    await backend.job("report", wait_for=[{"job": "load"}])
+    await backend.start("report")
+    await backend.wait(HOUR)
+    assert await ran(backend) == ["extract", "load", "report"]
+    assert result(backend) == warned_of(skipped)
+
+
+async def test_an_upstream_time_that_was_skipped_after_its_wait_expired_warns(backend):
+    await backend.job("rates")
+    wait = {"wait_for": [{"job": "rates"}], "wait_until": "10m", "wait_expired": "skip"}
+    await workflow(backend, {"schedule": TWICE, **wait})
+    await backend.start("report")
+    await backend.wait(HOUR)
+    await backend.wait(HOUR / 2)
+    await finish(backend, "rates")
+    await backend.wait(HOUR / 2)
+    assert await ran(backend) == ["extract", "load", "report"]
+    assert result(backend) == warned_of(backend.runs("extract")[0])
+
+
+async def test_a_warning_on_saving_omits_the_times_of_a_hidden_upstream_job(backend):
+    shop = {"tags": ["shop"]}
+    await workflow(backend, {"schedule": "17 23 * * *"}, shop, schedule="0 13 * * *", **shop)
+    for caller in (ADMIN, TEAM):
+        answer = await backend.services.jobs.checks.warnings(caller, JobQuery(job="report"))
+        assert any("23:17" in it for it in answer.warnings) == (caller is ADMIN)

@@ -1,13 +1,17 @@
 """Files that change, age or lose their node between the end of a wait and the start."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from croncord.errors import Invalid
 from croncord.features.backfills.service import BackfillService
+from croncord.operations.runs import KillBody, RunKill
+from croncord.protocol.file_checks import FileStatuses
 from croncord.scheduler.planner import early_claims
+from croncord.service.runs.file_status import file_status
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import DrainNode, RemoveNode
 from croncord.state.runs.scheduling import Assignment, AssignRuns
@@ -203,6 +207,30 @@ async def test_a_member_that_waited_for_its_turn_waits_for_the_same_path(site):
     await site.end("load")
     await send_slowly(site)
     assert [(it.item, it.text) for it in site.starts] == [("eu", "old"), ("us", "whole")]
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_items_whose_file_was_replaced_on_a_dead_node_name_the_ways_out(site, is_killed):
+    backend = site.backend
+    await start_first_item(site, **INBOX)
+    await site.end("load")
+    site.send("a.csv", "rewritten")
+    await lose_node(site, "down")
+    await site.pass_time(2 * FOUND)
+    (run,) = [it for it in backend.runs("load") if it.is_waiting]
+    (usual,) = site.statuses("n2") & {"other_file"}
+    files = FileStatuses(newest_wait=run.wait.since, usual=usual, exceptions={})
+    vitals = (SimpleNamespace(name=it, awaited_files=files) for it in ("n2", "n3"))
+    reports = [SimpleNamespace(vitals=it, age_seconds=0) for it in vitals]
+    text = file_status(backend.state, run, run.wait.conditions[0], reports)
+    advice = f"bring n1 back, or give up this file with `croncord run kill {run.id} --group`"
+    assert text.endswith(advice)
+    if is_killed:
+        await backend.services.runs.kill(ADMIN, RunKill(run=run.id, body=KillBody(group=True)))
+    else:
+        backend.down = set()
+    await site.pass_time(3 * FOUND)
+    assert site.texts == ["old", "rewritten", "rewritten"]
 
 
 async def test_each_item_gets_a_new_file_once_that_was_replaced_between_items(site):
