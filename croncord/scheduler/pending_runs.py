@@ -266,15 +266,19 @@ class PendingRuns:
             cause = skip_cause(self._state, job, gates, self._facts.now)
         except ScheduleError as error:  # a time zone that this node does not know
             cause = Reason.CALENDAR, error.message
-        if cause is None or (cause[0] is Reason.CALENDAR and self._was_allowed(run)):
+        if cause is None or (cause[0] is Reason.CALENDAR and self._was_allowed(run, job)):
             return True
         self._conclude(run, RunState.SKIPPED, *cause)
         return False
 
-    def _was_allowed(self, run: Run) -> bool:
+    def _was_allowed(self, run: Run, job: Job) -> bool:
         """Whether the blackout began after the run was triggered, so that it holds the run."""
         if not self._state.has(Rule.CALENDARS_HOLD):
             return False
+        # A blackout that a user declares later, such as for today, can cover the time of the trigger.
+        calendars = filter(None, map(self._state.calendars.get, job.spec.calendars))
+        if any(it.updated_at > run.decided_at for it in calendars):
+            return True
         allowed = self._holds.allowed_from(run, run.decided_at)
         return allowed is not None and allowed <= self._facts.now
 

@@ -296,6 +296,21 @@ def test_a_catch_up_run_and_a_retry_wait_for_the_end_of_a_blackout():
     assert [it.attempt for it in started(cluster, 600)] == [2]
 
 
+def test_a_blackout_that_is_declared_for_the_past_too_holds_a_queued_step():
+    cluster = Cluster()
+    blackout(cluster, 9000, 9001)
+    cluster.add_job("first", ONCE)
+    cluster.add_job(schedule="@manual", after=(Dependency(job="first"),), calendars=("freeze",))
+    (first,) = started(cluster, 60)
+    pause_cluster(cluster, paused=True)
+    cluster.finish(first)
+    assert not started(cluster, 70)
+    blackout(cluster, 0, 300)
+    pause_cluster(cluster, paused=False)
+    assert not started(cluster, 299)
+    assert [run.job for run in started(cluster, 300)] == ["job"]
+
+
 def test_ending_a_blackout_early_releases_its_runs_unless_they_are_paused():
     cluster = Cluster()
     blackout(cluster, 100, 90_000)
