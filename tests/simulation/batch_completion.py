@@ -73,7 +73,9 @@ def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bo
         is_tolerated = seen.launch_of[run.id].result == "success"
         if run.state in FAILED and not may_be_closed and not is_tolerated:
             return False
-    return None if problems else True
+    # Only `end_at` keeps a daily time of an earlier date from recurring on this one.
+    is_early = any(it > time and job.zone.date_at(it) < day for it in job.times)
+    return None if problems or is_early else True
 
 
 def _is_due(job: BatchJob, day: date, time: float) -> bool:

@@ -98,5 +98,6 @@ def _branch(own: list[Launch], before: list[Branch]) -> Branch:
 
 
 def _last_work(own: list[Launch], before: list[Branch]) -> float | None:
-    ends = [each.ended for it in own for each in it.processes if each.exit_code in WORKED]
+    current = (it for it in own if it.first.upstream == own[-1].first.upstream)
+    ends = [each.ended for it in current for each in it.processes if each.exit_code in WORKED]
     return max([*ends, *(it.worked_at for it in before if it.worked_at)], default=None)
