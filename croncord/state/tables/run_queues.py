@@ -337,6 +337,8 @@ def _needs(state: Tables, job: Job, key: LineKey, reserved_tags: frozenset[str])
     if current is not None and GATES[key.source].calendar == "start_time" and not key.is_retry:
         now = current.spec
         start_rules = (now.paused, now.calendars, now.start_at, now.end_at)
+    elif current is not None and GATES[key.source].calendar != "ignored":
+        start_rules = current.spec.calendars  # they hold the run
     has_limit = key.source is not Source.BACKFILL or key.had_no_node
     return Needs(
         locks=key.locks,
