@@ -129,10 +129,12 @@ def test_each_attempt_of_a_failing_script_has_its_own_exit_code_and_digest(site)
     assert first["image_digest"] == run["image_digest"] == digest
 
 
-def test_an_every_node_job_runs_on_the_nodes_that_have_a_runtime(site):
+def test_an_every_node_job_misses_the_nodes_that_have_no_runtime(site):
     site.define("each", "echo $CRONCORD_NODE >> /shared/each", target={"every_node": True})
     done = site.cli("job", "run", "each", "--wait")
-    assert done.returncode == 0, done
+    assert done.returncode == 1, done
+    (missed,) = site.api.get("/api/v1/runs?job=each&state=missed")["items"]
+    assert "n1 is missing the setting container_runtime" in missed["detail"]
     assert sorted((site.shared / "each").read_text().split()) == ["w1", "w2"]
 
 
