@@ -58,9 +58,8 @@ class JobChecksService:
             for cause in _causes(job, Requirements.of(state, job), admission):
                 names.setdefault(cause, []).append(job.name)
             if job.id in held:
-                names.setdefault(
-                    _Cause("rollouts", f"the rollout is held: {held[job.id]}"), []
-                ).append(job.name)
+                cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
+                names.setdefault(cause, []).append(job.name)
         commonest = sorted(names, key=lambda cause: -len(names[cause]))[:_CAUSES_SHOWN]
         return JobChecksView(items=[_warning(cause, names[cause]) for cause in commonest])
 
