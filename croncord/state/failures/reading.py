@@ -105,8 +105,11 @@ def repeated_failure(state: ClusterState, run: Run) -> OpenFailure | None:
     if job is None or job.id not in state.failures.counts:
         return None
     found = state.failures.in_slot(new_failure(state, job, run).slot)
-    # A late result corrects the run's own loss.
-    return found if found and found.run.id != run.id else None
+    if found is None or found.run.id != run.id:
+        return found
+    # A late result corrects the run's own loss, which leaves the failure that the loss replaced.
+    earlier = found.before_loss
+    return replace(found, run=earlier) if earlier and earlier.flow == run.flow_id else None
 
 
 def backfill_of(run: Run) -> str:

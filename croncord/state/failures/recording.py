@@ -45,6 +45,8 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
     if job is None or not state.has(Rule.OPEN_FAILURES):
         return False
     if status(run).owed == "still" and repeated_failure(state, run):
+        if was_lost:
+            withdraw_loss(state, run.id)
         return False
     if status(run).job == "success":
         return _close(state, job, run, at, is_first_result=not (was_lost or run.rerun_of))

@@ -260,3 +260,15 @@ async def test_a_rerun_that_finds_nothing_leaves_its_failure_open(backend, field
     await repeat(backend, "rerun", rerun.id)
     await backend.end("fetch")
     assert (await failures(backend), kinds(backend, "fetch")[2:]) == ([], ["recovery"])
+
+
+async def test_a_lost_rerun_that_reports_nothing_late_leaves_its_failure_open(backend):
+    await backend.job("fetch", **GATE)
+    first = await backend.start("fetch")
+    await backend.end("fetch", "failed")
+    await repeat(backend, "resume", first)
+    [rerun] = backend.running()
+    await backend.lose(rerun.id)
+    await backend.finish(rerun.id, "failed", node=rerun.node, exit_code=99)
+    assert (backend.state.run(rerun.id).reason, await failures(backend)) == ("warning", [first])
+    assert "recovery" not in kinds(backend, "fetch")
