@@ -29,6 +29,8 @@ class SyncOptions(NamedTuple):
     """A user requested the sync, so it may take over jobs that no source manages."""
     reset: bool = False
     allow_deletes: bool = False
+    take_over: bool = False
+    """Also replace the jobs of other teams and sources that have the name of a definition."""
 
 
 class SourcePlan(NamedTuple):
