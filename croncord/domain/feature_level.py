@@ -122,6 +122,7 @@ class Rule(Enum):
     EMPTY_BRANCHES = 5, "An empty list ends only its own branch, and cleanup follows any work"
     NOTHING_REPAIRS_NOTHING = 5, "A retry or rerun that finds no work after a failure is a warning"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
+    JOB_IDENTITY = 5, "Deleted jobs and former names are kept, and a job can change its source"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -7,6 +7,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.domain.auth.credentials import Grant, NodeLabels, SystemUsers, Tags
+from croncord.domain.feature_level import since
 from croncord.domain.model import JobSpec, Value
 
 SOURCE_ACTOR: Final = "source:"
@@ -151,6 +152,8 @@ class ManagedJob(Value, frozen=True, kw_only=True):
     is_orphaned: bool = False
     override: Override | None = None
     """The latest change since the job drifted."""
+    is_restored: Annotated[bool, since(5)] = False
+    """A user has restored this orphaned job, so its source does not prune it again."""
 
     @property
     def state(self) -> ManagedState:

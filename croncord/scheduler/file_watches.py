@@ -92,7 +92,7 @@ async def follow_watches(
         state = replica.state
         if not state.waits.for_files:
             return None
-        digests = state.versions.digest, state.secrets.digest, USED_FILES.of(state).digest
+        digests = state.definitions_digest, state.secrets.digest, USED_FILES.of(state).digest
         return state.waits.files_revision, state.nodes.get(name), digests
 
     def note(*_: object) -> None:

@@ -7,6 +7,7 @@ from typing import Annotated, Never
 
 import msgspec
 
+from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.after_end import after_end_delay, is_replaced_by_edit
 from croncord.domain.model import (
@@ -20,11 +21,12 @@ from croncord.domain.model import (
 )
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill, Run
+from croncord.domain.source_model import is_same_definition
 from croncord.state.audit import code_text, container_changes, job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
-from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
+from croncord.state.deleted_jobs import bring_back, forget_job, job_event, keep_deleted
 from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
 from croncord.state.runs.after_end import update_next_due
@@ -36,7 +38,13 @@ from croncord.state.runs.endings import (
 )
 from croncord.state.runs.holds import runs_to_update
 from croncord.state.runs.reconnecting import may_still_run
-from croncord.state.sources.managed_jobs import refuse_managed, track_deletion, track_edit
+from croncord.state.sources.managed_jobs import (
+    refuse_managed,
+    track_deletion,
+    track_edit,
+    track_name,
+    track_restore,
+)
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import forget_results
 from croncord.state.waiting.used_files import prune_used_files
@@ -82,6 +90,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
     """The reason for changing a job that a source manages."""
     keeps_paused: Annotated[bool, since(4)] = False
     """Ignore `spec.paused` for an existing job."""
+    restores: Annotated[bool, since(5)] = False
+    """Continue the deleted job that has this ID, with this definition."""
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
         """Create or replace a job. Its timing cannot change while a due run is undecided."""
@@ -94,6 +104,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             return refuse(
                 "not_found", "the job no longer exists", before="the job was deleted meanwhile"
             )
+        if self.restores and self.job_id not in state.deleted_jobs:
+            return refuse("version", "the deleted job was restored or purged by another request")
         managed = refuse_managed(state, old, self.spec, self.by, self.override)
         return managed or _check_names(state, self, old) or self.check_version(state)
 
@@ -114,6 +126,10 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
 
     def store(self, state: ClusterState) -> Outcome[Job]:
         """Make the checked change. This must not reject it: a batch would be half applied."""
+        if deleted := state.deleted_jobs.get(self.job_id):
+            if self.restores:
+                return Outcome(self._restore(state, deleted))
+            forget_job(state, self.job_id)
         old = state.jobs.get(self.job_id)
         retimed, spec = self.is_retiming(old), _following_own_rename(state, self.spec, old)
         if old is not None and self.keeps_paused:
@@ -152,12 +168,43 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if old is not None and old.trusted_tags != job.trusted_tags:
             unassign_refused(state, state.runs_of_job(job.id))
         if old is not None and old.name != job.name:
+            track_name(state, old, job)
             _rename_in_dependents(state, old.name, job.name, self)
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
         rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
         return Outcome(job, rows=(*rows, *update_held_runs(state, job, was_held, self)))
+
+    def _restore(self, state: ClusterState, deleted: DeletedJob) -> Job:
+        """Store a deleted job again. Its scheduled times continue from now."""
+        earlier = deleted.job_at(self.at)
+        is_edited = not is_same_definition(earlier.spec, self.spec)
+        is_retimed = self.is_retiming(earlier)
+        job = msgspec.structs.replace(
+            earlier,
+            version=earlier.version + is_edited,
+            spec=self.spec,
+            updated_at=self.at,
+            updated_by=self.by,
+            anchor=self.at if is_retimed else earlier.anchor,
+            next_due=self.next_due,
+            rights=_rights(earlier, self) if is_edited else _stricter_rights(earlier, self),
+            schedule_state=ScheduleState(
+                last_ended_at=earlier.last_ended_at if after_end_delay(self.spec) else None
+            ),
+        )
+        if job.spec.paused != earlier.spec.paused:
+            job = set_paused(job, self, paused=job.spec.paused, by=self.by)
+        state.put_job(job)
+        if is_edited:
+            state.put_version(job)
+        track_name(state, earlier, job)
+        track_restore(state, deleted, job, self)
+        bring_back(state, job, self.at)
+        _resume_downstream(state, deleted, job)
+        reset_alerts(state, job, None, self.at)
+        return update_next_due(state, state.jobs[job.id], self.at)
 
     def _restart_wait(self, state: ClusterState, old: Job | None, spec: JobSpec) -> list[Run]:
         """Replace the waiting run of an `@after-end` job. Its delay has already passed."""
@@ -174,7 +221,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         old = state.jobs.get(self.job_id)
         if not self.is_retiming(old):
             return None
-        if old is not None and _is_behind(old, self):
+        if (old is not None and _is_behind(old, self)) or _repeats_time(state, self):
             return refuse(
                 "behind",
                 "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
@@ -184,6 +231,9 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         return None if is_same and (self.move is None or self.move.is_current(state)) else OUTDATED
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        if self.restores:
+            detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
+            return AuditText("job.restore", f"job:{self.spec.name}", detail, self.job_id)
         if not isinstance(outcome.value, Job):
             action = "job.create" if self.expect_version == 0 else "job.edit"
             return AuditText(action, f"job:{self.spec.name}", "", self.job_id)
@@ -220,11 +270,32 @@ def _rights(old: Job | None, command: PutJob) -> JobRights:
     )
 
 
-def _suspend(state: ClusterState, upstream: Job, job_ids: Collection[str]) -> None:
-    """Suspend the dependency of these jobs on the upstream job."""
-    for job in state.downstream_jobs(upstream.name):
-        if job.id in job_ids:
-            state.put_job(_with_suspended(job, {*job.rights.suspended, upstream.name}))
+def _stricter_rights(earlier: Job, command: PutJob) -> JobRights:
+    """Undoing a deletion is no review of the script, so it lifts none of the job's restrictions."""
+    rights = _rights(earlier, command)
+    return msgspec.structs.replace(
+        rights,
+        needs_own_user=rights.needs_own_user or earlier.rights.needs_own_user,
+        foreign_tags=tuple(dict.fromkeys((*earlier.rights.foreign_tags, *rights.foreign_tags))),
+    )
+
+
+def _resume_downstream(state: ClusterState, deleted: DeletedJob, job: Job) -> None:
+    """End the suspensions that the deletion caused, where both jobs still belong to the same teams."""
+    if (job.name, job.spec.tags) != (deleted.job.name, deleted.job.spec.tags):
+        return
+    for link in deleted.suspended:
+        downstream = state.jobs.get(link.id)
+        if downstream is not None and link.has_same_access(downstream):
+            state.put_job(_with_suspended(downstream, {*downstream.rights.suspended} - {job.name}))
+
+
+def _suspend(state: ClusterState, upstream: Job, job_ids: Collection[str]) -> list[Job]:
+    """Suspend the dependency of these jobs on the upstream job. Return those that had one."""
+    jobs = [job for job in state.downstream_jobs(upstream.name) if job.id in job_ids]
+    for job in jobs:
+        state.put_job(_with_suspended(job, {*job.rights.suspended, upstream.name}))
+    return jobs
 
 
 def _with_suspended(job: Job, names: Collection[str]) -> Job:
@@ -275,6 +346,13 @@ def _is_behind(old: Job, command: PutJob) -> bool:
     return command.move is None and due is not None and due <= decided
 
 
+def _repeats_time(state: ClusterState, command: PutJob) -> bool:
+    """Whether a restored job would be due at a time that was decided before its deletion."""
+    deleted = state.deleted_jobs.get(command.job_id) if command.restores else None
+    decided = deleted.job_at(command.at).decided_until if deleted else None
+    return decided is not None and command.next_due is not None and command.next_due <= decided
+
+
 def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome[Never] | None:
     """Reject name conflicts, references to missing objects and dependency cycles."""
     spec = _following_own_rename(state, command.spec, old)
@@ -286,7 +364,9 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
             "name",
             before=f"a job named {spec.name!r} exists already",
         )
-    if unknown := _unknown_name(state, spec) or _unknown_awaited(state, spec, old):
+    deleted = state.deleted_jobs.get(command.job_id) if command.restores else None
+    earlier = deleted.job if deleted else old
+    if unknown := _unknown_name(state, spec) or _unknown_awaited(state, spec, earlier):
         return refuse("invalid", unknown[1], unknown[0])
     if error := secret_reference_error(state, spec):
         return refuse("invalid", error, "secrets")
@@ -440,12 +520,16 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
                 if may_still_run(state, run.id) is not None:
                     rows.append(msgspec.structs.replace(run, kill=kill))
                     state.close_run(rows[-1])
-        _suspend(state, job, frozenset(self.suspends))
-        state.remove_job(state.jobs[job.id])  # skipping a run can set `next_due`
+        suspended = _suspend(state, job, frozenset(self.suspends))
+        last = state.jobs[job.id]  # skipping a run can set `next_due`
+        if state.has(Rule.JOB_IDENTITY):
+            keep_deleted(state, last, suspended, self)
+        state.remove_job(last)
         track_deletion(state, job, self, self.override)
+        if job.id not in state.deleted_jobs:
+            forget_job(state, job.id)
         prune_used_files(state)
         forget_results(state, job.id)
-        COUNTED_TRIGGERS.of(state).pop(job.id, None)
         state.addresses.pop(job.id, None)
         return Outcome(job, rows=tuple(rows))
 
@@ -486,8 +570,3 @@ def _describe_value(value: object) -> str:
     if isinstance(value, tuple):
         return ", ".join(map(str, value)) or "(none)"
     return "(none)" if value is None or value == "" else shorten(str(value))
-
-
-def job_event(job: Job, change: str) -> Event:
-    tags = list(job.spec.tags)
-    return {"kind": "job", "id": job.id, "name": job.name, "change": change, "tags": tags}

@@ -97,6 +97,14 @@ class Restoring:
             state.recent[job_id] = tuple(
                 _with_local_replicas(row, beginning, history) for row in rows
             )
+        for job_id, summary in list(state.run_summaries.items()):
+            recent, ended = (
+                tuple(_with_local_replicas(row, beginning, history) for row in rows)
+                for rows in (summary.recent, summary.ended_since)
+            )
+            state.run_summaries[job_id] = msgspec.structs.replace(
+                summary, recent=recent, ended_since=ended
+            )
         _take_over(state, beginning)
         restart_after_restore(state, beginning.at)
         state.rebuild_indexes()

@@ -25,6 +25,7 @@ from croncord.domain.node_model import JoinToken, Node, RemovedNode
 from croncord.domain.runs.record import Run, WorkflowState
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.discovery import module_globals
+from croncord.state.tables.deleted_table import DeletedTable
 from croncord.state.tables.job_versions import JobVersions, needed_versions
 from croncord.state.tables.open_runs import OpenRuns
 from croncord.state.tables.packed_table import Store, in_memory
@@ -131,6 +132,7 @@ class ClusterState(OpenRuns):
         """Concurrency limit by `key=value` label, across all nodes with that label."""
         self.deleted = Table(tuple[str, ...])
         """The most recent IDs of deleted jobs by name, used to find their run history."""
+        self.deleted_jobs = DeletedTable()
         self._names: SortedDict[str, str] = SortedDict()
         self._after: dict[str, set[str]] = {}
         """IDs of the downstream jobs by job name."""
@@ -185,6 +187,11 @@ class ClusterState(OpenRuns):
         return sum(map(len, self.tables().values()))
 
     # Reading
+
+    @property
+    def definitions_digest(self) -> tuple[int, int]:
+        """Changes when a job is saved, deleted or restored, but not when it runs."""
+        return self.versions.digest, self.deleted_jobs.digest
 
     def job_named(self, name: str) -> Job | None:
         job_id = self._names.get(name)
@@ -323,7 +330,7 @@ class ClusterState(OpenRuns):
                 self._due.add((job.next_due, job.id))
 
     def remove_job(self, job: Job) -> None:
-        """Remove a job and its recent runs. Versions that active runs use are kept."""
+        """Remove a job and its recent runs. See `prune_versions` for its versions."""
         ids = (*self.deleted.pop(job.name, ()), job.id)
         self.deleted[job.name] = ids[-DELETED_OF_NAME:]
         while len(self.deleted) > DELETED_KEPT:
@@ -338,6 +345,13 @@ class ClusterState(OpenRuns):
         self._forget_recent(job.id)
         self.watches.pop(job.id, None)
         self.prune_versions(job.id)
+
+    def unlist_deleted(self, job: Job) -> None:
+        """Stop finding a restored job's run history by the name that it was deleted with."""
+        if ids := tuple(it for it in self.deleted.get(job.name, ()) if it != job.id):
+            self.deleted[job.name] = ids
+        else:
+            self.deleted.pop(job.name, None)
 
     def put_run(self, run: Run) -> None:
         """Store an active run."""
@@ -368,6 +382,8 @@ class ClusterState(OpenRuns):
                 del self.unclosed[next(iter(self.unclosed))]
         if run.job_id in self.jobs:
             self._add_recent(self.jobs[run.job_id], run)
+        elif run.job_id in self.run_summaries:
+            self._add_to_summary(run)
         if was_open is not None:
             self.prune_versions(run.job_id)
 
@@ -375,7 +391,10 @@ class ClusterState(OpenRuns):
         self._retain_versions(job.id, (*self.versions.get(job.id, ()), job))
 
     def prune_versions(self, job_id: str) -> None:
-        """Drop versions that are neither recent nor used by an active run."""
+        """Drop versions that are neither recent nor used by an active run.
+
+        A deleted job has recent ones only while it can be restored.
+        """
         if job_id not in self.jobs_with_runs():
             self.versions.release(job_id)
         if job_id not in self.jobs or self.versions.needs_pruning(job_id):
@@ -383,7 +402,8 @@ class ClusterState(OpenRuns):
 
     def _retain_versions(self, job_id: str, versions: tuple[Job, ...]) -> None:
         pinned = self._open.versions.get(job_id, {}).keys()
-        needed = needed_versions(versions, pinned, job_exists=job_id in self.jobs)
+        is_kept = job_id in self.jobs or job_id in self.deleted_jobs
+        needed = needed_versions(versions, pinned, job_exists=is_kept)
         if not needed:
             self.versions.pop(job_id, None)
         elif needed != self.versions.get(job_id):
@@ -432,6 +452,8 @@ class ClusterState(OpenRuns):
         assert self.by_last_state == fresh.by_last_state, "jobs are indexed by last state"
         assert self._last_state == fresh._last_state, "last states are indexed"
         self._check_open_runs()
+        assert self.deleted_jobs.keys() == self.run_summaries.keys(), "deleted jobs are whole"
+        assert not any(it in self.jobs for it in self.deleted_jobs), "deleted jobs are gone"
         assert self._due == fresh._due, "due times are indexed"
         assert all(run.is_open for run in self.open_runs.values()), "open runs are open"
         assert all(run.job_id in self.versions for run in self.open_runs.values()), "versions kept"

@@ -81,6 +81,15 @@ class Timetable:
         # Scheduled times are processed slightly in advance, and a processed one is not due again.
         return cls(job, calendars).starting_after(max(at, old.decided_until or at), moved)
 
+    @classmethod
+    def restored(
+        cls, spec: JobSpec, earlier: Job, calendars: Mapping[str, Calendar], at: datetime
+    ) -> Self:
+        """Return the timetable of a deleted job that is restored then. It catches up nothing."""
+        anchor = earlier.anchor if timing(earlier.spec) == timing(spec) else at
+        job = replace(earlier, spec=spec, anchor=anchor)
+        return cls(job, calendars).starting_after(max(at, earlier.decided_until or at), None)
+
     def moved_to(self, new: Self, at: datetime) -> Self:
         """Return `new`, the same job with other business days, continuing where this one is.
 

@@ -26,7 +26,13 @@ class PlannedCommits:
         """Return the digests of the tables that a plan reads. Call this before planning."""
         state = self._client.state
         tables = (
-            *(state.versions, MANAGED_JOBS.of(state), state.secrets, state.calendars),
+            *(
+                state.versions,
+                state.deleted_jobs,
+                MANAGED_JOBS.of(state),
+                state.secrets,
+                state.calendars,
+            ),
             *(state.channels, state.nodes, state.join_tokens, state.users, state.tokens),
         )
         return tuple(it.digest for it in tables)

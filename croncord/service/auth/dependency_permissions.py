@@ -7,6 +7,9 @@ suspended when the upstream job leaves a team and an editor of the downstream jo
 from collections.abc import Collection
 from functools import cached_property
 
+from msgspec.structs import replace
+
+from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Job, JobSpec
@@ -87,6 +90,25 @@ def _references(spec: JobSpec) -> dict[tuple[str, str], None]:
     found = [("after", entry.job) for entry in spec.after]
     found += [("wait_for", name) for name in spec.awaited_jobs]
     return dict.fromkeys(it for it in found if it[1] != spec.name)
+
+
+def with_authorized_upstream(state: ClusterState, deleted: DeletedJob) -> Job:
+    """Return a deleted job with only the dependencies that need no new authorization.
+
+    A dependency does if its upstream job has other tags by now, or another job has taken its name.
+    """
+    names = {name: name for name in deleted.job.rights.suspended}
+    for link in deleted.upstream:
+        job = state.jobs.get(link.id)
+        if job is not None and link.has_same_access(job):
+            names.setdefault(link.name, job.name)
+    spec = deleted.job.spec
+    spec = replace(
+        spec,
+        after=tuple(it for it in spec.after if it.job in names),
+        wait_for=tuple(it for it in spec.wait_for if it.job in names),
+    )
+    return replace(deleted.job, spec=spec.with_upstream_renamed(names))
 
 
 def suspended_by_deletion(state: ClusterState, caller: Caller, job_id: str) -> tuple[str, ...]:

@@ -4,13 +4,18 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Protocol
 
+from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.errors import Invalid
 from croncord.service.auth.approval_permissions import require_change, require_deletion
-from croncord.service.auth.dependency_permissions import DependencyRights, suspended_by_deletion
+from croncord.service.auth.dependency_permissions import (
+    DependencyRights,
+    suspended_by_deletion,
+    with_authorized_upstream,
+)
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
@@ -47,6 +52,7 @@ async def save_job(
 ) -> Job:
     """Create (`expect_version` 0) or replace a job. Raises Forbidden, Invalid and Conflict.
 
+    Creating a job with the ID of a deleted one restores that.
     Nodes, grants and secrets are read from `cluster`, because a draft has no copy of them all.
     """
     _allowed(store.state, cluster, caller, spec, job_id)
@@ -57,9 +63,11 @@ async def save_job(
 
     def command(at: datetime) -> PutJob:
         old = store.state.jobs.get(job_id)
-        require_change(caller, old, spec)
+        deleted = store.state.deleted_jobs.get(job_id)
+        earlier = deleted.job if deleted else old
+        require_change(caller, earlier, spec)
         dependencies = DependencyRights(store.state, cluster.state, caller)
-        timetable = Timetable.rescheduled(spec, old, store.state.calendars, at, job_id)
+        timetable = timetable_after_save(store.state, job_id, spec, at)
         move = JobMove.of(store.state, old, timetable.job) if old and can_move(old.spec) else None
         return PutJob(
             at=at,
@@ -74,9 +82,10 @@ async def save_job(
             move=move,
             expect_version=expect_version,
             must_exist=expect_version != 0,
+            restores=deleted is not None and expect_version == 0,
             needs_own_user=rights.needs_own_user,
             foreign_tags=rights.foreign_tags,
-            resumes=dependencies.resumed(spec, old),
+            resumes=dependencies.resumed(spec, earlier),
             keeps_downstream=dependencies.kept_downstream(spec, old),
             override=_override(store.state, caller, job_id),
         )
@@ -84,6 +93,24 @@ async def save_job(
     with redacted_errors(store.state, caller, job_id, spec):
         job: Job = await store.propose(command)
     return job
+
+
+def timetable_after_save(
+    state: ClusterState, job_id: str, spec: JobSpec, at: datetime
+) -> Timetable:
+    """Return the timetable of a job that is created, restored or given another timing then."""
+    if deleted := state.deleted_jobs.get(job_id):
+        return Timetable.restored(spec, deleted.job_at(at), state.calendars, at)
+    return Timetable.rescheduled(spec, state.jobs.get(job_id), state.calendars, at, job_id)
+
+
+def restorable_spec(state: ClusterState, deleted: DeletedJob) -> JobSpec:
+    """Return a deleted job's definition, with the current names of its upstream jobs."""
+    suspended = deleted.job.rights.suspended  # a new name would end the suspension
+    found = (
+        (it.name, state.jobs.get(it.id)) for it in deleted.upstream if it.name not in suspended
+    )
+    return deleted.job.spec.with_upstream_renamed({name: it.name for name, it in found if it})
 
 
 async def delete_job(
@@ -118,13 +145,15 @@ def _allowed(
     state: ClusterState, cluster: StateClient, caller: Caller, spec: JobSpec, job_id: str
 ) -> tuple[JobSpec, JobRights]:
     """Return the definition as it is saved, and its rights. Raises Forbidden and Invalid."""
-    old = state.jobs.get(job_id)
-    if old is not None:
-        caller.require_job("edit", old.spec.tags)
-        spec = with_hidden_upstream(state, caller, spec, old)
+    old = authorized = state.jobs.get(job_id)
+    if deleted := state.deleted_jobs.get(job_id):
+        old, authorized = deleted.job, with_authorized_upstream(cluster.state, deleted)
+    if authorized is not None:
+        caller.require_job("edit", authorized.spec.tags)
+        spec = with_hidden_upstream(state, caller, spec, authorized)
     spec = normalize_names(spec, old)
     rights = require_definition(cluster, caller, spec, old)
-    DependencyRights(state, cluster.state, caller).require(spec, old)
+    DependencyRights(state, cluster.state, caller).require(spec, authorized)
     if errors := list(new_value_errors(spec, old)):
         raise Invalid(errors)
     return spec, rights

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.jobs.timetable import Timetable
+from croncord.service.jobs.saving import timetable_after_save
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.jobs import PutJob
 from croncord.state.plans.new_times import NewTimes
@@ -19,7 +20,7 @@ VALID_FOR: Final = timedelta(seconds=20)
 def new_times(state: ClusterState, step: PutJob, at: datetime) -> NewTimes:
     """Return the times of a job whose timing is set at `at`."""
     old = state.jobs.get(step.job_id)
-    timetable = Timetable.rescheduled(step.spec, old, state.calendars, at, step.job_id)
+    timetable = timetable_after_save(state, step.job_id, step.spec, at)
     times = NewTimes(
         job_id=step.job_id,
         upcoming=(timetable.job.next_due,),

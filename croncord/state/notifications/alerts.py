@@ -353,9 +353,14 @@ def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
     for delivery in [*state.deliveries.values()]:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
     for job_id, watch in [*state.watches.items()]:
-        since = at if watch.since is not None else None
-        fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
-        store_watch(state, job_id, watch, fresh)
+        restart_watch(state, job_id, watch, at)
+
+
+def restart_watch(state: ClusterState, job_id: str, watch: Watch, at: datetime) -> None:
+    """Store an earlier alert state of a job, with timers that start now."""
+    since = at if watch.since is not None else None
+    fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
+    store_watch(state, job_id, state.watches.get(job_id, _EMPTY_WATCH), fresh)
 
 
 def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:

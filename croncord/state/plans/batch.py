@@ -14,7 +14,8 @@ from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.state.business_days import OUTDATED
 from croncord.state.command import AuditText, Command, Part
-from croncord.state.jobs import DeleteJob, PutJob, job_event
+from croncord.state.deleted_jobs import job_event
+from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.plans.draft import DraftState, Step
 from croncord.state.plans.new_times import NewTimes
 from croncord.state.plans.staging import STAGED, discard

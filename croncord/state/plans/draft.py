@@ -49,6 +49,9 @@ class DraftState(ClusterState):
     def copy_related(self, job_id: str, spec: JobSpec | None) -> None:
         """Copy the jobs that matter for saving a job or, without `spec`, for deleting it."""
         old = self._real.jobs.get(job_id)
+        deleted = self._real.deleted_jobs.get(job_id)
+        if deleted is not None and job_id not in self.jobs:
+            self.deleted_jobs[job_id] = deleted
         names = [it.name for it in (old, spec) if it is not None]
         self.copy_jobs([*names, *(spec.upstream_jobs if spec else ())])
         if old and (spec is None or (old.name, old.spec.tags) != (spec.name, spec.tags)):

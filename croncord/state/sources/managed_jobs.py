@@ -2,10 +2,12 @@
 """The jobs that sources manage: protection from edits, drift, and the commits of their versions."""
 
 from collections.abc import Iterable
-from typing import Never
+from typing import Annotated, Final, Never
 
 from msgspec.structs import replace
 
+from croncord.domain.deleted_job import DeletedJob
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.source_model import (
     SOURCE_ACTOR,
@@ -16,6 +18,7 @@ from croncord.domain.source_model import (
     managed_message,
 )
 from croncord.state.command import Command, Part
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 
@@ -23,6 +26,9 @@ MANAGED_JOBS = FeatureTable("managed_jobs", ManagedJob)
 """By job ID. The record of a job that was deleted with an override remains, as drift."""
 VERSION_COMMITS = FeatureTable("version_commits", tuple[VersionCommit, ...])
 """By job ID, oldest first. Outlasts the source."""
+FORMER_NAMES = FeatureTable("former_names", tuple[str, ...])
+"""By job ID, oldest first. With them, a source recognizes a job in an earlier commit."""
+_FORMER_NAMES_KEPT: Final = 20
 
 
 class RecordChange(Part, frozen=True, kw_only=True):
@@ -34,6 +40,8 @@ class RecordChange(Part, frozen=True, kw_only=True):
     expect_paused: bool = False
     """Pausing creates no version, and a sync must not undo it."""
     record: ManagedJob | None
+    restored_version: Annotated[int, since(5)] = 0
+    """The last version of a deleted job that the sync restores."""
 
     @classmethod
     def of(cls, job_id: str, job: Job | None, record: ManagedJob | None) -> "RecordChange":
@@ -52,10 +60,16 @@ def check_records(
     """Reject records that were planned from an earlier state. Call before the jobs change."""
     for change in changes:
         job, record = state.jobs.get(change.job_id), MANAGED_JOBS.of(state).get(change.job_id)
-        is_taken = record is not None and record.source != source
-        if is_taken or change != RecordChange.of(change.job_id, job, change.record):
+        is_taken = record is not None and not _may_change(state, record, source)
+        now = RecordChange.of(change.job_id, job, change.record)
+        if is_taken or now != replace(change, restored_version=0):
             return refuse("version", "a job was changed during the sync")
     return None
+
+
+def _may_change(state: ClusterState, record: ManagedJob, source: str) -> bool:
+    """Whether that source manages the job, or can adopt it."""
+    return record.source == source or (record.is_orphaned and state.has(Rule.JOB_IDENTITY))
 
 
 def write_records(state: ClusterState, commit: str, changes: Iterable[RecordChange]) -> None:
@@ -69,8 +83,9 @@ def write_records(state: ClusterState, commit: str, changes: Iterable[RecordChan
         if job and record.definition and is_same_definition(job.spec, record.definition):
             record = replace(record, definition=None, override=None)  # through an upstream rename
         records[change.job_id] = record
-        if job is not None and job.version > change.expect_version:
-            versions = range(change.expect_version + 1, job.version + 1)[-VERSIONS_KEPT:]
+        before = change.expect_version or change.restored_version
+        if job is not None and job.version > before:
+            versions = range(before + 1, job.version + 1)[-VERSIONS_KEPT:]
             new = (VersionCommit(version=it, commit=commit) for it in versions)
             commits[job.id] = (*commits.get(job.id, ()), *new)[-VERSIONS_KEPT:]
 
@@ -86,7 +101,9 @@ def refuse_managed(
 ) -> Outcome[Never] | None:
     """Reject an edit of a managed job, or without `spec` its deletion, unless it is overridden."""
     record = MANAGED_JOBS.of(state).get(job.id) if job else None
-    if job is None or record is None or override or by == SOURCE_ACTOR + record.source:
+    if job is None or record is None or override:
+        return None
+    if by.startswith(SOURCE_ACTOR) and _may_change(state, record, by.removeprefix(SOURCE_ACTOR)):
         return None
     if record.is_orphaned if spec is None else is_same_definition(job.spec, spec):
         return None
@@ -108,12 +125,33 @@ def track_edit(
 
 
 def track_deletion(state: ClusterState, job: Job, command: Command, reason: str) -> None:
-    """Forget a deleted job, or record the deletion as drift if the repository still has the job."""
-    VERSION_COMMITS.of(state).pop(job.id, None)
+    """Drop a deleted job's record, or record the deletion as drift if the repository still has the job."""
     records = MANAGED_JOBS.of(state)
     record = records.pop(job.id, None)
     if record is not None and reason and not record.is_orphaned:
         records[job.id] = _drifted(record, job, command, reason)
+
+
+def track_restore(state: ClusterState, deleted: DeletedJob, job: Job, command: Command) -> None:
+    """Return a restored job to its source: as an orphan, unless the repository still has it."""
+    records, before = MANAGED_JOBS.of(state), deleted.managed
+    if record := records.get(job.id):
+        if record.definition is not None and is_same_definition(record.definition, job.spec):
+            records[job.id] = replace(record, definition=None, override=None)
+        else:
+            records[job.id] = _drifted(record, job, command, "the job was restored")
+    elif before is not None and before.source in SOURCES.of(state):
+        records[job.id] = replace(
+            before, definition=None, override=None, is_orphaned=True, is_restored=True
+        )
+
+
+def track_name(state: ClusterState, old: Job, job: Job) -> None:
+    """Keep the former name of a renamed job."""
+    if old.name != job.name and state.has(Rule.JOB_IDENTITY):
+        table = FORMER_NAMES.of(state)
+        earlier = (it for it in table.get(job.id, ()) if it not in (old.name, job.name))
+        table[job.id] = (*earlier, old.name)[-_FORMER_NAMES_KEPT:]
 
 
 def _drifted(record: ManagedJob, old: Job, command: Command, reason: str) -> ManagedJob:

@@ -4,9 +4,11 @@
 from collections.abc import Sequence
 from datetime import datetime
 
+from msgspec.structs import replace
 from sortedcontainers import SortedList
 
 from croncord.domain.auth.credentials import Secret
+from croncord.domain.deleted_job import RunSummary
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import (
     Acknowledgment,
@@ -27,6 +29,7 @@ from croncord.state.tables.result_table import ResultTable
 from croncord.state.tables.table import Table
 
 RECENT_KEPT = 5
+_ENDED_SINCE_DELETION_KEPT = 100
 
 
 class RecentRuns(NotifyTables):
@@ -50,6 +53,8 @@ class RecentRuns(NotifyTables):
         """By job id and run id, while the run is in the job's result. Before `Rule.OPEN_FAILURES`."""
         self.failures = FailureTable()
         """Read it through `croncord.state.failures.reading`, which also covers earlier levels."""
+        self.run_summaries = PackedTable(RunSummary)
+        """By job ID, for each deleted job that can be restored."""
         self._by_last_state: dict[str, set[str]] = {str(it): set() for it in RunState}
         self._unindexed: set[str] = set()
         """Jobs with a large result that has changed since their last state was indexed."""
@@ -117,6 +122,30 @@ class RecentRuns(NotifyTables):
             builder.add(result, job, self)
             self.results.save(job.id, builder)
             self._result_changed(job.id)
+
+    def summarize_runs(self, job_id: str) -> None:
+        """Keep what removing the job drops from these tables."""
+        self.run_summaries[job_id] = RunSummary(
+            recent=self.recent.get(job_id, ()),
+            result=self.results.get(job_id),
+            failures=tuple(self.failures.of_job(job_id)),
+            watch=self.watches.get(job_id),
+        )
+
+    def restore_recent(self, job: Job, summary: RunSummary) -> None:
+        if summary.result is not None:
+            self.results[job.id] = summary.result
+        self._set_recent(job.id, summary.recent)
+        for run in summary.ended_since:
+            self._add_recent(job, run)
+
+    def _add_to_summary(self, run: Run) -> None:
+        """Note a finished run of a deleted job. Over the limit, successes are dropped first."""
+        summary = self.run_summaries[run.job_id]
+        ended = [*(it for it in summary.ended_since if it.id != run.id), run]
+        if len(ended) > _ENDED_SINCE_DELETION_KEPT:
+            ended.remove(next((it for it in ended if it.state is RunState.SUCCEEDED), ended[0]))
+        self.run_summaries[run.job_id] = replace(summary, ended_since=tuple(ended))
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.has(Rule.JOB_RESULTS) and not run.group:

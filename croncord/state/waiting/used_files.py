@@ -52,11 +52,12 @@ def _used_key(job: Job, node: str) -> str:
 
 
 def prune_used_files(state: ClusterState) -> None:
-    """Drop the entries of deleted jobs and removed nodes."""
+    """Drop the entries of purged jobs and removed nodes."""
     table = USED_FILES.of(state)
     for key in list(table):
         job_id, _, node = key.partition("/")
-        if job_id not in state.jobs or (node and node not in state.nodes):
+        is_kept = job_id in state.jobs or job_id in state.deleted_jobs
+        if not is_kept or (node and node not in state.nodes):
             del table[key]
 
 

@@ -50,7 +50,7 @@ class Deadlines:
     def __init__(self) -> None:
         self.next_at: datetime | None = None
         """The earliest upcoming deadline that the last check saw."""
-        self._definitions = 0
+        self._definitions = (0, 0)
         self._downstream: dict[str, list[str]] = {}
         self._instants: dict[tuple[str, str, datetime], datetime] = {}
         self._instants_before = self._instants
@@ -92,8 +92,8 @@ class Deadlines:
 
     def _causes(self, state: ClusterState, active: dict[str, list[Run]]) -> dict[str, Causes]:
         """Return, by job ID, the active upstream runs and the runs that ended without success."""
-        if self._definitions != state.versions.digest:
-            self._definitions, self._downstream = state.versions.digest, {}
+        if self._definitions != state.definitions_digest:
+            self._definitions, self._downstream = state.definitions_digest, {}
         causes: defaultdict[str, Causes] = defaultdict(dict)
         for job_id, runs in active.items():
             if downstream := self._downstream_of(state, job_id):

@@ -1,0 +1,103 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Keeping, bringing back and purging what belongs to a deleted job."""
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from croncord.domain.deleted_job import DeletedJob, LinkedJob
+from croncord.domain.model import Job
+from croncord.state.command import AuditText, Command, Event
+from croncord.state.failures import recording
+from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
+from croncord.state.notifications.alerts import restart_watch
+from croncord.state.runs.after_end import start_delay
+from croncord.state.sources.managed_jobs import FORMER_NAMES, MANAGED_JOBS, VERSION_COMMITS
+from croncord.state.state import ClusterState, Outcome, StepReport
+from croncord.state.waiting.used_files import prune_used_files
+
+
+def keep_deleted(state: ClusterState, job: Job, suspended: Iterable[Job], command: Command) -> None:
+    """Store what restoring the job needs. Call just before it is removed."""
+    upstream = filter(None, map(state.job_named, dict.fromkeys(job.spec.upstream_jobs)))
+    state.deleted_jobs[job.id] = DeletedJob(
+        job=job,
+        at=command.at,
+        by=command.by,
+        addresses=state.addresses.get(job.id, ()),
+        managed=MANAGED_JOBS.of(state).get(job.id),
+        upstream=tuple(map(LinkedJob.of, upstream)),
+        suspended=tuple(map(LinkedJob.of, suspended)),
+    )
+    state.summarize_runs(job.id)
+    while state.deleted_jobs.is_over_limit:
+        forget_job(state, next(iter(state.deleted_jobs)))
+
+
+def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
+    """Give a job that was just stored again its webhooks, results and open failures."""
+    deleted = state.deleted_jobs.pop(job.id)
+    state.unlist_deleted(deleted.job)
+    if deleted.addresses:
+        state.addresses[job.id] = deleted.addresses
+    summary = state.run_summaries.pop(job.id, None)
+    if summary is None:
+        return
+    state.restore_recent(job, summary)
+    if summary.watch is not None:
+        restart_watch(state, job.id, summary.watch, at)
+    for failure in summary.failures:
+        recording.store(state, failure)
+    recording.close_for_former_nodes(state, summary.failures)
+    for run in summary.ended_since:
+        if run.id not in state.open_runs:
+            recording.withdraw_loss(state, run.id)
+            recording.record_run(state, run, at)
+            start_delay(state, run, at)
+    for run in state.runs_of_job(job.id):  # it was lost, and its node has returned
+        if run.reconnected is not None:
+            state.reopen_run(run)
+            recording.withdraw_loss(state, run.id)
+    state.waits.mark(job.id)
+
+
+def forget_job(state: ClusterState, job_id: str) -> None:
+    """Drop all that is kept of a job that no longer exists. Call `prune_used_files` afterward."""
+    tables = (VERSION_COMMITS, FORMER_NAMES, COUNTED_TRIGGERS)
+    for table in (state.deleted_jobs, state.run_summaries, *(it.of(state) for it in tables)):
+        table.pop(job_id, None)
+    state.prune_versions(job_id)
+
+
+class PurgeJobs(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="PurgeJobs"):
+    """Discard deleted jobs for good. The value is the IDs of those that were still kept."""
+
+    needs_level = 5
+    is_slow = True
+
+    job_ids: tuple[str, ...]
+    only_expired: bool = False
+    """Skip a job that has been restored and deleted again since it was chosen."""
+
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
+        found = filter(None, map(state.deleted_jobs.get, dict.fromkeys(self.job_ids)))
+        jobs = [it.job for it in found if not self.only_expired or it.purge_at <= self.at]
+        for job in jobs:
+            forget_job(state, job.id)
+        prune_used_files(state)
+        detail = "expired" if self.only_expired else ""
+        steps = (
+            StepReport(
+                AuditText("job.purge", f"job:{job.name}", detail, job.id),
+                (job_event(job, "purged"),),
+            )
+            for job in jobs
+        )
+        return Outcome(tuple(job.id for job in jobs), steps=tuple(steps))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> None:
+        """Each job has its own entry."""
+
+
+def job_event(job: Job, change: str) -> Event:
+    tags = list(job.spec.tags)
+    return {"kind": "job", "id": job.id, "name": job.name, "change": change, "tags": tags}
