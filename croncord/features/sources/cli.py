@@ -119,7 +119,16 @@ def _add_sync(verbs: Verbs[Any]) -> None:
     add("source", metavar="NAME", help="source name")
     add("--commit", metavar="SHA", help="apply this commit (full ID) until the branch moves")
     add("--expect-commit", metavar="SHA", help="apply nothing unless this is the branch's head")
-    add("--allow-deletes", action="store_true", help="confirm the deletions of a held commit")
+    add(
+        "--allow-deletes",
+        action="store_true",
+        help="confirm a held commit: its deletions, and that similar jobs are not renames",
+    )
+    add(
+        "--take-over",
+        action="store_true",
+        help="also replace jobs of other teams and sources that have the same names; admins only",
+    )
     add("--reset", action="store_true", help="discard the overrides of drifted jobs")
 
 

@@ -35,9 +35,11 @@ class SyncBody(Value, frozen=True, kw_only=True):
     expect_commit: CommitId = ""
     """Apply nothing unless this is the head of the branch. Send the commit that you reviewed."""
     allow_deletes: bool = False
-    """Confirm the deletions of `commit`, of `expect_commit`, or else of the pending commit."""
+    """Confirm a held commit: `commit`, `expect_commit`, or else the pending commit."""
     reset: bool = False
     """Discard overrides, so that drifted jobs match the repository again."""
+    take_over: bool = False
+    """Also replace jobs of other teams and sources that have the same names. Admins only."""
 
 
 class SourceQuery(ReadInput, frozen=True, kw_only=True):

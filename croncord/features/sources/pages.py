@@ -68,6 +68,7 @@ class SourcePages:
         context = paged(request, f"{HERE}/{source.name}", source.jobs) | {
             "source": source,
             "plan": source.plan and excerpt(source.plan),
+            "offers_takeover": auth.caller(request).may("admin") and _has_conflict(source),
             "display": display,
             "short_commit": short_commit,
             "form": form,
@@ -102,6 +103,7 @@ class SourcePages:
             expect_commit=text_of(post, "expect_commit"),
             allow_deletes=bool(post.get("allow_deletes")),
             reset=bool(post.get("reset")),
+            take_over=bool(post.get("take_over")),
         )
         name = text_of(post, "source")
         result = await self._sources.sync(caller, ops.SyncRequest(source=name, body=body))
@@ -119,6 +121,11 @@ class SourcePages:
     async def _source(self, request: web.Request) -> ops.SourceView:
         query = ops.SourceQuery(source=request.match_info["source"], stale="allow")
         return await self._sources.get(auth.caller(request), query)
+
+
+def _has_conflict(source: ops.SourceView) -> bool:
+    errors = source.plan.errors if source.plan else []
+    return any(it.status == Conflict.status for it in errors)
 
 
 def _values(source: SourceSpec | ops.SourceView) -> dict[str, Any]:

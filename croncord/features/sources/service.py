@@ -83,13 +83,15 @@ class SourceService:
     async def sync(self, caller: Caller, request: ops.SyncRequest) -> ops.SyncResult:
         """Only an admin may choose the commit, because it need not be on the reviewed branch."""
         body = request.body
-        caller.require("admin" if body.commit else "operator")
+        caller.require("admin" if body.commit or body.take_over else "operator")
         body = replace(
             body,
             commit=body.commit and checked_commit(body.commit),
             expect_commit=body.expect_commit and checked_commit(body.expect_commit),
         )
-        plan = await self._sync.request(request.source, body, caller.name)
+        plan = await self._sync.request(
+            request.source, body, caller.name, by_admin=caller.may("admin")
+        )
         return ops.SyncResult(
             source=_summary(await self._status(caller, request.source)), plan=plan
         )

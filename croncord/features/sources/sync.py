@@ -82,7 +82,7 @@ class SourceSync:
             except GitError as error:
                 await self.record_failure(source, error)
 
-    async def request(self, name: str, body: SyncBody, by: str) -> Plan:
+    async def request(self, name: str, body: SyncBody, by: str, *, by_admin: bool = False) -> Plan:
         """Sync for a user and return the applied plan. Raises Invalid or Conflict otherwise."""
         await self._client.replica.barrier()  # without a quorum, an outdated source may look synced
         shown = find_source(self._client.state, name)
@@ -94,7 +94,7 @@ class SourceSync:
                 try:
                     with handling_repetition():
                         return await self._request(
-                            source, body, by, confirmed if is_confirmed else ""
+                            source, body, by, confirmed if is_confirmed else "", by_admin=by_admin
                         )
                 except VersionChanged:
                     continue
@@ -144,7 +144,9 @@ class SourceSync:
         stamp = await self._record_pending(source, commit, planned)
         self._planned.remember(source, stamp, commit, inputs)
 
-    async def _request(self, source: Source, body: SyncBody, by: str, confirmed: str) -> Plan:
+    async def _request(
+        self, source: Source, body: SyncBody, by: str, confirmed: str, *, by_admin: bool
+    ) -> Plan:
         head = ""
         try:
             remote = stored_remote(self._services.vault, source)
@@ -152,7 +154,11 @@ class SourceSync:
                 head = files.commit.id
                 commit = body.commit or head
                 options = SyncOptions(
-                    manual=True, reset=body.reset, allow_deletes=commit == confirmed
+                    manual=True,
+                    reset=body.reset,
+                    allow_deletes=commit == confirmed,
+                    take_over=body.take_over,
+                    by_admin=by_admin,
                 )
                 if commit == head:
                     fetched, planned = (files.commit, await self._plan_head(source, files, options))
@@ -170,8 +176,9 @@ class SourceSync:
                 requested_by=by,
                 reset=body.reset,
                 allow_deletes=options.allow_deletes,
+                take_over=body.take_over,
             )
-            await self._apply(source, fetched, planned, command)
+            await self._apply(source, fetched, planned, command, by_admin=by_admin)
             return replace(planned.plan, applied=True)
         await self._require_unchanged(source)
         if commit == source.wanted_commit(head) and not source.is_at(commit):
@@ -217,7 +224,13 @@ class SourceSync:
         )
 
     async def _apply(
-        self, source: Source, commit: Commit, planned: SourcePlan, command: ApplySource
+        self,
+        source: Source,
+        commit: Commit,
+        planned: SourcePlan,
+        command: ApplySource,
+        *,
+        by_admin: bool = False,
     ) -> None:
         def build(at: datetime, batch: JobBatch) -> ApplySource:
             return replace(
@@ -233,7 +246,9 @@ class SourceSync:
         if _is_stored(source, command) and not planned.records:
             return
         try:
-            await self._services.plans.commit(source_caller(source), planned.changes, build=build)
+            await self._services.plans.commit(
+                source_caller(source, by_admin=by_admin), planned.changes, build=build
+            )
         except (Conflict, Invalid, NotFound):
             await self._require_unchanged(source)
             raise

@@ -18,29 +18,34 @@ class AdminsOnly(Forbidden):
 
 def is_reserved_for_admins(caller: Caller, job: Job) -> bool:
     """Whether admins approve the job's runs, and the caller is not an admin."""
-    return job.spec.approver == "admin" and not caller.has_admin_role
+    return job.spec.approver == "admin" and not (caller.has_admin_role or caller.is_admin_sync)
 
 
 def require_change(caller: Caller, job: Job | None, spec: JobSpec) -> None:
     """Raise Forbidden for a change that only an admin can make to a job that admins approve."""
     if job is None or not is_reserved_for_admins(caller, job):
         return
+    if changed := reserved_changes(job, spec):
+        raise _admins_only(caller, job, f"change its {join_names(changed)}")
+
+
+def reserved_changes(job: Job, spec: JobSpec) -> list[str]:
+    """Return the changed fields that only an admin can change if admins approve the job's runs."""
     fields = set(JobSpec.__struct_fields__) - _OPERATOR_FIELDS
-    if changed := sorted(it for it in fields if getattr(spec, it) != getattr(job.spec, it)):
-        raise _admins_only(job, f"change its {join_names(changed)}")
+    return sorted(it for it in fields if getattr(spec, it) != getattr(job.spec, it))
 
 
 def require_deletion(caller: Caller, job: Job | None) -> None:
     """Raise Forbidden if only an admin can delete the job."""
     if job is not None and is_reserved_for_admins(caller, job):
-        raise _admins_only(job, "delete it")
+        raise _admins_only(caller, job, "delete it")
 
 
 def require_ping_url(caller: Caller, job: Job) -> None:
     """Raise Forbidden unless the caller can create a ping URL, which records job results."""
     caller.require_job("edit", job.spec.tags)
     if is_reserved_for_admins(caller, job):
-        raise _admins_only(job, "create a ping URL for it")
+        raise _admins_only(caller, job, "create a ping URL for it")
 
 
 def may_report(creator: Caller, job: Job) -> bool:
@@ -59,8 +64,11 @@ def require_test_run(job: Job | None) -> None:
         )
 
 
-def _admins_only(job: Job, action: str) -> AdminsOnly:
+def _admins_only(caller: Caller, job: Job, action: str) -> AdminsOnly:
+    hint = "Ask an admin."
+    if caller.source_name:
+        hint = f"An admin can apply the commit with `croncord source sync {caller.source_name}`."
     return AdminsOnly(
         f"runs of {job.name!r} require an admin's approval, so only an admin can {action}",
-        hint="Ask an admin.",
+        hint=hint,
     )

@@ -26,10 +26,7 @@ def require_definition(
     Raises Forbidden and Invalid.
     """
     state = cluster.state
-    caller.require_define(spec)
-    needs_own_user = not caller.is_granted_user(spec)
-    if needs_own_user:
-        _reject_daemon_user(cluster, caller, spec)
+    require_grant(cluster, caller, spec)
     if tag := denied_reservation(state, caller, spec):
         message = (
             f"nodes are reserved for the tag {tag!r}, and your grants do not allow this job on "
@@ -41,7 +38,14 @@ def require_definition(
         return JobRights()
     had = old.trusted_tags if old is not None else ()
     foreign = (tag for tag in spec.tags if tag not in had and not caller.may_job("edit", [tag]))
-    return JobRights(needs_own_user=needs_own_user, foreign_tags=tuple(foreign))
+    return JobRights(needs_own_user=not caller.is_granted_user(spec), foreign_tags=tuple(foreign))
+
+
+def require_grant(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
+    """Raise Forbidden unless the caller's grants allow the job's tags, Unix user and nodes."""
+    caller.require_define(spec)
+    if not caller.is_granted_user(spec):
+        _reject_daemon_user(cluster, caller, spec)
 
 
 def denied_reservation(state: ClusterState, caller: Caller, spec: JobSpec) -> str:

@@ -12,6 +12,7 @@ from types import MappingProxyType
 
 from croncord.domain.auth.credentials import Grant, Role, Scope
 from croncord.domain.model import JobSpec
+from croncord.domain.source_model import SOURCE_ACTOR
 from croncord.errors import FieldError, Forbidden, Invalid
 from croncord.service.auth.sessions import Session
 
@@ -68,6 +69,8 @@ class Caller:
     session: Session | None = field(default=None, compare=False, repr=False)
     override: str = field(default="", compare=False)
     """The reason for which this request may change jobs that a source manages."""
+    is_admin_sync: bool = False
+    """The caller is a source, and an admin requested its sync."""
 
     def overriding(self, reason: str) -> "Caller":
         """Return the caller with a request's override reason, which may be empty. Raises Invalid."""
@@ -88,6 +91,11 @@ class Caller:
     def has_admin_role(self) -> bool:
         """Whether the caller is an admin, whatever its scopes allow."""
         return self.role == "admin" and not self.grants
+
+    @property
+    def source_name(self) -> str:
+        """The name of the git source that the caller is; empty for a user or token."""
+        return self.name.removeprefix(SOURCE_ACTOR) if self.name.startswith(SOURCE_ACTOR) else ""
 
     # Resources that belong to no job
 
@@ -143,6 +151,12 @@ class Caller:
                 hint="Ask an admin for access, or add one of these tags to the job: "
                 f"{', '.join(allowed)}.",
             )
+
+    def may_plan_source(self, tags: Collection[str]) -> bool:
+        """Whether the caller may plan every job that a source with these tags can see."""
+        if not tags:
+            return self.may_job("plan", ())
+        return all(self.may_job("plan", [tag]) for tag in tags)
 
     def for_dry_run(self) -> "Caller":
         """Return the caller whose edits a dry run checks: the scope `plan` counts as `edit`."""

@@ -13,6 +13,7 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import Forbidden
+from croncord.service.auth.job_permissions import require_grant
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import tags_for_visibility
 from croncord.service.jobs.saving import delete_job, save_job
@@ -77,6 +78,9 @@ class JobDraft:
         with self._skipped_refusals():
             job = find_job(self.state, self._editor, ref, "edit")
             await delete_job(self, self._editor, job.id)
+
+    def require_grant(self, spec: JobSpec) -> None:
+        require_grant(self._state_client, self._caller, spec)
 
     def put_placeholder(self, job_id: str, name: str) -> None:
         """Give the name to a job without dependencies that the caller can see, unless it is taken."""

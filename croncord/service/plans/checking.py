@@ -7,8 +7,9 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.model import Job, JobSpec
-from croncord.errors import Conflict, CronCordError, FieldError, Invalid, VersionChanged
+from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, VersionChanged
 from croncord.operations.job_plans import PlanError
+from croncord.service.auth.approval_permissions import reserved_changes
 from croncord.service.jobs.check import REJECTIONS, field_errors
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.plans.comparison import Comparison, Step
@@ -36,6 +37,8 @@ class StepCheck:
         async for step in paced(self._in_saving_order()):
             self._draft.find(step.job_id)  # warnings look up upstream jobs in the draft
             self._check_upstream_names(step)
+            if self._comparison.caller.source_name and not step.errors:
+                self._check_for_source(step)
             if step.change in ("create", "update", "delete") and not step.errors:
                 try:
                     if await self._try(step):
@@ -46,6 +49,19 @@ class StepCheck:
             if step.errors:
                 self._draft.put_placeholder(step.job_id, step.name)
         return needed
+
+    def _check_for_source(self, step: Step) -> None:
+        caller = self._comparison.caller
+        if step.change == "unchanged" and step.spec:
+            try:  # the source's grant may have changed since it saved the job
+                self._draft.require_grant(step.spec)
+            except Forbidden as error:
+                self._reject(step, error)
+        elif caller.is_admin_sync and _needs_admin(step):
+            step.warnings.append(
+                "Admins approve the runs of this job, so only an admin's "
+                f"`croncord source sync {caller.source_name}` applies this change."
+            )
 
     def _reject(self, step: Step, error: CronCordError) -> None:
         if step.spec is None or isinstance(error, Conflict):
@@ -114,6 +130,12 @@ class StepCheck:
             raise VersionChanged(
                 f"the job {now}, but your change {then}", hint="Review a new plan, then apply it."
             )
+
+
+def _needs_admin(step: Step) -> bool:
+    if step.old is None or step.old.spec.approver != "admin":
+        return False
+    return bool(reserved_changes(step.old, step.spec)) if step.spec else step.change == "delete"
 
 
 def _without_reference(spec: JobSpec, error: PlanError) -> JobSpec | None:

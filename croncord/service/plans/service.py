@@ -66,7 +66,11 @@ class PlanService:
             source = find_plannable(await self._state_client.read(), caller, request.body.source)
             _check_path(source, request.body.source_path)
             as_commit = await self.prepare_source(
-                source, "", request.body, SyncOptions(manual=True), brief=request.brief
+                source,
+                "",
+                request.body,
+                SyncOptions(manual=True, by_admin=True),
+                brief=request.brief,
             )
             return as_commit.plan
         caller = caller.for_dry_run().overriding(request.override)
@@ -117,7 +121,7 @@ class PlanService:
         planned = await self.prepare(
             rules.caller, await rules.read(desired), brief=brief, rules=rules.apply
         )
-        return SourcePlan(planned.plan, planned.changes, rules.records, rules.held)
+        return SourcePlan(planned.plan, planned.changes, rules.records, rules.held, planned.steps)
 
     async def prepare(
         self,

@@ -31,6 +31,8 @@ class SyncOptions(NamedTuple):
     allow_deletes: bool = False
     take_over: bool = False
     """Also replace the jobs of other teams and sources that have the name of a definition."""
+    by_admin: bool = False
+    """An admin requested the sync, so it may change jobs whose runs admins approve."""
 
 
 class SourcePlan(NamedTuple):
@@ -42,6 +44,8 @@ class SourcePlan(NamedTuple):
     records: Sequence[RecordChange]
     held: str
     """Why the commit needs `allow_deletes`; empty if it does not."""
+    steps: Sequence[Step] = ()
+    """All steps, including unchanged and rejected jobs."""
 
 
 class _Owned(NamedTuple):
@@ -55,22 +59,21 @@ class _Owned(NamedTuple):
     """The definition that the source last read."""
 
 
-def source_caller(source: Source) -> Caller:
-    return Caller(source.actor, "viewer", "", grants=(source.spec.grant,))
+def source_caller(source: Source, *, by_admin: bool = False) -> Caller:
+    return Caller(source.actor, "viewer", "", grants=(source.spec.grant,), is_admin_sync=by_admin)
 
 
 def find_plannable(state: ClusterState, caller: Caller, name: str) -> Source:
     """Return a source if the caller may plan all jobs that it can see, which its plan can show."""
     source = SOURCES.of(state).get(name)
-    tags = source.spec.tags if source else ()
-    if not all(caller.may_job("plan", it) for it in [[tag] for tag in tags] or [[]]):
+    if not caller.may_plan_source(source.spec.tags if source else ()):
         raise Forbidden(
             f"source {name[:128]!r} does not exist, or it can manage jobs that {caller.name} cannot plan",
             hint="Use a token with the operator role for all tags of the source, or for all jobs if "
             "the source has no tags.",
         )
     if source is None:
-        hint = "An admin can list sources with `croncord source list`."
+        hint = "List sources with `croncord source list`."
         raise NotFound(f"source {name[:128]!r} not found", hint=hint)
     return source
 
@@ -81,7 +84,7 @@ class SourceRules:
     def __init__(
         self, state: ClusterState, source: Source, commit: str, options: SyncOptions
     ) -> None:
-        self.caller = source_caller(source)
+        self.caller = source_caller(source, by_admin=options.by_admin)
         self.records: list[RecordChange] = []
         self.held = ""
         self._state = state

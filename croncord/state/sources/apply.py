@@ -3,9 +3,11 @@
 
 from collections.abc import Iterable
 from datetime import datetime
+from typing import Annotated
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.source_model import SOURCE_ACTOR, AppliedCommit
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.plans.batch import JobBatch, apply_batch
@@ -33,7 +35,8 @@ class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="Apply
     requested_by: str = ""
     reset: bool = False
     allow_deletes: bool = False
-    """Like `reset`, only for the audit log."""
+    take_over: Annotated[bool, since(5)] = False
+    """Like `reset` and `allow_deletes`, only for the audit log."""
 
     def apply(self, state: ClusterState) -> Outcome[dict[str, int]]:
         source = SOURCES.of(state).get(self.name)
@@ -63,6 +66,7 @@ class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="Apply
             ", ".join(f"{count} {change}" for change, count in outcome.value.items()),
             "overrides discarded" if self.reset else "",
             "deletions confirmed" if self.allow_deletes else "",
+            "takeover allowed" if self.take_over else "",
         )
         detail = "; ".join(filter(None, parts))
         return AuditText("source.sync", SOURCE_ACTOR + self.name, detail, by=self.requested_by)
