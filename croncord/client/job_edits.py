@@ -18,6 +18,9 @@ def edited_definition(saved: Reply[JobAnswer], edited: JobAnswer, version: int) 
             f"job {before.name!r} is at version {before.version}, not {version}",
             hint="Get the job again and repeat your change.",
         )
+    if edited.version == version and edited.paused == (edited.state == "paused"):
+        # The caller left `paused` as it was read, and a pause or resume creates no version.
+        edited = msgspec.structs.replace(edited, paused=before.paused, state=before.state)
     after = msgspec.to_builtins(edited)
     has_command = after.get("container", {}).get("command")
     after.setdefault("script", "" if has_command else before.script)  # a job from a list has none

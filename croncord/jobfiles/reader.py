@@ -59,6 +59,8 @@ class Definition:
     def fields(self) -> dict[str, Any]:
         """The job as an entry of `DesiredJobs.jobs`."""
         fields = msgspec.json.decode(msgspec.json.encode(self.spec))
+        if "paused" in self.lines.keys:  # unlike other fields, omitting it is not the same as false
+            fields["paused"] = self.spec.paused
         return with_former_name(fields, self.renamed_from)
 
 

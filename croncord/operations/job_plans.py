@@ -1,5 +1,6 @@
 """Planning a change to many jobs, and applying all of it or nothing."""
 
+from collections.abc import Iterable
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -8,6 +9,8 @@ from croncord.domain.model import Value
 from croncord.operations import Input, Json, Operation, Time, View
 
 MARKDOWN: Final = "text/markdown"
+STAYS_PAUSED: Final = "The job stays paused."
+"""Begins the warning about a definition that does not end the job's pause."""
 BODY_BYTES_MAX: Final = 32 * 2**20
 JOBS_MAX: Final = 10_000
 """The maximum number of definitions in one request."""
@@ -18,6 +21,10 @@ CHANGES_MAX: Final = 2000
 """The maximum number of jobs that one atomic change creates, updates or deletes."""
 CHANGE_BYTES_MAX: Final = 16 * 2**20
 """The maximum total size of the definitions that it saves."""
+
+
+def pause_warnings(warnings: Iterable[str]) -> list[str]:
+    return [it for it in warnings if it.startswith(STAYS_PAUSED)]
 
 
 class Location(Value, frozen=True, kw_only=True):
@@ -45,7 +52,7 @@ class DesiredJobs(Value, frozen=True, kw_only=True):
     keep: Annotated[tuple[str, ...], _PER_NAME] = ()
     """Names of jobs that `prune` must not delete."""
     keep_paused: bool = False
-    """An existing job stays paused if its definition omits `paused`."""
+    """A job whose definition omits `paused` stays paused, even if the caller saved it as paused."""
     versions: Annotated[dict[str, int], _PER_NAME] = msgspec.field(default_factory=dict)
     """The expected current version by job name; 0 for a job that must not exist. It is ignored
     for a job that is already as desired, so that a request can be repeated."""

@@ -38,6 +38,9 @@ async def check_changes(
         it if it["approver"] == "admin" else with_placeholder_script(it)
         for it in map(write_fields, save)
     ]
+    for job in jobs:
+        if not job["paused"]:
+            del job["paused"]  # the default is no request to resume the job
     body = ops.JobChanges(save=tuple(jobs), delete=tuple(delete), unchanged=tuple(unchanged))
     try:
         report = (

@@ -177,12 +177,7 @@ async def _edit_in_editor(
     while True:
         try:
             text = draft.edit()
-            # Address the job by ID, so that its name can change too.
-            changed = text and await client.call(
-                ops.PUT_JOB,
-                ops.JobUpdate(job=job.id, body=_read(text), override=override),
-                if_match=job.version,
-            )
+            changed = await _save(client, job, _read(text), override) if text else None
         except CronCordError as e:
             if not can_ask():
                 note(f"Your edits are saved in {draft.path}.")
@@ -193,7 +188,21 @@ async def _edit_in_editor(
                 return None
         else:
             draft.discard()
-            return changed or None
+            return changed
+
+
+async def _save(
+    client: Transport, job: ops.JobAnswer, fields: dict[str, Any], override: str
+) -> Reply[ops.JobAnswer]:
+    """Replace the job that was opened in the editor. It may have been paused or resumed since."""
+    if fields["paused"] == job.paused:
+        now = (await get_job(client, job.id)).value
+        fields |= {"paused": now.paused, "state": now.state}
+    else:
+        fields["state"] = job.state
+    # Address the job by ID, so that its name can change too.
+    update = ops.JobUpdate(job=job.id, body=fields, override=override)
+    return await client.call(ops.PUT_JOB, update, if_match=job.version)
 
 
 def _read(text: str) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """A plan that the CLI computes itself: for older nodes, read-only tokens and very large files."""
 
+import dataclasses
 from typing import Any
 
 from msgspec.structs import replace
@@ -25,6 +26,9 @@ async def local_plan(client: Transport, files: JobFiles, request: ops.PlanReques
         unchanged=[change.name for change in changes if change.kind == "unchanged"],
         override=request.override,
     )
+    for index, change in enumerate(changes):
+        if change.name in verdicts and ops.pause_warnings(verdicts[change.name].warnings):
+            changes[index] = _still_paused(change)
     items = [as_item(it) if request.brief else await with_script_diff(client, it) for it in changes]
     for item in items:
         item.warnings.extend(verdicts[item.job].warnings if item.job in verdicts else ())
@@ -41,6 +45,11 @@ async def local_plan(client: Transport, files: JobFiles, request: ops.PlanReques
         if it.error
     ]
     return ops.Plan(can_apply=not errors, applied=False, items=items, errors=errors, notes=[])
+
+
+def _still_paused(change: JobChange) -> JobChange:
+    rest = tuple(it for it in change.differences if it.field != "paused")
+    return dataclasses.replace(change, kind="update" if rest else "unchanged", differences=rest)
 
 
 async def jobs_by_name(client: Transport) -> dict[str, dict[str, Any]]:

@@ -88,6 +88,7 @@ class Saving:
             (it, by_name[composed(it.job)]) for it in self._changes if it.change != "delete"
         ]
         self._deletions = [it for it in self._changes if it.change == "delete"]
+        self._pause_changes = {it.job for it in self._changes if _changes_pause(it)}
         self.done: list[str] = []
         self.errors: list[plans.PlanError] = []
 
@@ -138,14 +139,18 @@ class Saving:
             deletion = ops.JobDeletion(job=change.name, override=self._override)
             await self._client.call(ops.DELETE_JOB, deletion, if_match=change.version)
         else:
-            update = ops.JobUpdate(
-                job=change.name, body=write_compatible(change.spec), override=self._override
-            )
+            body = write_compatible(change.spec)
+            if not (change.spec.paused or change.name in self._pause_changes):
+                del body["paused"]
+            update = ops.JobUpdate(job=change.name, body=body, override=self._override)
             await self._client.call(ops.PUT_JOB, update, if_match=change.version)
 
 
 def _as_shown(item: plans.PlannedChange, fields: dict[str, Any]) -> dict[str, Any]:
     """Set `paused` only if the plan changes it, because a pause does not change a job's version."""
     paused = fields.pop("paused", False)
-    is_shown = item.change == "create" or any(it.field == "paused" for it in item.differences)
-    return fields | ({"paused": paused} if is_shown else {})
+    return fields | ({"paused": paused} if _changes_pause(item) else {})
+
+
+def _changes_pause(item: plans.PlannedChange) -> bool:
+    return item.change == "create" or any(it.field == "paused" for it in item.differences)

@@ -6,7 +6,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from croncord.cli import format as fmt
-from croncord.cli.jobs.checks import get_job
+from croncord.cli.jobs.checks import get_job, note_warnings
 from croncord.cli.jobs.saving import Saving, plan_to_apply
 from croncord.cli.output import note
 from croncord.client.http import Transport
@@ -18,7 +18,7 @@ from croncord.features.imports.crontab.sync import Stale
 from croncord.features.imports.imported_jobs import ImportedJob
 from croncord.jobfiles.lines import Lines
 from croncord.jobfiles.reader import Definition, JobFiles
-from croncord.operations.job_plans import PlannedChange, PlanRequest
+from croncord.operations.job_plans import PlannedChange, PlanRequest, pause_warnings
 
 Item = ImportedJob | ImportedLine
 
@@ -78,6 +78,8 @@ class ImportPlan:
                     replace(it, version=changes.accepted[composed(it.job)].version)
                     for it in plan.items
                 ]
+                for it in plan.items:
+                    note_warnings(pause_warnings(it.warnings), it.job)
                 for text in plan.notes:
                     note(f"note: {fmt.printable(text)}")
                 return

@@ -60,7 +60,7 @@ class NodePlan:
         jobs = []
         async for step in paced(steps):
             if step.spec:
-                jobs.append(fields := _fields(self._change(step)))
+                jobs.append(fields := _fields(self._change(step)) | {"paused": step.spec.paused})
                 if step.old and step.old.spec.paused == step.spec.paused:
                     del fields["paused"]  # a pause does not change the job's version
         body = DesiredJobs(
@@ -76,12 +76,13 @@ class NodePlan:
 
     async def _one_at_a_time(self, steps: Sequence[Step]) -> None:
         jobs, caller = self._services.jobs, self._caller
-        for name, spec, version, *_ in map(self._change, steps):
+        for change in map(self._change, steps):
+            name, spec, version, *_ = change
             try:
                 if spec is None:
                     await jobs.delete(caller, name, if_match=version)
                 else:
-                    await jobs.replace(caller, name, write_fields(spec), if_match=version)
+                    await jobs.replace(caller, name, _definition(change), if_match=version)
             except REJECTIONS as error:
                 self.refused[name] = error.message
 
@@ -89,8 +90,15 @@ class NodePlan:
         return self._changes.accepted[composed(step.name)]
 
 
+def _definition(change: Change) -> Json:
+    fields: Json = write_fields(change.spec)
+    if not fields["paused"]:
+        del fields["paused"]  # the default is no request to resume the job
+    return fields
+
+
 def _fields(change: Change) -> Json:
-    return {**write_fields(change.spec), "renamed_from": change.renamed_from}
+    return _definition(change) | {"renamed_from": change.renamed_from}
 
 
 async def _reject_renames(comparison: Comparison) -> None:

@@ -57,7 +57,7 @@ from croncord.jobfiles.formats import TextKind, kind_of
 from croncord.jobfiles.plan import Difference, plan
 from croncord.jobfiles.reader import Definition, FileError, read_each
 from croncord.operations import Json
-from croncord.operations.job_plans import BODY_BYTES_MAX, FieldDifference, Location
+from croncord.operations.job_plans import BODY_BYTES_MAX, FieldDifference, Location, pause_warnings
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
@@ -312,8 +312,11 @@ class ImportService:
                 item.refusal = plan.refused.get(item.name, "")
                 item.done = item.is_change and not item.refusal
         for item in entries:
+            found = warnings.get(composed(item.name), [])
             if is_job_file and item.is_change and not item.refusal:
-                item.notes = [*item.notes, *warnings.get(composed(item.name), ())]
+                item.notes = [*item.notes, *found]
+            if kept := pause_warnings(found):
+                _keep_paused(item, kept)
         return plan.notes
 
     def _view(self, item: _Item, request: ImportWish) -> ImportedView:
@@ -343,6 +346,15 @@ class ImportService:
             refused=item.refusal,
             done=item.done,
         )
+
+
+def _keep_paused(item: _Item, warnings: Sequence[str]) -> None:
+    """Correct an item that was expected to resume its job."""
+    item.notes = [*item.notes, *warnings]
+    item.spec = item.spec and replace(item.spec, paused=True)
+    if [it.field for it in item.differences] == ["paused"]:
+        item.change, item.done = "unchanged", False
+    item.differences = tuple(it for it in item.differences if it.field != "paused")
 
 
 def _require_as_previewed(

@@ -31,6 +31,7 @@ from croncord.service.auth.variable_permissions import settable_variables
 from croncord.service.auth.visibility import sees
 from croncord.service.concurrency_limit import Slots
 from croncord.service.implements import implements
+from croncord.service.jobs import pauses
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
@@ -109,17 +110,21 @@ class JobCheck:
     async def _changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
         draft = JobDraft(self._state_client, self._patterns, caller)
         items: list[CheckedChange] = []
-        accepted: dict[int, tuple[JobSpec, Job | None]] = {}
+        accepted: dict[int, tuple[pauses.Definition, Job | None]] = {}
 
         async def save(name: str, fields: Json) -> None:
             old = draft.find(name)
             spec = await self._patterns.read_job(caller, fields, old.spec if old else None)
-            await draft.save(spec, old)
-            accepted[len(items)] = spec, old
+            decided = pauses.replaced(self._state_client.state, caller, spec, fields, old)
+            await draft.save(decided.spec, old)
+            accepted[len(items)] = decided, old
 
         async def keep(name: str) -> None:
             if job := draft.find(name):
-                accepted[len(items)] = redact_job(draft.state, caller, job).spec, job
+                accepted[len(items)] = (
+                    pauses.Definition(redact_job(draft.state, caller, job).spec),
+                    job,
+                )
 
         async def attempt(name: str, change: Awaitable[None]) -> None:
             message, status = None, None
@@ -137,8 +142,8 @@ class JobCheck:
         async for name in paced(changes.unchanged):
             await attempt(name, keep(name))
         warner = self._warner(caller, draft.state)
-        async for index, (spec, old) in paced(accepted.items()):
-            items[index].warnings.extend(await warner.of(spec, old))
+        async for index, (decided, old) in paced(accepted.items()):
+            items[index].warnings.extend([*decided.warnings, *await warner.of(decided.spec, old)])
         return ChangesReport(complete=draft.is_complete, items=items)
 
     def _warner(self, caller: Caller, draft: ClusterState | None = None) -> JobWarnings:
@@ -165,15 +170,20 @@ class JobCheck:
             errors.append(FieldError("name", f"job {taken.name!r} already exists"))
         if stored is None:
             old = None
+        warnings: tuple[str, ...] = ()
         if spec is not None:
             spec = normalize_names(spec, old)
+            try:
+                spec, _, warnings = pauses.replaced(state, caller, spec, fields, old)
+            except Forbidden as error:
+                errors.append(FieldError("paused", error.message))
             errors += new_value_errors(spec, old)
             errors += await self._patterns.value_errors(caller, preset_values(spec))
             errors = errors or await self._saving_errors(caller, spec, old)
         report = ops.Report(
             valid=not errors,
             errors=[ops.WrongField.of(error) for error in errors],
-            warnings=[],
+            warnings=[*warnings],
             next=[],
             description="",
             notes=[],
@@ -221,7 +231,7 @@ class JobCheck:
         invalid_fields = {error.field.partition(".")[0] for error in report.errors}
         state, now = self._state_client.state, self._state_client.now()
         warner = self._warner(caller)
-        report = replace(report, warnings=await warner.of(spec, old, invalid_fields))
+        report.warnings.extend(await warner.of(spec, old, invalid_fields))
         if invalid_fields.isdisjoint(TIMING_FIELDS):
             ticks = tick_changes(spec, old, state.calendars, now)
             times = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]

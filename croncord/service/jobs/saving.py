@@ -4,6 +4,8 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import preset_values
@@ -49,6 +51,7 @@ async def save_job(
     *,
     expect_version: int | None,
     cluster: StateClient,
+    keeps_paused: bool = False,
 ) -> Job:
     """Create (`expect_version` 0) or replace a job. Raises Forbidden, Invalid and Conflict.
 
@@ -73,7 +76,9 @@ async def save_job(
             at=at,
             by=caller.name,
             job_id=job_id,
-            spec=spec,
+            # Below feature level 4, only the latest read can tell whether the job is paused.
+            spec=replace(spec, paused=old.spec.paused) if old and keeps_paused else spec,
+            keeps_paused=keeps_paused and store.state.has(Rule.ATOMIC_PLANS),
             next_due=timetable.job.next_due,
             decided_until=old.decided_until
             if old and store.state.has(Rule.SAVE_CHECKS_PROGRESS)

@@ -43,6 +43,7 @@ from croncord.service.auth.visibility import sees
 from croncord.service.filters import values_of
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
+from croncord.service.jobs import pauses
 from croncord.service.jobs.check import JobCheck, SyntaxCheck
 from croncord.service.jobs.edits import version_views
 from croncord.service.jobs.matching_nodes import placement
@@ -297,7 +298,7 @@ class JobService:
         """Create a job. Raises Invalid, and Conflict when the name is taken."""
         caller.require_some_job("edit")
         spec = await self._patterns.read_job(caller, fields)
-        return await self._put(caller, secrets.token_hex(8), spec, expect_version=0)
+        return await self._create(caller, spec)
 
     async def replace(
         self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
@@ -310,8 +311,10 @@ class JobService:
         if old is not None:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
             # If `old` is deleted first, edits that are based on it must not apply to the new job.
-            job_id = secrets.token_hex(8) if if_match == 0 and spec.name == old.name else old.id
-            return await self._put(caller, job_id, spec, expect_version=if_match)
+            if if_match == 0 and spec.name == old.name:
+                return await self._create(caller, spec)
+            decided = pauses.replaced(state, caller, spec, fields, old)
+            return await self._put(caller, old.id, decided, expect_version=if_match)
         if if_match:
             raise VersionChanged(
                 "the job does not exist", hint="Omit the If-Match header to create the job."
@@ -320,7 +323,7 @@ class JobService:
         if spec.name != ref:
             message = f"is {spec.name!r} in the request body but {ref!r} in the URL"
             raise Invalid([FieldError("name", message)])
-        return await self._put(caller, secrets.token_hex(8), spec, expect_version=0)
+        return await self._create(caller, spec)
 
     async def patch(
         self, caller: Caller, ref: str, patch: Json, *, if_match: int | None = None
@@ -335,7 +338,8 @@ class JobService:
         job = find_job(state, caller, ref, "edit")
         fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
         spec = await self._patterns.read_job(caller, fields, job.spec)
-        return await self._put(caller, job.id, spec, expect_version=_base_version(job, if_match))
+        decided = pauses.patched(caller, spec, patch, job)
+        return await self._put(caller, job.id, decided, expect_version=_base_version(job, if_match))
 
     async def set_script(
         self, caller: Caller, ref: str, data: bytes, *, if_match: int | None = None
@@ -362,9 +366,9 @@ class JobService:
             )
             raise NotFound(f"version {version} of job {job.name!r} not found", hint=hint)
         seen = redact_job(state, caller, old).spec
-        fields = spec_json(seen) | {"paused": job.spec.paused}
-        spec = await self._patterns.read_job(caller, fields, seen)
-        return await self._put(caller, job.id, spec, expect_version=_base_version(job, if_match))
+        spec = await self._patterns.read_job(caller, spec_json(seen), seen)
+        decided = pauses.keeping_pause(spec, job)
+        return await self._put(caller, job.id, decided, expect_version=_base_version(job, if_match))
 
     async def delete(
         self, caller: Caller, ref: str, *, kill: bool = False, if_match: int | None = None
@@ -528,17 +532,22 @@ class JobService:
         caller.require_job("edit", job.spec.tags)
         return job
 
+    async def _create(self, caller: Caller, spec: JobSpec) -> JobAnswer:
+        job_id = secrets.token_hex(8)
+        return await self._put(caller, job_id, pauses.Definition(spec), expect_version=0)
+
     async def _put(
-        self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None
+        self, caller: Caller, job_id: str, decided: pauses.Definition, *, expect_version: int | None
     ) -> JobAnswer:
         job = await save_job(
             self._state_client,
             self._patterns,
             caller,
             job_id,
-            spec,
+            decided.spec,
             expect_version=expect_version,
             cluster=self._state_client,
+            keeps_paused=decided.keeps_paused,
         )
         return self._shown(caller, job, self._state_client.state)
 

@@ -4,18 +4,17 @@ import secrets
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from msgspec.structs import replace
-
 from croncord.clock.pacing import paced
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import composed, read_job_fields
 from croncord.domain.model import Job, JobSpec
-from croncord.errors import Conflict, CronCordError, FieldError, Invalid, TooLarge
+from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, TooLarge
 from croncord.operations import Json
 from croncord.operations.job_plans import DesiredJobs, Location, PlanError
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, with_hidden_upstream
 from croncord.service.auth.visibility import sees
+from croncord.service.jobs import pauses
 from croncord.service.lookup import normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
@@ -82,7 +81,8 @@ class Comparison:
         self._renamed: dict[str, Step] = {}
         """By the value of `renamed_from`."""
 
-    async def add(self, desired: DesiredJobs) -> None:
+    async def add(self, desired: DesiredJobs, *, is_commit: bool = False) -> None:
+        """Add the steps. The definitions of a source's commit keep `paused` as in their files."""
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
             self.steps.append(self._match(fields.get("name"), location))
@@ -90,7 +90,11 @@ class Comparison:
         async for step, fields in paced(zip(self.steps, desired.jobs, strict=True)):
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
-            await self._parse(step, fields, keep_paused=desired.keep_paused)
+            await self._parse(step, fields)
+            if not is_commit:
+                self._decide_pause(step, fields, keep_paused=desired.keep_paused)
+            if step.spec and step.old and self.is_unchanged(step.spec, step.old):
+                step.change = "unchanged"
             errors += len(step.errors)
             if errors > _ERRORS_MAX:
                 raise TooLarge(
@@ -156,7 +160,7 @@ class Comparison:
         elif step.old is None:
             step.warnings.append(f"There is no job {name!r} to rename, so this is a new job.")
 
-    async def _parse(self, step: Step, fields: Json, *, keep_paused: bool) -> None:
+    async def _parse(self, step: Step, fields: Json) -> None:
         old = step.old
         fields = {name: value for name, value in fields.items() if name != "renamed_from"}
         try:
@@ -164,12 +168,21 @@ class Comparison:
         except Invalid as error:
             step.reject(error)
             return
-        if old and keep_paused and "paused" not in fields:
-            step.keeps_paused = True
-            spec = replace(spec, paused=old.spec.paused)
         step.spec = normalize_names(spec, old)
-        if old and self.is_unchanged(step.spec, old):
-            step.change = "unchanged"
+
+    def _decide_pause(self, step: Step, fields: Json, *, keep_paused: bool) -> None:
+        if step.spec is None or step.old is None:
+            return
+        try:
+            if keep_paused and "paused" not in fields:
+                decided = pauses.keeping_pause(step.spec, step.old)
+            else:
+                decided = pauses.replaced(self.state, self.caller, step.spec, fields, step.old)
+        except Forbidden as error:
+            step.reject(error, "paused")
+            return
+        step.spec, step.keeps_paused = decided.spec, decided.keeps_paused
+        step.warnings += decided.warnings
 
     async def _add_deletions(self, desired: DesiredJobs) -> None:
         deleted: dict[str, Job] = {}

@@ -268,6 +268,7 @@ class JobEditor:
             fields["id"] = (
                 await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             ).id
+            fields["state"] = "paused" if typed.get("was_paused") == "yes" else ""
         verdict = await self._frame.services.jobs.checks.validate(caller, JobFields(body=fields))
         if request.headers.get("X-Croncord-Live") == "script":
             return self._frame.fragment(request, "script_findings.html", {"verdict": verdict})

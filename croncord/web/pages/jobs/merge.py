@@ -72,7 +72,8 @@ def edited_job(job: JobAnswer, typed: Typed) -> dict[str, Any]:
     shown.values["script"] = re.sub(r"\r(?!\n)", "\n", shown.get("script"))
     untouched = fields_from(typed_from_post(shown.values.items())) | {"script": shown.get("script")}
     changed = {name: it for name, it in fields_from(typed).items() if it != untouched.get(name)}
-    return merge_into_job(job, changed)
+    # `state` shows that an unchecked Paused box is meant to end the pause.
+    return merge_into_job(job, changed) | {"state": job.state}
 
 
 def _parsed(typed: Typed) -> dict[str, Any]:

@@ -218,12 +218,6 @@ def test_only_the_changes_that_were_shown_are_applied(prune_while, node):
     assert "echo 2" in node.job("a").script
 
 
-def test_apply_resumes_a_paused_job(croncord, node, jobs_file):
-    node.do(node.backend.job("b", paused=True))
-    assert "paused: true → false" in croncord("job", "apply", "-f", str(jobs_file))[1]
-    assert not node.job("b").paused
-
-
 def test_prune_deletes_only_what_the_caller_may_edit(croncord, node, jobs_file):
     for name, tag, user in (
         ("old", "team-a", "www"),

@@ -1,0 +1,105 @@
+"""Whether saving a definition changes the pause of a job. Git sources have their own rule.
+
+A pause creates no version, so `paused: false` may come from an earlier read or a deployed file. It
+counts only if the request shows that the caller means the current pause.
+"""
+
+import shlex
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.runs.explanation import actor
+from croncord.errors import Forbidden
+from croncord.operations import Json
+from croncord.operations.job_plans import STAYS_PAUSED
+from croncord.service.auth.rbac import Caller
+from croncord.state.runs.endings import CLUSTER
+from croncord.state.state import ClusterState
+
+
+class Definition(NamedTuple):
+    """A definition with the pause that the job will have."""
+
+    spec: JobSpec
+    keeps_paused: bool = False
+    """The job stays paused or active, even if that changes before the commit."""
+    warnings: tuple[str, ...] = ()
+
+
+def keeping_pause(spec: JobSpec, job: Job) -> Definition:
+    return Definition(replace(spec, paused=job.spec.paused), keeps_paused=True)
+
+
+def patched(caller: Caller, spec: JobSpec, patch: Json, job: Job) -> Definition:
+    """Decide for a merge patch, which names only what should change. Raises Forbidden."""
+    if "paused" not in patch:
+        return keeping_pause(spec, job)
+    return Definition(spec) if spec.paused else _resuming(caller, spec, job)
+
+
+def replaced(
+    state: ClusterState, caller: Caller, spec: JobSpec, fields: Json, job: Job | None
+) -> Definition:
+    """Decide for a complete definition, which was read from `fields`. Raises Forbidden."""
+    if job is None or spec.paused:
+        return Definition(spec)
+    if not job.spec.paused:
+        return keeping_pause(spec, job)
+    if _asks_to_resume(state, caller, spec, fields, job):
+        return _resuming(caller, spec, job)
+    return keeping_pause(spec, job)._replace(warnings=(_stays_paused(job),))
+
+
+def _asks_to_resume(
+    state: ClusterState, caller: Caller, spec: JobSpec, fields: Json, job: Job
+) -> bool:
+    is_own = job.paused_by == caller.name
+    # A job that was read and sent back has the `state` that the caller saw.
+    if "paused" in fields and (
+        fields.get("state") == "paused" or (is_own and "state" not in fields)
+    ):
+        return True
+    # What `paused: true` in a definition began, the next definition from the same place can end.
+    return (is_own or _is_activated_by_import(spec, job)) and _was_saved_paused(state, job)
+
+
+def _is_activated_by_import(spec: JobSpec, job: Job) -> bool:
+    """Whether an import changes its record of `paused`, as it does when run without `--paused`."""
+    before = job.spec.origin.imported.get("paused")
+    return bool(before and spec.origin.line) and spec.origin.imported.get("paused") != before
+
+
+def _was_saved_paused(state: ClusterState, job: Job) -> bool:
+    """Whether the pause began with a saved definition, rather than with the pause action."""
+    return any(
+        it.spec.paused and (it.updated_at, it.updated_by) == (job.paused_at, job.paused_by)
+        for it in state.versions.get(job.id, ())
+    )
+
+
+def _resuming(caller: Caller, spec: JobSpec, job: Job) -> Definition:
+    if caller.may_job("run", job.spec.tags):
+        return Definition(spec)
+    if not job.spec.paused:
+        return keeping_pause(spec, job)
+    if job.paused_by == caller.name:
+        return Definition(spec)
+    raise Forbidden(
+        f"job {job.name!r} was paused {_origin(job)}, and {caller.name} is not allowed to resume it",
+        hint="Use a token with the `run` scope, or leave `paused` as it is.",
+    )
+
+
+def _stays_paused(job: Job) -> str:
+    return (
+        f"{STAYS_PAUSED} It was paused {_origin(job)}. To resume it, run "
+        f"`croncord job resume {shlex.quote(job.name)}`."
+    )
+
+
+def _origin(job: Job) -> str:
+    if job.paused_by == CLUSTER:
+        return "after repeated failures"
+    return f"by {actor(job.paused_by)}" if job.paused_by else "earlier"
