@@ -440,6 +440,7 @@ class Daemon(BackgroundTasks):
             provider=self._provider,
             peer_answers=self._peer_check.answers,
             policy=settings.security_policy,
+            ages=self._ages,
         )
         self._node_reports.on_progress(self._services.publish_progress)
         self._supervise("token-usage", self._services.access.token_usage.run)

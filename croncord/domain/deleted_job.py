@@ -42,6 +42,8 @@ class DeletedJob(Value, frozen=True, kw_only=True):
     job: Job
     at: datetime
     by: str
+    deletion: str
+    """The same for all jobs that were deleted together."""
     addresses: tuple[JobAddress, ...] = ()
     """Its webhooks and ping URLs, which do not work until it is restored."""
     managed: ManagedJob | None = None

@@ -81,17 +81,20 @@ class Services:
         provider: IdentityProvider | None = None,
         peer_answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
         policy: SecurityPolicy | None = None,
+        ages: Clock | None = None,
     ) -> None:
         """Build the services.
 
         `authority` returns the CA that signs node certificates, if they are required. `ca_with_key`
         is the CA of a node with automatic TLS. `freeze` suspends this node for a drill.
         `peer_answers` returns the status of other nodes while this node has no leader.
+        `ages` is the clock for retention, which does not follow a jump ahead.
         """
         self.state_client = state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
         self.name = name
         self.clock = clock
+        self.ages = ages or clock
         self.replica = replica
         self.ledger = ledger
         self.logs = logs

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Keeping, bringing back and purging what belongs to a deleted job."""
 
+import hashlib
 from collections.abc import Iterable
 from datetime import datetime
 
@@ -16,13 +17,16 @@ from croncord.state.state import ClusterState, Outcome, StepReport
 from croncord.state.waiting.used_files import prune_used_files
 
 
-def keep_deleted(state: ClusterState, job: Job, suspended: Iterable[Job], command: Command) -> None:
+def keep_deleted(
+    state: ClusterState, job: Job, suspended: Iterable[Job], command: Command, deletion: str
+) -> None:
     """Store what restoring the job needs. Call just before it is removed."""
     upstream = filter(None, map(state.job_named, dict.fromkeys(job.spec.upstream_jobs)))
     state.deleted_jobs[job.id] = DeletedJob(
         job=job,
         at=command.at,
         by=command.by,
+        deletion=deletion or _deletion_of(command),
         addresses=state.addresses.get(job.id, ()),
         managed=MANAGED_JOBS.of(state).get(job.id),
         upstream=tuple(map(LinkedJob.of, upstream)),
@@ -31,6 +35,11 @@ def keep_deleted(state: ClusterState, job: Job, suspended: Iterable[Job], comman
     state.summarize_runs(job.id)
     while state.deleted_jobs.is_over_limit:
         forget_job(state, next(iter(state.deleted_jobs)))
+
+
+def _deletion_of(command: Command) -> str:
+    text = f"{command.at.timestamp():.3f} {command.by}"
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
 
 
 def bring_back(state: ClusterState, job: Job, at: datetime) -> None:

@@ -464,6 +464,8 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
     """IDs of downstream jobs whose dependencies are suspended instead of preventing the deletion."""
     override: Annotated[str, since(4)] = ""
     """The reason for deleting a job that a source manages."""
+    deletion: Annotated[str, since(5)] = ""
+    """The ID of a bulk deletion, which can take several commands."""
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
         return self.check(state) or self.check_times(state) or self.store(state)
@@ -523,7 +525,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
         suspended = _suspend(state, job, frozenset(self.suspends))
         last = state.jobs[job.id]  # skipping a run can set `next_due`
         if state.has(Rule.JOB_IDENTITY):
-            keep_deleted(state, last, suspended, self)
+            keep_deleted(state, last, suspended, self, self.deletion)
         state.remove_job(last)
         track_deletion(state, job, self, self.override)
         if job.id not in state.deleted_jobs:

@@ -50,6 +50,9 @@ class Save:
 class Delete:
     job_id: str
     expect_version: int
+    kill: bool = False
+    deletion: str = ""
+    """See `DeleteJob`."""
 
 
 Change = Save | Delete
@@ -171,7 +174,7 @@ class _Attempt:
         step = replace(draft.steps[-1], expect_version=change.expect_version)
         if isinstance(change, Save):
             return replace(step, keeps_paused=change.keeps_paused)
-        return step
+        return replace(step, kill=change.kill, deletion=change.deletion)
 
     async def _wait_for_scheduler(self, steps: Sequence[Step], at: datetime) -> None:
         """Wait until each run that was due by `at` has a record. Later runs do not prolong this."""
