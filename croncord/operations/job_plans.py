@@ -48,7 +48,8 @@ class DesiredJobs(Value, frozen=True, kw_only=True):
     delete: Annotated[tuple[str, ...], _PER_NAME] = ()
     """Names of jobs to delete if they exist."""
     prune: bool = False
-    """Delete all other jobs that the caller may edit and that no source manages."""
+    """Delete all other jobs that the caller could save and that no source manages. Without `jobs`,
+    this is refused if it would delete all of them: name them in `delete` instead."""
     keep: Annotated[tuple[str, ...], _PER_NAME] = ()
     """Names of jobs that `prune` must not delete."""
     keep_paused: bool = False

@@ -30,7 +30,6 @@ from croncord.service.cluster.service import ClusterService
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.events import EventFeed, EventListener
-from croncord.service.jobs.bulk_edit import BulkEditService
 from croncord.service.jobs.check import SyntaxCheck
 from croncord.service.jobs.service import JobService
 from croncord.service.jobs.tags import TagService
@@ -41,6 +40,7 @@ from croncord.service.large_inputs import LargeInputs
 from croncord.service.live_pages import LivePages
 from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.service.plans.service import PlanService
 from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.failure_actions import FailureActions
@@ -161,8 +161,8 @@ class Services:
             policy=policy,
             vault=vault,
         )
-        self.bulk_edit = BulkEditService(state_client, self.jobs)
         self.plans = PlanService(state_client, patterns)
+        self.bulk_edit = BulkEditService(state_client, patterns, self.plans)
         self.tags = TagService(state_client)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)

@@ -37,6 +37,20 @@ def test_jobs_are_made_exported_and_applied_as_before(tmp_path, release):
         assert "done" in croncord("job", "run", "backup", "--follow")
 
 
+@pytest.mark.parametrize("level", [3, 4])
+def test_the_current_cli_edits_many_jobs_on_an_older_node(tmp_path, level):
+    fleet = Fleet(tmp_path, 1)
+    (node,) = fleet.nodes
+    node.release = next(it for it in releases() if it.level == level)
+    with fleet:
+        for name in "ab":
+            node.post("/api/v1/jobs", {"name": name, "script": "true"})
+        edit = ("job", "edit", "a", "b", "--add-tag", "new")
+        ended = run_cli("--url", node.url, "--token", TOKEN, *edit)
+        assert "saved one at a time, because the node runs an older release" in ended.stderr
+        assert [it["tags"] for it in node.get("/api/v1/jobs")["items"]] == [["new"]] * 2
+
+
 def test_the_current_cli_works_with_a_node_of_release_0_3(tmp_path):
     fleet, jobs = Fleet(tmp_path, 1), tmp_path / "jobs.toml"
     (node,) = fleet.nodes

@@ -23,7 +23,7 @@ Step = tuple[str, Callable[[], Awaitable[object]]]
 """A job name and the operation to perform on it."""
 
 _ABOUT_ONE_JOB = (Invalid, Conflict, NotFound, TooLarge)
-_NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
+NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
 
 
 class BatchSave:
@@ -53,7 +53,7 @@ class BatchSave:
                     else:
                         self.done.append(name)
         except CronCordError as error:
-            self._report(is_unknown=not isinstance(error, _NOT_APPLIED))
+            self._report(is_unknown=not isinstance(error, NOT_APPLIED))
             raise
         except BaseException:
             self._report(is_unknown=True)

@@ -62,11 +62,13 @@ async def run_bulk(
     perform: Callable[[Item], Awaitable[str]],
     *,
     confirm: Literal["never", "on a terminal", "always"],
+    at_once: Callable[[Sequence[Item]], Awaitable[None]] | None = None,
     afterward: Callable[[], Awaitable[None]] | None = None,
 ) -> int:
     """Act on the planned items unless one is rejected, print the results, return the exit status.
 
-    `perform` returns the result of an item, such as `paused`.
+    `perform` returns the result of an item, such as `paused`. `at_once` replaces it, and sets the
+    results of all planned items.
     """
     planned = {item.name: item for item in items if item.result == "planned"}
     if args.dry_run or not planned or any(item.exit_code for item in items):
@@ -85,7 +87,7 @@ async def run_bulk(
         continue_if_forbidden=True,
     )
     try:
-        await batch.run(args.verb)
+        await (at_once([*planned.values()]) if at_once else batch.run(args.verb))
         if afterward:
             await afterward()
     finally:

@@ -2,20 +2,28 @@
 
 import argparse
 import copy
+from collections.abc import Sequence
 
 import msgspec
 
+from croncord.cli import format as fmt
+from croncord.cli.jobs.batch_save import NOT_APPLIED
 from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
 from croncord.cli.jobs.changes import apply_list_changes, describe_changes, list_changes
-from croncord.cli.jobs.checks import check_changes
+from croncord.cli.jobs.checks import Verdict, check_changes
 from croncord.cli.jobs.options import fields_of, replace_code
+from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
+from croncord.cli.output import note
 from croncord.client.http import Transport
 from croncord.domain.fields import merge_patch, write_fields
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
-from croncord.errors import ConfigError, Invalid
-from croncord.operations import jobs as ops
+from croncord.errors import ConfigError, Forbidden, Invalid, NotFound, TooLarge, Unreachable
+from croncord.operations import Json
+from croncord.operations import bulk_edit as ops
+from croncord.operations.job_plans import JOBS_MAX
+from croncord.operations.jobs import PATCH_JOB, JobUpdate
 
 
 async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
@@ -28,30 +36,96 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
             f"{what} works only with one job name and without --dry-run",
             hint="To change several jobs, pass options such as --timeout 1h or --add-tag prod.",
         )
-    patches = {item.name: copy.deepcopy(fields) for item in items}
-    specs = []
+    edit = _Edit(client, fields, args.override)
     for item in items:
-        apply_list_changes(patches[item.name], item.job, changes)
+        patch = copy.deepcopy(fields)
+        apply_list_changes(patch, item.job, changes)
+        edit.add(item, patch)
+    at_once = edit.save_all if await edit.check() else None
+    return await run_bulk(args, items, edit.save_one, confirm="on a terminal", at_once=at_once)
+
+
+class _Edit:
+    """The patches of the jobs that change. `common` is the part that does not depend on the job."""
+
+    def __init__(self, client: Transport, common: Json, override: str) -> None:
+        self._client, self._common, self._override = client, common, override
+        self._items: list[Item] = []
+        self._specs: list[JobSpec] = []
+        self._patches: dict[str, Json] = {}
+
+    def add(self, item: Item, patch: Json) -> None:
         try:
-            replace_code(patches[item.name], item.job)
+            replace_code(patch, item.job)
             before = read_job_without_patterns(item.job)
-            after = read_job_without_patterns(merge_patch(item.job, patches[item.name]))
+            after = read_job_without_patterns(merge_patch(item.job, patch))
         except Invalid as error:
             item.reject("; ".join(f"{it.field}: {it.message}" for it in error.errors))
-            continue
+            return
         if after == before:
             item.result = "unchanged"
-        else:
-            item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after)))
-            specs.append(after)
-    take_verdicts(items, await check_changes(client, specs, override=args.override))
+            return
+        item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after)))
+        self._items.append(item)
+        self._specs.append(after)
+        self._patches[item.name] = patch
 
-    async def perform(item: Item) -> str:
-        update = ops.JobUpdate(job=item.job["id"], body=patches[item.name], override=args.override)
-        await client.call(ops.PATCH_JOB, update, if_match=item.job["version"])
+    async def check(self) -> bool:
+        """Mark the jobs that the node rejects, and return whether one request can save them all."""
+        try:
+            report = await self._send(self._items, dry_run=True)
+        except (Forbidden, NotFound, Invalid, TooLarge) as error:
+            verdicts = await check_changes(self._client, self._specs, override=self._override)
+            take_verdicts(self._items, verdicts)
+            # A read-only token can do a dry run, but it will save nothing.
+            if len(self._items) > 1 and not isinstance(error, Forbidden):
+                is_large = isinstance(error, TooLarge) or len(self._items) > JOBS_MAX
+                cause = "the request is too large" if is_large else "the node runs an older release"
+                note(f"note: {not_atomic(cause)}")
+            return False
+        verdicts = {
+            item.name: Verdict(it.error or "", it.status, it.warnings)
+            for item, it in zip(self._items, report.items, strict=True)
+        }
+        take_verdicts(self._items, verdicts)
+        for text in report.notes:
+            note(f"note: {fmt.printable(text)}")
+        return True
+
+    async def save_all(self, items: Sequence[Item]) -> None:
+        try:
+            report = await self._send(items, dry_run=False)
+        except (*NOT_APPLIED, Unreachable):
+            raise
+        except BaseException:
+            for item in items:
+                item.result = "unknown"
+            raise
+        for item, edited in zip(items, report.items, strict=True):
+            if edited.error is None:  # the job is `unchanged` if the request had to be repeated
+                item.result = "updated"
+            elif edited.result != "planned":
+                item.reject(edited.error, is_forbidden=edited.status == Forbidden.status)
+                item.result = edited.result
+        if all(it.result in ("planned", "rejected") for it in items):
+            note("Nothing was changed.")
+
+    async def save_one(self, item: Item) -> str:
+        patch = self._patches[item.name]
+        update = JobUpdate(job=item.job["id"], body=patch, override=self._override)
+        await self._client.call(PATCH_JOB, update, if_match=item.job["version"])
         return "updated"
 
-    return await run_bulk(args, items, perform, confirm="on a terminal")
+    async def _send(self, items: Sequence[Item], *, dry_run: bool) -> ops.BulkEditReport:
+        targets = tuple(map(self._target, items))
+        body = ops.BulkEditBody(jobs=targets, patch=self._common, dry_run=dry_run)
+        request = ops.BulkEdit(body=body, override=self._override)
+        return (await self._client.call(ops.EDIT_JOBS, request)).value
+
+    def _target(self, item: Item) -> ops.BulkTarget:
+        patch = self._patches[item.name]
+        own = {name: value for name, value in patch.items() if value != self._common.get(name)}
+        return ops.BulkTarget(job=item.job["id"], version=item.job["version"], patch=own)
 
 
 def _as_json(spec: JobSpec) -> Job:

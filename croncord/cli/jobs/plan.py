@@ -61,6 +61,11 @@ def add_file_options(parser: argparse.ArgumentParser, path_type: Callable[[str],
     parser.add_argument(
         "--prune", action="store_true", help="delete jobs that are not defined in the files"
     )
+    parser.add_argument(
+        "--allow-deletes",
+        action="store_true",
+        help="let --prune delete all jobs if the files define none",
+    )
     add_override_option(parser)
 
 
@@ -127,28 +132,35 @@ async def plan_request(
         note(f"Skipped ({cause}): {_names(directories)}")
     body = local.files.desired()
     if args.prune:
-        body = replace(body, prune=True, keep=await _protected_jobs(client, local))
+        pruned, kept = await _other_jobs(client, local)
+        if args.allow_deletes and not body.jobs:  # the node requires their names
+            body = replace(body, delete=tuple(pruned))
+        else:
+            body = replace(body, prune=True, keep=tuple(kept))
     return PlanRequest(body=body, override=args.override)
 
 
-async def _protected_jobs(client: Transport, local: LocalFiles) -> tuple[str, ...]:
-    """Return the other jobs that a skipped file defines, or that the caller could not save."""
+async def _other_jobs(client: Transport, local: LocalFiles) -> tuple[list[str], list[str]]:
+    """Return the names of the jobs that the files do not define: those to delete and to keep."""
     defined = {
         composed(name) for it in local.files.definitions for name in (it.spec.name, it.renamed_from)
     }
     others = [job for job in await listed_jobs(client) if composed(job["name"]) not in defined]
     if not others:
-        return ()
+        return [], []
     me = (await client.call(GET_ME, Input())).value
     elsewhere = names_left_out(local.left_out)
-    protected = []
+    pruned, kept = [], []
     for job in others:
         if file := elsewhere.get(job["name"]):
             text = f"Not deleting {job['name']}: it is defined in {file}, a file that is not being applied."
             note(printable(text))
+        # The node checks the last two as well, but not before 0.5, and not in a local plan.
         if file or job.get("managed_by") or not may_edit(me, job):
-            protected.append(job["name"])
-    return tuple(protected)
+            kept.append(job["name"])
+        else:
+            pruned.append(job["name"])
+    return pruned, kept
 
 
 def plan_error(error: CronCordError, job: str = "", field: str = "") -> PlanError:

@@ -62,11 +62,11 @@ def _job_by_job(plan: plans.Plan, cause: str) -> plans.Plan:
     errors = [it for it in plan.errors if not _is_over_limit(it)]
     errors += [plan_error(refusal, it.job, "renamed_from") for it in plan.items if it.renamed_from]
     return replace(
-        plan, can_apply=not errors, errors=errors, notes=[*plan.notes, _not_atomic(cause)]
+        plan, can_apply=not errors, errors=errors, notes=[*plan.notes, not_atomic(cause)]
     )
 
 
-def _not_atomic(cause: str) -> str:
+def not_atomic(cause: str) -> str:
     return f"This change is not atomic: the jobs are saved one at a time, because {cause}."
 
 
@@ -110,7 +110,7 @@ class Saving:
         except TooLarge as error:
             if any(it.renamed_from for it in self._changes):
                 raise
-            note(f"note: {_not_atomic(fmt.printable(error.message))}")
+            note(f"note: {not_atomic(fmt.printable(error.message))}")
             await self._one_at_a_time()
         except (Invalid, Conflict, NotFound) as error:
             note_errors([plan_error(error)])
@@ -120,7 +120,7 @@ class Saving:
 
     async def _one_at_a_time(self) -> None:
         changes = [
-            JobChange("update", it.job, replace(job.spec, name=it.job), it.version or None)
+            JobChange("update", it.job, replace(job.spec, name=it.job), it.version)
             for it, job in self._saves
         ] + [JobChange("delete", it.job, version=it.version) for it in self._deletions]
         ordered = in_saving_order(changes, await jobs_by_name(self._client))

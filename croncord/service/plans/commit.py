@@ -99,11 +99,15 @@ def require_within_limits(changes: Sequence[Change]) -> None:
         raise TooLarge(
             f"the change affects {len(changes):,} jobs; the limit is {CHANGES_MAX:,}", hint=hint
         )
-    size = sum(len(msgspec.msgpack.encode(it.spec)) for it in changes if isinstance(it, Save))
+    size = sum(definition_bytes(it.spec) for it in changes if isinstance(it, Save))
     if size > CHANGE_BYTES_MAX:
         raise TooLarge(
             f"the changed jobs are larger than {CHANGE_BYTES_MAX // 2**20} MiB in total", hint=hint
         )
+
+
+def definition_bytes(spec: JobSpec) -> int:
+    return len(msgspec.msgpack.encode(spec))
 
 
 class _Attempt:

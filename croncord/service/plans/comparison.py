@@ -1,6 +1,7 @@
 """First phase of a plan: parse the desired jobs and match them with the existing ones."""
 
 import secrets
+from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
@@ -76,6 +77,9 @@ class Comparison:
         self.steps: list[Step] = []
         """One for each definition, in their order, and then the deletions."""
         self.notes: list[str] = []
+        self.errors: list[PlanError] = []
+        """Those that concern no single job."""
+        self._error_count = 0
         self._patterns = patterns
         self._defined: dict[str, Step] = {}
         self._renamed: dict[str, Step] = {}
@@ -86,7 +90,6 @@ class Comparison:
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
             self.steps.append(self._match(fields.get("name"), location))
-        errors = 0
         async for step, fields in paced(zip(self.steps, desired.jobs, strict=True)):
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
@@ -95,13 +98,25 @@ class Comparison:
                 self._decide_pause(step, fields, keep_paused=desired.keep_paused)
             if step.spec and step.old and self.is_unchanged(step.spec, step.old):
                 step.change = "unchanged"
-            errors += len(step.errors)
-            if errors > _ERRORS_MAX:
-                raise TooLarge(
-                    f"the jobs have more than {_ERRORS_MAX:,} errors",
-                    hint="Plan a few of the jobs to see their errors.",
-                )
+            self._count_errors(step)
         await self._add_deletions(desired)
+
+    async def add_edit(self, job: Job, fields: Json) -> Step:
+        """Add a patched definition of this version of a job, with `paused` only if it is patched."""
+        step = self._defined[job.name] = Step(job.name, "update", job)
+        self.steps.append(step)
+        await self._parse(step, fields)
+        if step.spec:
+            try:
+                step.spec, step.keeps_paused, _ = pauses.patched(
+                    self.caller, step.spec, fields, job
+                )
+            except Forbidden as error:
+                step.reject(error, "paused")
+            if self.is_unchanged(step.spec, job):
+                step.change = "unchanged"
+        self._count_errors(step)
+        return step
 
     def mentions(self, job: Job) -> bool:
         """Whether a definition, even an invalid one, has the job's name or is renamed from it."""
@@ -118,6 +133,14 @@ class Comparison:
             return spec == read_job_fields(write_fields(visible))
         except Invalid:
             return False
+
+    def _count_errors(self, step: Step) -> None:
+        self._error_count += len(step.errors)
+        if self._error_count > _ERRORS_MAX:
+            raise TooLarge(
+                f"the jobs have more than {_ERRORS_MAX:,} errors",
+                hint="Plan a few of the jobs to see their errors.",
+            )
 
     def _find(self, name: str) -> tuple[str, Job | None]:
         """Return the name as it is or would be stored, and the visible job of that name."""
@@ -194,15 +217,30 @@ class Comparison:
                 deleted[name] = job
         # A definition without a name could be that of any job.
         if desired.prune and all(step.name for step in self.steps):
-            kept = {name async for name, _ in paced(map(self._find, desired.keep))}
-            async for job in paced(seen_jobs(self.state, self.caller)):
-                if job.name not in kept and self._is_prunable(job):
-                    deleted[job.name] = job
+            deleted |= await self._pruned(desired, deleted)
         self.steps += [Step(name, "delete", deleted[name]) async for name in paced(sorted(deleted))]
 
+    async def _pruned(self, desired: DesiredJobs, deleted: Container[str]) -> dict[str, Job]:
+        """Return the jobs that `prune` deletes in addition. Deleting all of them is an error."""
+        kept = {name async for name, _ in paced(map(self._find, desired.keep))}
+        others = [
+            job
+            async for job in paced(seen_jobs(self.state, self.caller))
+            if job.name not in deleted and self._is_prunable(job)
+        ]
+        pruned = {job.name: job for job in others if job.name not in kept}
+        if pruned and len(pruned) == len(others) and not desired.jobs:
+            error = Conflict(
+                f"no job is defined, so this would delete all jobs that you may edit ({len(pruned):,})",
+                hint="If you intend that, add --allow-deletes. In the API, name the jobs in `delete`.",
+            )
+            self.errors.append(PlanError.of(error, job="", file="", line=0, field="prune"))
+        return pruned
+
     def _is_prunable(self, job: Job) -> bool:
+        # A team's job that runs as another user or on other nodes cannot be in the team's files.
         is_managed = job.id in MANAGED_JOBS.of(self.state)
-        return not (is_managed or self.mentions(job)) and self.caller.may_job("edit", job.spec.tags)
+        return not (is_managed or self.mentions(job)) and self.caller.may_define(job.spec)
 
 
 def _invalid(field_name: str, message: str, hint: str) -> Invalid:

@@ -32,7 +32,7 @@ class PlanReport:
     async def build(self) -> Plan:
         steps = self._comparison.steps
         await self._warn_of_likely_renames()
-        errors = [error for step in steps for error in step.errors]
+        errors = [*self._comparison.errors, *(error for step in steps for error in step.errors)]
         # Placeholders of rejected jobs would cause false warnings about workflows.
         ignored = ("after",) if errors else ()
         items = [await self._item(step, ignored) async for step in paced(steps) if not step.errors]

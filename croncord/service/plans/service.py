@@ -50,8 +50,13 @@ class Planned(NamedTuple):
     plan: ops.Plan
     steps: Sequence[Step]
     """All steps, including unchanged and rejected jobs."""
-    changes: Sequence[Step]
-    """What to commit, in order; empty if the plan has errors."""
+    accepted: Sequence[Step]
+    """The changes that passed their checks, in the order of saving."""
+
+    @property
+    def changes(self) -> Sequence[Step]:
+        """What to commit; empty if the plan has errors."""
+        return self.accepted if self.plan.can_apply else []
 
 
 class PlanService:
@@ -155,7 +160,7 @@ class PlanService:
         except TooLarge as error:
             too_large = ops.PlanError.of(error, job="", file="", line=0, field="jobs")
             plan = replace(plan, can_apply=False, errors=[too_large, *plan.errors])
-        return Planned(plan, comparison.steps, changes if plan.can_apply else [])
+        return Planned(plan, comparison.steps, changes)
 
 
 def _change(step: Step) -> Change:

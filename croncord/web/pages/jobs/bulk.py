@@ -8,6 +8,7 @@ from aiohttp import web
 
 from croncord.clock.pacing import paced
 from croncord.errors import CronCordError
+from croncord.operations.bulk_edit import BulkEditBody, BulkTarget
 from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
 from croncord.service.jobs.service import JobService
@@ -30,15 +31,10 @@ class Action(NamedTuple):
     done: str
     """Past participle, as in `3 jobs were paused`."""
     warning: str
-    do: Callable[[JobService, Caller, JobAnswer], Awaitable[object]]
+    do: Callable[[JobService, Caller, JobAnswer], Awaitable[object]] | None = None
+    """For an action that is done job by job."""
     is_danger: bool = False
     is_edit: bool = False
-
-
-async def _spread(jobs: JobService, caller: Caller, job: JobAnswer) -> object:
-    """Replace the fixed minute of the job's schedules with `H`."""
-    schedule = [spread(expr) for expr in job.schedules]
-    return await jobs.patch(caller, job.id, {"schedule": schedule}, if_match=job.version)
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
@@ -74,7 +70,6 @@ ACTIONS: Final[Mapping[str, Action]] = {
         "spread",
         "The minute field of each schedule changes to H, a fixed minute derived from the job ID,"
         " so the jobs start at different times. Hours and days do not change.",
-        _spread,
         is_edit=True,
     ),
 }
@@ -135,17 +130,41 @@ class BulkPages:
         if not is_confirmed:
             status = 422 if context["wrong"] else 200
             return await self._frame.page(request, "bulk.html", context, status=status)
-        outcomes = await self._do(caller.overriding(override), action, jobs)
+        caller, notes = caller.overriding(override), list[str]()
+        if name == "spread":
+            outcomes, notes = await self._spread(caller, jobs)
+        else:
+            outcomes = await self._do(caller, action, jobs)
         self._frame.services.timeline.forget_plan()
         refused = [outcome for outcome in outcomes if outcome.refusal]
-        context |= {"done": len(outcomes) - len(refused), "refused": refused}
+        context |= {"done": len(outcomes) - len(refused), "refused": refused, "notes": notes}
         return await self._frame.page(request, "bulk_done.html", context)
+
+    async def _spread(
+        self, caller: Caller, jobs: Sequence[JobAnswer]
+    ) -> tuple[list[Outcome], list[str]]:
+        """Replace the fixed minute of each schedule with `H`. Returns the outcomes and notes."""
+        targets = tuple(
+            BulkTarget(
+                job=it.id, version=it.version, patch={"schedule": [*map(spread, it.schedules)]}
+            )
+            for it in jobs
+        )
+        report = await self._frame.services.bulk_edit.run(
+            caller, BulkEditBody(jobs=targets), skips_rejected=True
+        )
+        outcomes = [
+            Outcome(job.name, job.id, sentence(it.error) if it.error else "")
+            for job, it in zip(jobs, report.items, strict=True)
+        ]
+        return outcomes, report.notes
 
     async def _do(self, caller: Caller, action: Action, jobs: Sequence[JobAnswer]) -> list[Outcome]:
         outcomes = [Outcome(job.name, job.id, "") for job in jobs]
         remaining = enumerate(jobs)
 
         async def work() -> None:
+            assert action.do is not None
             async for index, job in paced(remaining):
                 try:
                     await action.do(self._frame.services.jobs, caller, job)

@@ -13,7 +13,7 @@ from croncord.operations import bulk_edit as ops
 from croncord.operations.jobs import JobAnswer, TagsQuery
 from croncord.schedule import zone_names
 from croncord.service import Caller
-from croncord.service.jobs.bulk_edit import change_errors
+from croncord.service.plans.bulk_patch import change_errors
 from croncord.text.parsing import parse_list, parse_seconds, quoted
 from croncord.web import auth
 from croncord.web.format import duration
@@ -21,6 +21,8 @@ from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.jobs.selection import Selection
 
+JOBS_MAX: Final = 1000
+"""The form carries the ID and version of each previewed job."""
 _FIELDS: Final = ops.BulkChanges.__struct_fields__
 _PREVIEWED: Final = re.compile(r"([^\s:]{1,128}):([0-9]{1,18})")
 _SUGGESTIONS_MAX: Final = 200
@@ -60,9 +62,9 @@ class BulkEditPages:
             if step == "apply":
                 targets = _previewed(str(post.get("previewed", "")))
                 return await self._edit(request, context, targets, dry_run=False)
-            jobs, total = await selection.jobs(self._services.jobs, caller, limit=ops.JOBS_MAX)
-            if not jobs or total > ops.JOBS_MAX:
-                context |= {"total": total, "limit": ops.JOBS_MAX}
+            jobs, total = await selection.jobs(self._services.jobs, caller, limit=JOBS_MAX)
+            if not jobs or total > JOBS_MAX:
+                context |= {"total": total, "limit": JOBS_MAX}
                 return await self._frame.page(request, "bulk_reselect.html", context)
             if step == "preview":
                 targets = [ops.BulkTarget(job=job.id) for job in jobs]
@@ -86,16 +88,16 @@ class BulkEditPages:
         dry_run: bool,
     ) -> web.Response:
         changes = _changes(context["typed"])
-        edit = ops.BulkEdit(
-            body=ops.BulkEditBody(jobs=(*targets,), changes=changes, dry_run=dry_run),
-            override=context["typed"]["override"],
-        )
-        items = (await self._services.bulk_edit.edit(auth.caller(request), edit)).items
+        body = ops.BulkEditBody(jobs=(*targets,), changes=changes, dry_run=dry_run)
+        caller = auth.caller(request).overriding(context["typed"]["override"])
+        edited = await self._services.bulk_edit.run(caller, body, skips_rejected=False)
+        items = edited.items
         if not dry_run:
             self._services.timeline.forget_plan()
         changed = [it for it in items if it.diff and not it.error]
         report = {
             "is_preview": dry_run,
+            "notes": edited.notes,
             "changed": changed,
             "rejected": [it for it in items if it.error],
             "unchanged": [it for it in items if not it.diff and not it.error],
@@ -126,7 +128,7 @@ def _entries(names: Iterable[str]) -> list[str]:
 
 def _previewed(text: str) -> list[ops.BulkTarget]:
     """Read the jobs and versions that the preview page carries."""
-    entries = _PREVIEWED.findall(text)[: ops.JOBS_MAX]
+    entries = _PREVIEWED.findall(text)[:JOBS_MAX]
     return [ops.BulkTarget(job=job, version=int(version)) for job, version in entries]
 
 
@@ -161,7 +163,7 @@ def _grouped(jobs: Iterable[ops.EditedJob]) -> list[tuple[Outcome, list[str]]]:
     names: dict[Outcome, list[str]] = {}
     for job in jobs:
         diff = tuple(
-            (TITLES[it.field], _text(it.field, it.before), _text(it.field, it.after))
+            (TITLES.get(it.field, it.field), _text(it.field, it.before), _text(it.field, it.after))
             for it in (() if job.error else job.diff)
         )
         field, colon, message = (job.error or "").partition(": ")

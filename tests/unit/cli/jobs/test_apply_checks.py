@@ -50,6 +50,26 @@ def test_the_order_of_jobs_in_the_file_does_not_matter(apply, node):
     assert names(node) == ["z"]
 
 
+def test_pruning_all_jobs_needs_its_own_option(apply, node):
+    apply([job("a"), job("b", "a")])
+    status, _, err = apply([], "--prune", "--yes")
+    assert (status, names(node)) == (1, ["a", "b"])
+    assert "add --allow-deletes" in err
+    assert apply([], "--prune", "--allow-deletes")[0] == 0
+    assert names(node) == []
+
+
+def test_a_change_that_is_not_atomic_spares_a_job_that_was_created_after_the_plan(
+    apply, node, monkeypatch
+):
+    node.state.level = 3
+    apply([job("old")])
+    monkeypatch.setattr("croncord.cli.jobs.apply.can_ask", lambda: True)
+    monkeypatch.setattr("croncord.cli.jobs.apply.ask", lambda _: node.do(node.backend.job("new")))
+    assert apply([job("new")], "--prune")[0] == 1
+    assert node.job("new").script == "true\n"
+
+
 def test_a_limited_token_is_checked_against_its_grants(apply, node):
     grants = [{"role": "operator", "tags": ["a"], "run_as": ["*"]}]
     made = node.do(node.backend.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))

@@ -8,7 +8,9 @@ import pytest
 from croncord.cli.jobs import bulk
 from croncord.client.http import Transport
 from croncord.errors import OutcomeUnknown
+from croncord.operations.bulk_edit import EDIT_JOBS
 from croncord.operations.jobs import PAUSE_JOB
+from tests.support.backend.services import ADMIN
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.heavy
@@ -79,6 +81,49 @@ def test_edit_keeps_the_other_values_of_each_job(results, node):
     results("edit --with-tag team --remove-tag team --add-tag new --env X=2")
     assert [node.job(name).tags for name in "abc"] == [("prod", "new"), ("new",), ("other",)]
     assert node.job("a").environment == {"KEEP": "1", "X": "2"}
+
+
+def test_an_edit_after_the_preview_stops_the_whole_edit(results, node, monkeypatch):
+    def ask(_question):
+        return node.do(node.backend.services.jobs.patch(ADMIN, "b", {"owner": "bob"}))
+
+    monkeypatch.setattr(bulk, "can_ask", lambda: True)
+    monkeypatch.setattr(bulk, "ask", ask)
+    assert results("edit a b --owner ops") == (1, {"a": "planned", "b": "rejected"})
+    assert [node.job(name).owner for name in "ab"] == ["", "bob"]
+
+
+def test_an_edit_resumes_jobs_only_with_the_option(croncord, node):
+    croncord("job", "pause", "a", "b")
+    for options, is_paused in ((["--owner", "ops"], True), (["--no-paused"], False)):
+        status, _, err = croncord("job", "edit", "a", "b", *options)
+        assert (status, err, node.job("a").paused) == (0, "2 updated.\n", is_paused)
+
+
+def test_a_read_only_token_can_preview_an_edit(results, node):
+    edit = f"edit a b --owner ops --token {node.do(node.backend.add_token('viewer'))}"
+    assert results(f"{edit} --dry-run") == (0, {"a": "planned", "b": "planned"})
+    assert results(edit) == (4, {"a": "rejected", "b": "rejected"})
+
+
+def test_an_edit_that_is_too_large_for_one_request_says_so(croncord, node, monkeypatch):
+    monkeypatch.setattr("croncord.service.plans.bulk_patch.BODY_BYTES_MAX", 1)
+    status, _, err = croncord("job", "edit", "a", "b", "--owner", "ops")
+    assert (status, node.job("a").owner, node.job("b").owner) == (0, "ops", "ops")
+    assert "not atomic: the jobs are saved one at a time, because the request is too large" in err
+
+
+def test_an_unconfirmed_edit_is_reported_as_unknown(results, monkeypatch):
+    call = Transport.call
+
+    async def failing(self, operation, given, **options):
+        if operation is EDIT_JOBS and not given.body.dry_run:
+            raise OutcomeUnknown("no response")
+        return await call(self, operation, given, **options)
+
+    monkeypatch.setattr(Transport, "call", failing)
+    expected = {"a": "unknown", "b": "unknown"}
+    assert results("edit a b --owner ops") == (OutcomeUnknown.exit_code, expected)
 
 
 def test_a_workflow_is_deleted_only_with_its_downstream_jobs(results, node):

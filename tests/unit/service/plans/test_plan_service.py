@@ -168,6 +168,26 @@ async def test_definition_without_a_name_prunes_nothing(backend, name):
     assert (errors(result), result.items) == ([("", "name")], [])
 
 
+async def test_pruning_all_jobs_is_refused_unless_they_are_named(backend):
+    await apply(backend, job("a"), job("b"))
+    assert errors(await plan(backend, prune=True, keep=("missing",))) == [("", "prune")]
+    assert changes(await plan(backend, prune=True, keep=("a",))) == {"b": "delete"}
+    with pytest.raises(Conflict, match="would delete all jobs") as refusal:
+        await apply(backend, prune=True)
+    assert "name the jobs in `delete`" in refusal.value.hint
+    assert len(backend.replica.state.jobs) == 2
+    await apply(backend, prune=True, delete=("a", "b"))
+    assert changes(await apply(backend, prune=True)) == {}
+
+
+async def test_prune_keeps_a_job_of_the_team_that_the_caller_could_not_save(backend):
+    ours = {"tags": ["shop"], "user": "shop"}
+    await apply(backend, job("old", **ours), job("as root", tags=["shop"], user="root"))
+    team = dataclasses.replace(TEAM, grants=(msgspec.structs.replace(GRANT, run_as=("shop",)),))
+    result = await apply(backend, job("new", **ours), prune=True, caller=team)
+    assert changes(result) == {"new": "create", "old": "delete"}
+
+
 @pytest.mark.parametrize("field", ["after", "wait_for"])
 async def test_cycle_is_reported_once(backend, field):
     jobs = [job(name, **{field: [{"job": upstream}]}) for name, upstream in ("ab", "bc", "ca")]

@@ -83,6 +83,7 @@ async def test_applying_changes_exactly_the_previewed_jobs_once(page_client, bac
         "b": "Timeout: 1 min → 10 min",
         "c": "Already has these values",
     }
+    assert ("This change is not atomic" in page) == (level == 3)
     assert timeouts(backend) == {"a": None, "b": 60, "c": 600, "d": None}
     assert 'value="10m"' in await press(page_client, page, "")
     await backend.job("late", tags=["prod"])
@@ -133,14 +134,15 @@ async def test_only_the_given_fields_change(page_client, backend):
     assert set(timeouts(backend).values()) == {None}
 
 
-async def test_jobs_edited_or_deleted_after_the_preview_are_reported(page_client, backend):
+async def test_a_job_that_was_edited_after_the_preview_stops_the_whole_edit(page_client, backend):
     page = await preview(page_client, timeout_seconds="5")
     await backend.services.jobs.patch(ADMIN, "a", {"timeout_seconds": 99})
     await backend.services.jobs.delete(ADMIN, "b")
     page = await press(page_client, page, "apply")
-    assert "1 job was changed, 2 failed" in page
+    assert "0 jobs were changed, 3 failed" in page
     assert rows(page)["a"] == "The job was edited after the preview."
-    assert timeouts(backend) == {"a": 99, "c": 5, "d": None}
+    assert rows(page)["c"] == "Not attempted, because job 'a' was rejected."
+    assert timeouts(backend) == {"a": 99, "c": 600, "d": None}
     assert rows(await press(page_client, page, "preview"))["a"] == "Timeout: 1 min 39 s → 5 s"
 
 
@@ -175,7 +177,7 @@ async def test_invalid_input_returns_the_form(page_client, fields, message):
 
 
 async def test_too_many_jobs_are_not_edited_in_part(page_client, monkeypatch):
-    monkeypatch.setattr(ops, "JOBS_MAX", 2)
+    monkeypatch.setattr("croncord.web.pages.jobs.bulk_edit.JOBS_MAX", 2)
     assert "selected 3 jobs, but you can edit at most 2" in await preview(page_client, owner="x")
 
 
@@ -185,15 +187,17 @@ async def test_input_is_preserved_without_a_leader(page_client, backend):
     assert 'name="owner" value="ops"' in await press(page_client, page, "apply", 503)
 
 
-async def test_edit_stops_when_the_cluster_fails(page_client, backend, monkeypatch):
-    patch = backend.services.jobs.patch
+async def test_edit_that_is_not_atomic_stops_when_the_cluster_fails(
+    page_client, backend, monkeypatch
+):
+    propose, backend.replica.state.level = backend.replica.propose, 3
 
     async def first_only(*args, **options):
         if spec(backend, "a").owner == "ops":
             raise OutcomeUnknown("the outcome is unknown")
-        await patch(*args, **options)
+        return await propose(*args, **options)
 
-    monkeypatch.setattr(backend.services.jobs, "patch", first_only)
+    monkeypatch.setattr(backend.replica, "propose", first_only)
     assert rows(await press(page_client, await preview(page_client, owner="ops"), "apply")) == {
         "a": "Owner: ann → ops",
         "b": "The outcome is unknown.",
