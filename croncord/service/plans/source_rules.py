@@ -3,15 +3,22 @@
 `PlanService.prepare_source` applies them, for a sync and for `job plan --source`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.source_model import ManagedJob, Source, is_same_definition, managed_message
+from croncord.domain.source_model import (
+    SOURCE_ACTOR,
+    ManagedJob,
+    Source,
+    is_same_definition,
+    managed_message,
+)
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Json
 from croncord.operations.job_plans import DesiredJobs, Location, Plan
@@ -19,7 +26,13 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import with_hidden_upstream
 from croncord.service.auth.visibility import sees
 from croncord.service.plans.comparison import Comparison, Step
-from croncord.state.sources.managed_jobs import MANAGED_JOBS, RecordChange, records_of
+from croncord.service.plans.source_identity import (
+    Definition,
+    JobIdentities,
+    KnownJob,
+    belongs_to_same_team,
+)
+from croncord.state.sources.managed_jobs import MANAGED_JOBS, RecordChange
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
@@ -46,17 +59,6 @@ class SourcePlan(NamedTuple):
     """Why the commit needs `allow_deletes`; empty if it does not."""
     steps: Sequence[Step] = ()
     """All steps, including unchanged and rejected jobs."""
-
-
-class _Owned(NamedTuple):
-    """A job of the source, as it was when planning began."""
-
-    job_id: str
-    record: ManagedJob
-    job: Job | None
-    """None if it was deleted with an override."""
-    spec: JobSpec
-    """The definition that the source last read."""
 
 
 def source_caller(source: Source, *, by_admin: bool = False) -> Caller:
@@ -91,67 +93,66 @@ class SourceRules:
         self._source = source
         self._commit = commit
         self._options = options
-        self._unmatched: dict[str, _Owned] = {}
-        """By job ID."""
-        self._matches: list[_Owned | None] = []
-        """One for each definition."""
+        self._identities = JobIdentities(state, source, self.caller, ())
         self._overridden_names: dict[str, str] = {}
         """The names that jobs keep in the cluster, by their names in the repository."""
 
     async def read(self, desired: DesiredJobs) -> DesiredJobs:
-        """Match definitions by the names that jobs have in the repository, which no override changes."""
+        """Return the definitions to plan, without the renames that are already applied."""
         if desired.prune or desired.keep or desired.delete or desired.versions:
             message = "cannot be combined with prune, keep, delete or versions"
             hint = "The source's settings decide which jobs are deleted."
             raise Invalid([FieldError("source", message)], hint=hint)
-        async for job_id in paced(records_of(self._state, self._source.name)):
-            record, job = MANAGED_JOBS.of(self._state).get(job_id), self._state.jobs.get(job_id)
-            if record and (spec := record.definition or (job and job.spec)):
-                self._unmatched[job_id] = _Owned(job_id, record, job, spec)
-        named = {composed(it.spec.name): it async for it in paced(self._unmatched.values())}
-        same_name = [named.pop(_name(it, "name"), None) async for it in paced(desired.jobs)]
-        jobs = []
-        async for fields, same in paced(zip(desired.jobs, same_name, strict=True)):
-            former = named.pop(_name(fields, "renamed_from"), None)
-            # Once a rename is applied, another job may have the old name.
-            is_applied = same and not former and _name(fields, "renamed_from")
-            jobs.append(fields | {"renamed_from": ""} if is_applied else fields)
-            owned = same if same and same.job else former or same
-            self._matches.append(owned)
-            if owned:
-                del self._unmatched[owned.job_id]
+        definitions = [
+            Definition(_name(it, "name"), _name(it, "renamed_from"))
+            async for it in paced(desired.jobs)
+        ]
+        self._identities = JobIdentities(self._state, self._source, self.caller, definitions)
+        await self._identities.match_names()
+        jobs = [
+            fields | {"renamed_from": ""} if definition.is_rename_applied else fields
+            async for fields, definition in paced(zip(desired.jobs, definitions, strict=True))
+        ]
         return DesiredJobs(jobs=tuple(jobs), locations=desired.locations)
 
     async def apply(self, comparison: Comparison) -> None:
-        steps, applied = comparison.steps, []
-        async for step, owned in paced(zip(steps, self._matches, strict=True)):
+        steps, identities = comparison.steps, self._identities
+        valid: dict[Definition, Step] = {}
+        async for step, definition in paced(zip(steps, identities.definitions, strict=True)):
             if step.spec is None or step.errors:
                 continue
-            if owned and self._stays_drifted(owned, step.spec):
-                self._keep_drift(step, owned)
+            if definition.known and self._stays_drifted(definition.known, step.spec):
+                self._keep_drift(step, definition.known)
             else:
-                applied.append((step, step.spec, owned))
-        async for step, spec, owned in paced(applied):
+                definition.spec, valid[definition] = step.spec, step
+        new = [it for it, step in valid.items() if it.known is None and step.old is None]
+        await identities.recognize(new, take_over=self._options.take_over)
+        async for definition, step in paced(valid.items()):
             try:
-                self._define(step, spec, self._claim(step, spec, owned))
+                self._define(step, definition)
             except (Conflict, Forbidden) as error:
                 step.reject(error, "name")
         if all(step.name for step in steps):  # a definition without a name could be any job's
-            removed = [self._remove(it) async for it in paced(self._unmatched.values())]
+            removed = [self._remove(it) async for it in paced(identities.removed())]
             removals = sorted(filter(None, removed), key=lambda step: step.name)
-            self.held = self._hold_reason(removals, is_empty=not steps)
+            if not self._options.allow_deletes:
+                reasons = (
+                    self._deletion_hold(removals, is_empty=not steps),
+                    await self._doubt(valid),
+                )
+                self.held = ", and ".join(filter(None, reasons))
             steps += removals
         if self.held:
             comparison.notes.append(
-                f"The commit is held because {self.held}. To apply it, run "
+                f"The commit is held because {self.held}. To apply it as planned, run "
                 f"{self._sync_command('--allow-deletes')}."
             )
 
-    def _stays_drifted(self, owned: _Owned, spec: JobSpec) -> bool:
+    def _stays_drifted(self, owned: KnownJob, spec: JobSpec) -> bool:
         is_same = is_same_definition(owned.spec, spec) and owned.record.paused == spec.paused
         return is_same and owned.record.definition is not None and not self._options.reset
 
-    def _keep_drift(self, step: Step, owned: _Owned) -> None:
+    def _keep_drift(self, step: Step, owned: KnownJob) -> None:
         step.change, step.spec, step.old = "unchanged", None, self._visible(owned)
         if step.old and step.old.name != step.name:
             self._overridden_names[step.name] = step.old.name
@@ -160,52 +161,96 @@ class SourceRules:
         step.warnings = [f"The job {what}. To restore it, run {self._sync_command('--reset')}."]
         self._update(owned, replace(owned.record, file=step.location.file, is_orphaned=False))
 
-    def _claim(self, step: Step, spec: JobSpec, owned: _Owned | None) -> ManagedJob | None:
-        """Select the job that the step changes, and return its record. Raises Conflict, Forbidden."""
-        if owned and owned.job is None:
-            self._update(owned, None)
-            owned = None
-        if owned is None and step.old:  # the repository may have adopted an overridden name
-            owned = self._unmatched.pop(step.old.id, None)
-        if owned is None:
-            if step.old:
+    def _claim(self, step: Step, definition: Definition, spec: JobSpec) -> KnownJob | None:
+        """Select the managed or deleted job that the step changes. Raises Conflict, Forbidden."""
+        identities, known = self._identities, definition.known
+        if known and known.job is None and (step.old or known.deleted is None):
+            self._update(known, None)  # its name is taken, or it was purged
+            identities.match(definition, known := None)
+        if known is None and step.old:  # an overridden name, or a job of another source
+            known = identities.unmatched(step.old.id)
+            if known is None:
                 self._take_over(step, spec, step.old)
-            return None
-        step.old, step.warnings = self._visible(owned), []
+                return None
+            if not identities.may_continue(known, definition, take_over=self._options.take_over):
+                raise self._managed_elsewhere(known)
+            identities.match(definition, known)
+        if known is not None:
+            self._continue(step, spec, known)
+        return known
+
+    def _continue(self, step: Step, spec: JobSpec, known: KnownJob) -> None:
+        """Make the step an edit, an adoption or a restore of the job."""
+        step.warnings = []
+        if not self._identities.is_own(known):
+            if known.is_defined or not self._state.has(Rule.JOB_IDENTITY):
+                raise self._managed_elsewhere(known)
+            self.caller.require_define(spec)  # the planner does not check an unchanged job
+            step.warnings.append(f"The job moves here from source {known.record.source}.")
+        if known.deleted is not None:
+            step.new_id = known.job_id
+            step.warnings.append(
+                f"This restores the deleted job {known.deleted.job.name!r}, with its ID, run "
+                "history, webhooks and pause."
+            )
+            return
+        step.old = self._visible(known)
         if step.old is None:
             raise Forbidden(
                 f"job {step.name!r} no longer has one of the tags of source {self._source.name}",
                 hint="Add such a tag to the job with `croncord job edit --override REASON`.",
             )
         # The planner checks one step for each name, and the other job may have a step too.
-        if (other := self._state.job_named(step.name)) and other.id != owned.job_id:
+        if (other := self._state.job_named(step.name)) and other.id != known.job_id:
             raise Conflict(
                 f"cannot rename {step.old.name!r} to {step.name!r}, because both jobs exist",
                 hint=f"Rename or delete job {step.name!r} first.",
             )
-        return owned.record
+
+    def _managed_elsewhere(self, known: KnownJob) -> Conflict:
+        record = known.record
+        if known.is_defined:
+            step = f"To move it here, remove it from source {record.source}."
+        elif self._state.has(Rule.JOB_IDENTITY):
+            step = f"To replace it, an admin can run {self._sync_command('--take-over')}."
+        else:
+            step = "To move it here, upgrade all nodes."
+        name = known.job.name if known.job else known.name
+        return Conflict(
+            managed_message(name, record.source, record.file),
+            hint=f"{step} Otherwise, choose another name.",
+        )
 
     def _take_over(self, step: Step, spec: JobSpec, job: Job) -> None:
-        if other := MANAGED_JOBS.of(self._state).get(job.id):
+        if other := MANAGED_JOBS.of(self._state).get(job.id):  # another definition is that job
             raise Conflict(
                 managed_message(job.name, other.source, other.file),
                 hint="Choose another name, or delete that job first.",
             )
         self.caller.require_define(spec)  # the planner does not check an unchanged job
-        if not self._options.manual:
+        if belongs_to_same_team(self._source, job.spec, spec):
+            is_allowed, detail, command = self._options.manual, "", self._sync_command()
+        else:
+            is_allowed, command = self._options.take_over, self._sync_command("--take-over")
+            detail = "; its tags, owner or Unix user suggest that it is another team's"
+        if not is_allowed:
             raise Conflict(
-                f"job {job.name!r} already exists, and no source manages it",
-                hint=f"To take it over, run {self._sync_command()}. Otherwise, choose another name.",
+                f"job {job.name!r} already exists, and no source manages it{detail}",
+                hint=f"To take it over, run {command}. Otherwise, choose another name.",
             )
         step.warnings.append(
-            f"The source takes over the existing job {job.name!r}. Only {self._sync_command()} does this."
+            f"The source takes over the existing job {job.name!r}. Only {command} does this."
         )
 
-    def _define(self, step: Step, in_file: JobSpec, before: ManagedJob | None) -> None:
-        """Give the job the repository's definition."""
+    def _define(self, step: Step, definition: Definition) -> None:
+        """Give the job the repository's definition. Raises Conflict, Forbidden."""
+        in_file = definition.spec
+        assert in_file is not None
+        known = self._claim(step, definition, in_file)
+        before, deleted = (known.record, known.deleted) if known else (None, None)
         old, spec = step.old, in_file
-        if old and in_file.paused == (before is not None and before.paused):
-            spec = replace(spec, paused=old.spec.paused)
+        if earlier := deleted.job if deleted else old:
+            spec = replace(spec, paused=_is_paused(step, earlier, in_file, before))
         step.spec = stored = spec = spec.with_upstream_renamed(self._overridden_names)
         if old and spec != old.spec:
             stored = with_hidden_upstream(self._state, self.caller, spec, old)
@@ -228,12 +273,15 @@ class SourceRules:
         if before and step.change == "unchanged" and before.definition == record.definition:
             record = replace(record, commit=before.commit)
         if record != before or step.change != "unchanged":
-            self.records.append(RecordChange.of(step.job_id, old, record))
+            change = RecordChange.of(step.job_id, old, record)
+            restored_version = deleted.job.version if deleted else 0
+            self.records.append(replace(change, restored_version=restored_version))
 
-    def _remove(self, owned: _Owned) -> Step | None:
+    def _remove(self, owned: KnownJob) -> Step | None:
         """Delete or orphan a job that the repository no longer defines."""
         job, location = self._visible(owned), Location(file=owned.record.file)
-        if owned.job is None or (job and self._source.spec.prune):
+        is_pruned = self._source.spec.prune and not owned.record.is_restored
+        if owned.job is None or (job and is_pruned):
             self._update(owned, None)
             return Step(job.name, "delete", job, location=location) if job else None
         if owned.record.is_orphaned:
@@ -241,8 +289,41 @@ class SourceRules:
         self._update(owned, replace(owned.record, is_orphaned=True))
         return Step(job.name if job else owned.spec.name, "orphan", job, location=location)
 
-    def _hold_reason(self, removals: Sequence[Step], *, is_empty: bool) -> str:
-        if self._options.allow_deletes or not removals:
+    async def _doubt(self, steps: Mapping[Definition, Step]) -> str:
+        """Warn of each definition that may be another job, and return the reason for the hold."""
+        # A takeover names its job.
+        unsure = [
+            it for it, step in steps.items() if not step.errors and (it.known or not step.old)
+        ]
+        doubts = await self._identities.doubts(unsure)
+        for definition, other in doubts:
+            steps[definition].warnings.append(
+                f"This may be {self._described(other)}. If so, {self._remedy(definition, other)}"
+            )
+        if not doubts:
+            return ""
+        definition, other = doubts[0]
+        more = f" ({len(doubts):,} jobs are ambiguous)" if doubts[1:] else ""
+        return f"job {definition.name!r} may be {self._described(other)}{more}"
+
+    def _described(self, known: KnownJob) -> str:
+        job = "the deleted job" if known.job is None else "job"
+        if self._identities.is_own(known):
+            return f"{job} {known.name!r} under another name"
+        return f"{job} {known.name!r} of source {known.record.source}"
+
+    def _remedy(self, definition: Definition, other: KnownJob) -> str:
+        if definition.known is not None and definition.known.job is not None:
+            return (
+                "apply the changes in separate commits: first rename or remove the job that has "
+                "this name now, and then rename the other one with renamed_from."
+            )
+        if other.name in definition.names:
+            return f"an admin can continue it with {self._sync_command('--take-over')}."
+        return f"set renamed_from to {other.name!r} to keep its ID, run history and pause."
+
+    def _deletion_hold(self, removals: Sequence[Step], *, is_empty: bool) -> str:
+        if not removals:
             return ""
         if is_empty:
             return "no job is left in the source's path"
@@ -252,15 +333,28 @@ class SourceRules:
             return ""
         return f"{count:,} {noun} would be deleted, and the prune limit is {limit:,}"
 
-    def _update(self, owned: _Owned, record: ManagedJob | None) -> None:
+    def _update(self, owned: KnownJob, record: ManagedJob | None) -> None:
         if record != owned.record:
             self.records.append(RecordChange.of(owned.job_id, owned.job, record))
 
-    def _visible(self, owned: _Owned) -> Job | None:
+    def _visible(self, owned: KnownJob) -> Job | None:
         return owned.job if sees(self.caller, owned.job) else None
 
     def _sync_command(self, *options: str) -> str:
         return f"`croncord source sync {' '.join((self._source.name, *options))}`"
+
+
+def _is_paused(step: Step, job: Job, in_file: JobSpec, before: ManagedJob | None) -> bool:
+    """Apply `paused` only when it changes in the file. A revert must not end someone's pause."""
+    if in_file.paused == (before is not None and before.paused):
+        return job.spec.paused
+    if in_file.paused or not job.spec.paused or job.paused_by.startswith(SOURCE_ACTOR):
+        return in_file.paused
+    step.warnings.append(
+        f"The job stays paused, because {job.paused_by} paused it. Resume it with "
+        "`croncord job resume`."
+    )
+    return True
 
 
 def _name(fields: Json, key: str) -> str:

@@ -10,7 +10,9 @@ from tests.support.servers.git_servers import Repository
 def job_files(**jobs: str | None) -> dict[str, str | None]:
     """Return a file for each job with these additional lines, from line 3 on; None deletes it."""
     return {
-        f"jobs/{name}.toml": None if more is None else f'name = "{name}"\nscript = "true"\n{more}\n'
+        f"jobs/{name}.toml": None
+        if more is None
+        else f'name = "{name}"\nscript = "true {name}"\n{more}\n'
         for name, more in jobs.items()
     }
 

@@ -81,7 +81,10 @@ async def test_commit_is_applied_as_one_audited_change(backend, shop):
         *[("job.create", "source:shop")] * 2,
         ("job.delete", "source:shop"),
     ]
-    assert {it.commit for (it,) in VERSION_COMMITS.of(backend.replica.state).values()} == {commit}
+    assert {it.commit for (it,) in VERSION_COMMITS.of(backend.replica.state).values()} == {
+        shop.first,
+        commit,
+    }
     assert entries[0].detail == f"commit {commit}; 2 created, 0 updated, 1 deleted"
     await shop.sync()
     assert backend.replica.status().commit_index == entries[0].index

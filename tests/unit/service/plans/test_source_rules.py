@@ -55,7 +55,8 @@ async def test_removed_job_is_orphaned_and_can_return_or_be_deleted(backend, sho
     assert await shop.states() == {"a": "synced", "b": "synced", "c": "orphaned"}
     await jobs.delete(ADMIN, "c")
     state = backend.replica.state
-    assert {*MANAGED_JOBS.of(state)} == {*VERSION_COMMITS.of(state)} == {*state.jobs}
+    assert {*MANAGED_JOBS.of(state)} == {*state.jobs}
+    assert {*VERSION_COMMITS.of(state)} == {*state.jobs, *state.deleted_jobs}
 
 
 async def test_deletions_over_the_limit_are_held(backend):
@@ -132,11 +133,12 @@ async def test_paused_counts_only_when_it_changes_in_the_file(shop, jobs):
         return (await jobs.get(ADMIN, "a")).paused
 
     assert await is_paused_after(paused=True)
+    assert not await is_paused_after()
+    assert await is_paused_after(paused=True)
     await jobs.resume(ADMIN, "a")
     assert not await is_paused_after(paused=True, owner="x")
     assert (await jobs.patch(ADMIN, "a", {"paused": True})).managed_by.state == "synced"
-    assert not await is_paused_after(owner="x")
-    await jobs.pause(ADMIN, "a")
+    assert await is_paused_after(owner="x")
     assert await is_paused_after(owner="y")
 
 
@@ -269,7 +271,7 @@ async def test_state_is_true_after_random_commits_and_overrides(backend, jobs, s
             if rng.random() < 0.4 and commit.pop(other, None) and rng.random() < 0.5:
                 renames[name] = other
             files = [job(it, **commit[it], renamed_from=renames.get(it, "")) for it in commit]
-            planned = await shop.plan(*files, reset=rng.random() < 0.2)
+            planned = await shop.plan(*files, reset=rng.random() < 0.2, allow_deletes=True)
             if planned.plan.can_apply:
                 await shop.apply(planned)
                 repository = commit
