@@ -14,7 +14,6 @@ import pytest
 
 from croncord.errors import Conflict, Invalid
 from croncord.features.sources.tasks import SourcePoller
-from croncord.features.webhooks.operations import WebhookDefinition
 from croncord.features.webhooks.service import WebhookService
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.managed_source import SampleSource
@@ -163,8 +162,7 @@ class Scenario:
         for job in state.jobs.values():
             key = identity(job.spec.script)
             if key not in self.job_ids:
-                hook = WebhookDefinition(job=job.id, body={"name": key})
-                await backend.services.get(WebhookService).create(ADMIN, hook)
+                await backend.services.get(WebhookService).create(ADMIN, job.id, {"name": key}, "")
             assert self.job_ids.setdefault(key, job.id) == job.id
             assert [it.name for it in state.addresses[job.id]] == [key]
             assert len(state.versions[job.id]) == job.version or job.version > 20
