@@ -40,10 +40,17 @@ def test_a_killed_leader_leaves_all_old_or_all_new_jobs(tmp_path):
     edit = ("--token", TOKEN, "job", "edit", "--with-tag", "all", "--owner", "ops")
     with Fleet(tmp_path).running(program) as fleet:
         fleet.nodes[0].post("/api/v1/jobs:apply", {"jobs": jobs})
-        for point, expected in (("after-StagePart", ("", 1)), ("after-ApplyJobs", ("ops", 2))):
-            fleet.start_cluster()
-            (tmp_path / point).touch()
-            ended = run_cli("--url", fleet.leader().url, *edit)
-            assert f"{JOBS} unknown." in ended.stderr
-            wait_for(lambda: len(fleet.alive()) == 2, what="the kill")
-            assert stored(fleet.leader()) == {expected}
+        (tmp_path / "after-StagePart").touch()
+        body = {"jobs": [{"job": it["name"]} for it in jobs], "patch": {"owner": "ops"}}
+        with pytest.raises(ConnectionError):
+            fleet.leader().post("/api/v1/jobs:edit", body)
+        wait_for(lambda: len(fleet.alive()) == 2, what="the first kill")
+        assert stored(fleet.leader()) == {("", 1)}
+
+        fleet.start_cluster()
+        (tmp_path / "after-ApplyJobs").touch()
+        ended = run_cli("--url", ",".join(it.url for it in fleet.leader_first()), *edit)
+        wait_for(lambda: len(fleet.alive()) == 2, what="the second kill")
+        assert stored(fleet.leader()) == {("ops", 2)}
+        # The CLI repeats the request on another member, unless the election takes too long.
+        assert f"{JOBS} updated." in ended.stderr or f"{JOBS} unknown." in ended.stderr

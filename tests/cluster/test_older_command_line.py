@@ -47,6 +47,7 @@ def test_the_current_cli_edits_many_jobs_on_an_older_node(tmp_path, level):
             node.post("/api/v1/jobs", {"name": name, "script": "true"})
         edit = ("job", "edit", "a", "b", "--add-tag", "new")
         ended = run_cli("--url", node.url, "--token", TOKEN, *edit)
+        assert ended.returncode == 0, ended.stdout + ended.stderr
         assert "saved one at a time, because the node runs an older release" in ended.stderr
         assert [it["tags"] for it in node.get("/api/v1/jobs")["items"]] == [["new"]] * 2
 

@@ -7,7 +7,7 @@ from croncord.cli import format as fmt
 from croncord.cli.output import note, paint, print_json
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, NotFound, TooLarge
@@ -35,8 +35,8 @@ async def check_changes(
     # Scripts were validated when they were read, and could make the request too large. The node
     # needs those of the jobs that admins approve, because only admins can change them.
     jobs = [
-        it if it["approver"] == "admin" else with_placeholder_script(it)
-        for it in map(write_fields, save)
+        it if it.get("approver") == "admin" else with_placeholder_script(it)
+        for it in map(write_compatible, save)
     ]
     for job in jobs:
         if not job["paused"]:
