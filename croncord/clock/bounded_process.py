@@ -1,32 +1,145 @@
-"""Runs a subprocess with a timeout."""
+"""Runs a subprocess with a timeout and output limits."""
 
 import asyncio
-from asyncio.subprocess import DEVNULL, PIPE
+import os
+import signal
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from subprocess import DEVNULL, PIPE
+from typing import IO, Final, NamedTuple
+
+_REAP_SECONDS: Final = 1.0
+
+
+class Finished(NamedTuple):
+    status: int
+    """The exit code, or the negated number of the signal that killed the process."""
+    stdout: bytes
+    stderr: bytes
+
+
+class LimitReached(Exception):
+    """The process was killed at a limit. `stdout` and `stderr` are incomplete."""
+
+    def __init__(self, stdout: bytes, stderr: bytes) -> None:
+        super().__init__()  # the output may be secret
+        self.stdout, self.stderr = stdout, stderr
+
+
+class TimedOut(LimitReached):
+    """Unlike TimeoutError, this is no OSError, which means that the process did not start."""
+
+
+class TooMuchOutput(LimitReached):
+    pass
 
 
 async def run_bounded(
     command: Sequence[str],
-    stdin: bytes,
-    seconds: float,
     *,
+    seconds: float | None,
+    stdin: bytes | IO[bytes] = b"",
+    stdout_bytes_max: int = 0,
+    stderr_bytes_max: int = 0,
+    stderr_file: IO[bytes] | None = None,
     env: Mapping[str, str] | None = None,
-    stderr: int | None = DEVNULL,
     pass_fds: Sequence[int] = (),
-) -> tuple[bytes, bytes]:
-    """Run a command in `/` and return its stdout and stderr, which are empty after a timeout.
+    process_group: int = 0,
+    new_session: bool = False,
+    kill_leftovers: bool = False,
+) -> Finished:
+    """Run a command in `/` until it has exited and its captured streams have ended.
 
-    The process is killed on timeout or cancellation. Raises OSError if it cannot be started.
+    A stream without a limit is discarded. Use `stderr_file` if a background process may keep that
+    stream open. The command's process group, a new one by default, is killed at a limit and on
+    cancellation, and with `kill_leftovers` also after a normal end. `new_session` keeps a program
+    from prompting on the terminal. Raises LimitReached, and OSError if the command cannot start.
     """
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=PIPE, stdout=PIPE, stderr=stderr, env=env, cwd="/", pass_fds=pass_fds
+    child = _Child({1: stdout_bytes_max, 2: stderr_bytes_max}, process_group)
+    transport, _ = await asyncio.get_running_loop().subprocess_exec(
+        lambda: child,
+        *command,
+        stdin=PIPE if stdin and isinstance(stdin, bytes) else stdin or DEVNULL,
+        stdout=PIPE if stdout_bytes_max else DEVNULL,
+        stderr=PIPE if stderr_bytes_max else stderr_file or DEVNULL,
+        env=env,
+        cwd="/",
+        pass_fds=pass_fds,
+        process_group=None if new_session else process_group,
+        start_new_session=new_session,
     )
     try:
-        async with asyncio.timeout(seconds):
-            return await process.communicate(stdin)
-    except TimeoutError:
-        return b"", b""
+        if isinstance(pipe := transport.get_pipe_transport(0), asyncio.WriteTransport):
+            assert isinstance(stdin, bytes)
+            pipe.write(stdin)
+            pipe.close()
+        await asyncio.wait([child.result], timeout=seconds)
+        if not child.result.done():
+            raise TimedOut(*child.output())
+        if (status := child.result.result()) is None:
+            raise TooMuchOutput(*child.output())
+        return Finished(status, *child.output())
     finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
+        if kill_leftovers or not child.has_finished:
+            child.kill_group()
+        await child.close()
+
+
+class _Child(asyncio.SubprocessProtocol):
+    """Collects the output. Unlike `Process.wait`, it sees an exit while a pipe is still open."""
+
+    _transport: asyncio.SubprocessTransport
+
+    def __init__(self, limits: Mapping[int, int], process_group: int) -> None:
+        self._limits = limits
+        self._process_group = process_group
+        self._output = {it: bytearray() for it in limits}
+        self._open_pipes = {it for it, limit in limits.items() if limit}
+        self._exited = asyncio.Future[None]()
+        self.result = asyncio.Future[int | None]()
+        """The exit status; None if the output is too long."""
+
+    @property
+    def has_finished(self) -> bool:
+        return self.result.done() and self.result.result() is not None
+
+    def output(self) -> tuple[bytes, bytes]:
+        return bytes(self._output[1]), bytes(self._output[2])
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.SubprocessTransport)
+        self._transport = transport
+        if transport.is_closing():  # cancelled during the start: asyncio kills only the process
+            self.kill_group()
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        if self.result.done():
+            return
+        self._output[fd] += data
+        if len(self._output[fd]) > self._limits[fd]:
+            self.result.set_result(None)
+
+    def pipe_connection_lost(self, fd: int, _error: Exception | None) -> None:
+        self._open_pipes.discard(fd)
+        self._finish_if_complete()
+
+    def process_exited(self) -> None:
+        self._exited.set_result(None)
+        self._finish_if_complete()
+
+    def _finish_if_complete(self) -> None:
+        if self._exited.done() and not self._open_pipes and not self.result.done():
+            self.result.set_result(self._transport.get_returncode())
+
+    def kill_group(self) -> None:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self._process_group or self._transport.get_pid(), signal.SIGKILL)
+
+    async def close(self) -> None:
+        """Wait only briefly: a setuid program, or one that hangs in the kernel, survives SIGKILL."""
+        try:
+            if not self._exited.done():
+                await asyncio.wait([self._exited], timeout=_REAP_SECONDS)
+        finally:
+            with suppress(PermissionError):
+                self._transport.close()

@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from croncord.clock import parser_worker
-from croncord.clock.bounded_process import run_bounded
+from croncord.clock.bounded_process import LimitReached, run_bounded
 from croncord.errors import NotReady, TooLarge
 from croncord.service.concurrency_limit import Slots
 from croncord.text.os_errors import os_error_text
@@ -77,7 +77,7 @@ async def parse_limited(
     await asyncio.to_thread(_return_free_memory)
     python = (sys.executable, "-P", "-W", "ignore", "-X", "utf8")
     try:
-        output, errors = await run_bounded(
+        _, output, errors = await run_bounded(
             (
                 *python,
                 parser_worker.__file__,
@@ -85,12 +85,15 @@ async def parse_limited(
                 parser.__name__,
                 str(memory_bytes),
             ),
-            data,
-            _TIMEOUT_SECONDS,
+            seconds=_TIMEOUT_SECONDS,
+            stdin=data,
+            stdout_bytes_max=len(data) + memory_bytes,
+            stderr_bytes_max=memory_bytes,
             env={"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
-            stderr=asyncio.subprocess.PIPE,
             pass_fds=pass_fds,
         )
+    except LimitReached as limit:
+        output, errors = b"", limit.stderr
     except OSError as error:
         raise NotReady(
             f"this node cannot start a process to parse {what}: {os_error_text(error)}",

@@ -1,6 +1,5 @@
 """Git processes with low priority and a file size limit, which never outlive their caller."""
 
-import asyncio
 import os
 import signal
 import subprocess
@@ -8,13 +7,16 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from typing import IO, Final
 
+from croncord.clock.bounded_process import TooMuchOutput, run_bounded
+
 Pipes = tuple[IO[bytes], IO[bytes]]
 
 _GUARD: Final = "read -r _; kill -s KILL 0"
 """The group leader. Its input ends when the node's process does, even by SIGKILL."""
 _LIMITED_GIT: Final = 'ulimit -c 0; ulimit -f "$0"; exec nice -n 10 git "$@"'
 _ULIMIT_BLOCK_BYTES: Final = 512
-_OUTPUT_BYTES_MAX: Final = 32 * 2**20
+_STDOUT_BYTES_MAX: Final = 32 * 2**20
+_STDERR_BYTES_MAX: Final = 16 * 2**10
 
 
 class CommandFailed(Exception):
@@ -37,60 +39,39 @@ class GitProcesses:
 
     def start(self, *arguments: str) -> Pipes:
         """Start a command, and return its blocking input and output."""
-        process = self._spawn(arguments, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        process = subprocess.Popen(  # noqa: S603 - the shell does not interpret the arguments
+            (*self._command, *arguments),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            env=self._environment,
+            cwd="/",
+            process_group=self._guard.pid,
+        )
+        self._started.append(process)
         assert process.stdin
         assert process.stdout
         return process.stdin, process.stdout
 
     async def run(self, *arguments: str) -> bytes:
         """Return the output of a command. Raises CommandFailed."""
-        process = self._spawn(arguments, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
-        assert process.stdout
-        assert process.stderr
-        output, errors = await asyncio.gather(
-            self._read(process.stdout, _OUTPUT_BYTES_MAX), self._read(process.stderr, 2**14)
-        )
-        if output is None or errors is None:
-            raise CommandFailed(f"`git {arguments[0]}` printed too much output")
-        if await asyncio.to_thread(process.wait):
+        try:
+            status, output, errors = await run_bounded(
+                (*self._command, *arguments),
+                seconds=None,  # the caller has one timeout for all commands
+                stdout_bytes_max=_STDOUT_BYTES_MAX,
+                stderr_bytes_max=_STDERR_BYTES_MAX,
+                env=self._environment,
+                process_group=self._guard.pid,
+            )
+        except TooMuchOutput:
+            raise CommandFailed(f"`git {arguments[0]}` printed too much output") from None
+        if status:
             raise CommandFailed(errors.decode(errors="replace"))
         return output
 
-    def _kill(self) -> None:
-        os.killpg(self._guard.pid, signal.SIGKILL)
-
-    def _spawn(
-        self, arguments: tuple[str, ...], *, stdin: int, stderr: int
-    ) -> subprocess.Popen[bytes]:
-        process = subprocess.Popen(  # noqa: S603 - the shell does not interpret the arguments
-            (*self._command, *arguments),
-            stdin=stdin,
-            stdout=subprocess.PIPE,
-            stderr=stderr,
-            env=self._environment,
-            cwd="/",
-            process_group=self._guard.pid,
-        )
-        self._started.append(process)
-        return process
-
-    async def _read(self, pipe: IO[bytes], bytes_max: int) -> bytes | None:
-        """Return everything from the pipe. Above the limit, kill the group and return None."""
-        reader = asyncio.StreamReader()
-        transport, _ = await asyncio.get_running_loop().connect_read_pipe(
-            lambda: asyncio.StreamReaderProtocol(reader), pipe
-        )
-        try:
-            await reader.readexactly(bytes_max + 1)
-        except asyncio.IncompleteReadError as end:
-            return end.partial
-        finally:
-            transport.close()
-        self._kill()
-        return None
-
     def _close(self) -> None:
-        self._kill()
+        os.killpg(self._guard.pid, signal.SIGKILL)
         for process in (*self._started, self._guard):
             with suppress(BrokenPipeError), process:
                 pass

@@ -4,15 +4,13 @@ import asyncio
 import importlib
 import logging
 import os
-import signal
-from asyncio.subprocess import DEVNULL
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from croncord.clock import Clock
+from croncord.clock.bounded_process import TimedOut, run_bounded
 from croncord.config.settings import Settings
 from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.node.executors.container_options import ContainerSettings, container_settings
@@ -74,9 +72,15 @@ async def _runtime_fault(settings: ContainerSettings) -> str:
     try:
         # Not a pipe: a background process of the runtime could keep that open.
         with os.fdopen(create_memory_file("stderr"), "rb") as errors:
-            status = await _list_containers(settings, errors.fileno())
+            status, _, _ = await run_bounded(
+                (runtime, "ps", "--quiet", f"--filter=label={settings.owner_label}"),
+                seconds=TIMEOUT_SECONDS,
+                stderr_file=errors,
+                env=settings.cli_environment,
+                new_session=True,
+            )
             text = os.pread(errors.fileno(), _STDERR_BYTES, 0).decode(errors="replace")
-    except TimeoutError:
+    except TimedOut:
         return f"{runtime} did not respond within {TIMEOUT_SECONDS:g} s"
     except FileNotFoundError:
         return f"{runtime} is not installed, or not in the daemon's PATH"
@@ -84,29 +88,6 @@ async def _runtime_fault(settings: ContainerSettings) -> str:
         return f"{runtime} cannot be started: {os_error_text(error)}"
     last_line = text.strip().rpartition("\n")[2]
     return f"`{runtime} ps` failed: {last_line or f'exit code {status}'}" if status else ""
-
-
-async def _list_containers(settings: ContainerSettings, stderr: int) -> int:
-    process = await asyncio.create_subprocess_exec(
-        settings.runtime,
-        *("ps", "--quiet", f"--filter=label={settings.owner_label}"),
-        stdin=DEVNULL,
-        stdout=DEVNULL,
-        stderr=stderr,
-        env=settings.cli_environment,
-        cwd="/",
-        start_new_session=True,
-    )
-    try:
-        async with asyncio.timeout(TIMEOUT_SECONDS):
-            return await process.wait()
-    finally:
-        if process.returncode is None:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
-            with suppress(TimeoutError):  # it hangs in the kernel
-                async with asyncio.timeout(1):
-                    await process.wait()
 
 
 async def _vault_fault(settings: Settings) -> str:

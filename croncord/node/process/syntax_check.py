@@ -12,11 +12,12 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from croncord.clock.bounded_process import run_bounded
+from croncord.clock.bounded_process import LimitReached, run_bounded
 
 CHECK_SECONDS: Final = 2.0
 FINDINGS_MAX: Final = 20
 _CONCURRENCY_MAX: Final = 2
+_STDERR_BYTES_MAX: Final = 4 * 2**20
 _SHELL_ERROR = re.compile(rb"^[^\n]*?(?:line )?(\d{1,9}): (.*)$", re.MULTILINE)
 _PYTHON_CHECK = """
 import ast, sys, warnings
@@ -44,14 +45,17 @@ class SyntaxChecker:
         command = _command(language)
         if command is None:
             return []
-        async with self._slots:
-            _, stderr = await run_bounded(
-                command,
-                script.encode(errors="replace"),
-                CHECK_SECONDS,
-                env={"LC_ALL": "C.UTF-8"},
-                stderr=asyncio.subprocess.PIPE,
-            )
+        try:
+            async with self._slots:
+                _, _, stderr = await run_bounded(
+                    command,
+                    seconds=CHECK_SECONDS,
+                    stdin=script.encode(errors="replace"),
+                    stderr_bytes_max=_STDERR_BYTES_MAX,
+                    env={"LC_ALL": "C.UTF-8"},
+                )
+        except LimitReached:
+            return []
         return [
             (int(line), message.decode(errors="replace").strip())
             for line, message in _SHELL_ERROR.findall(stderr)[:FINDINGS_MAX]

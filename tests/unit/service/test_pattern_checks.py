@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from msgspec import to_builtins
 
+from croncord.clock.bounded_process import run_bounded
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Parameter
 from croncord.errors import Invalid, NotReady
@@ -52,16 +53,18 @@ def compiled(monkeypatch):
 @pytest.fixture
 def processes(monkeypatch):
     """For each subprocess that is started, how many are running then, itself included."""
-    started, running = [], []
-    original = asyncio.create_subprocess_exec
+    running, counts = [], []
 
-    async def record(*arguments, **options):
-        started.append(await original(*arguments, **options))
-        running.append(sum(it.returncode is None for it in started))
-        return started[-1]
+    async def record(command, **options):
+        running.append(command)
+        counts.append(len(running))
+        try:
+            return await run_bounded(command, **options)
+        finally:
+            running.pop()
 
-    monkeypatch.setattr(asyncio, "create_subprocess_exec", record)
-    return running
+    monkeypatch.setattr("croncord.text.regex_process.run_bounded", record)
+    return counts
 
 
 async def import_job(backend, fields, *, dry_run=True):

@@ -5,16 +5,13 @@ among them but cannot add any. The program gets the notification as JSON on stdi
 confirms the delivery.
 """
 
-import asyncio
-import contextlib
 import json
 import os
-import signal
-from asyncio.subprocess import DEVNULL, Process
 from collections.abc import Mapping
 from tempfile import TemporaryFile
 from typing import Any, Final
 
+from croncord.clock.bounded_process import TimedOut, run_bounded
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.net.proxies import PROXY_VARIABLES, without_passwords
 from croncord.tls.trust import CA_VARIABLES
@@ -46,19 +43,20 @@ async def run_command(
         stdin_file.write(json.dumps(body).encode())
         stdin_file.seek(0)
         try:
-            process = await asyncio.create_subprocess_exec(
-                path,
+            status, _, _ = await run_bounded(
+                (path,),
+                seconds=TIMEOUT_SECONDS,
                 stdin=stdin_file,
-                stdout=DEVNULL,
-                stderr=stderr_file,
+                stderr_file=stderr_file,
                 env=environment,
-                cwd="/",
-                start_new_session=True,
+                new_session=True,
             )
+        except TimedOut:
+            message = f"{name} did not finish within {TIMEOUT_SECONDS:.0f} s"
+            raise DeliveryError(message, reached=True) from None
         except OSError as error:
             message = f"{name} cannot be started: {error.strerror}"
             raise DeliveryError(message, reached=False) from None
-        status = await _wait_for_exit(process, name)
         stderr_file.seek(max(0, stderr_file.seek(0, os.SEEK_END) - _READ_BYTES))
         tail = stderr_file.read(_READ_BYTES)
     if status != 0:
@@ -68,17 +66,3 @@ async def run_command(
         raise DeliveryError(
             f"{name}: {how}" + (f": {error_text}" if error_text else ""), reached=True
         )
-
-
-async def _wait_for_exit(process: Process, name: str) -> int:
-    try:
-        async with asyncio.timeout(TIMEOUT_SECONDS):
-            return await process.wait()
-    except TimeoutError:
-        message = f"{name} did not finish within {TIMEOUT_SECONDS:.0f} s"
-        raise DeliveryError(message, reached=True) from None
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()

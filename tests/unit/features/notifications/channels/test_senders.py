@@ -345,7 +345,7 @@ def program(path, text):
 
 async def test_a_command_gets_each_kind_on_its_standard_input(tmp_path):
     took = tmp_path / "took"
-    path = program(tmp_path / "page", f'cat >> {took}; echo "|$CRONCORD_EVENT" >> {took}')
+    path = program(tmp_path / "page", f'(cat /dev/stdin; echo "|$CRONCORD_EVENT") >> {took}')
     sinks = Senders(node="n1", vault=VAULT, commands={"page": path})
     for kind in KINDS:
         await sinks.send(state(), channel("command", command="page"), delivery(kind))
