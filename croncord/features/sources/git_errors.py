@@ -25,19 +25,14 @@ _CAUSES: Final = (
     ),
     (r"Load key ", "ssh cannot load the source's key", "Set it again with --ssh-key-file."),
     (
-        r"Permission denied \(",
-        "{host} rejected the SSH key",
-        "Add the public key to the repository as a deploy key, and check the user name in the URL.",
-    ),
-    (
         r"No user exists for uid",
         "ssh does not start because the node's user ID has no account",
         "Run the node as a user that is in /etc/passwd, or use an HTTPS URL.",
     ),
     (
-        r"could not read (Username|Password)|Authentication failed|returned error: 40[13]",
-        "{host} denied access to the repository",
-        "Pass a token that can read it with --password-file, and any user name as https://USER@HOST/PATH.",
+        r"Permission denied \(|Authentication failed|not read (Username|Password)|returned error: 40[13]",
+        "{denial}",
+        "{credential_hint}",
     ),
     (
         r"returned error: 30\d",
@@ -65,6 +60,8 @@ _CAUSES: Final = (
         "Free some disk space.",
     ),
 )
+_AZURE_KEY_REJECTION: Final = "remote: Public key authentication failed"
+"""Identifies Azure DevOps Server too, which can have any host name."""
 _PROXY_STATUS: Final = re.compile(r"(?:CONNECT tunnel failed, response|Received HTTP code) (\d{3})")
 _NO_CONNECTION: Final = re.compile(
     r"Could not resolve \w+|Failed to connect|Connection (refused|timed out|reset|closed)"
@@ -90,7 +87,9 @@ def explain(output: str, address: Address, proxy: Proxy | None, revision: str) -
     """Return the error for git's standard error, or None if its cause is unknown."""
     for pattern, message, hint in _CAUSES:
         if match := re.search(pattern, output, re.IGNORECASE):
+            denial, credential_hint = _denial(output, address)
             values = vars(address) | {"revision": revision, "match": match}
+            values |= {"denial": denial, "credential_hint": credential_hint}
             return GitError(message.format_map(values), hint.format_map(values))
     if proxy and (match := _PROXY_STATUS.search(output)):
         message, _, advice = proxy_refusal(proxy, address.origin, int(match[1])).partition("; ")
@@ -104,6 +103,26 @@ def explain(output: str, address: Address, proxy: Proxy | None, revision: str) -
             else "Check the URL, DNS and firewall. If the node needs a proxy, set HTTPS_PROXY.",
         )
     return None
+
+
+def _denial(output: str, address: Address) -> tuple[str, str]:
+    """Return the message and the hint for a rejected credential."""
+    if address.scheme == "ssh":
+        hint = "Add the public key to the repository as a deploy key, and check the user name in the URL."
+        if address.is_azure_devops or _AZURE_KEY_REJECTION in output:
+            hint = (
+                "Azure DevOps accepts only RSA keys (`ssh-keygen -t rsa`). Add the public key to the SSH "
+                "public keys of a user who can read the repository, and check that it has not expired."
+            )
+        return f"{address.host} rejected the SSH key", hint
+    if address.is_azure_devops:
+        advice = "Use a personal access token with the scope Code (Read)."
+    elif address.is_bitbucket_cloud:
+        advice = "For an access token or an API token, remove the user name from the URL."
+    else:
+        advice = "If the token needs a certain user name, use https://USER@HOST/PATH."
+    hint = f"Pass a token that can read it with --password-file. {advice}"
+    return f"{address.host} denied access to the repository", hint
 
 
 def unexplained(masked_output: str) -> GitError:

@@ -57,6 +57,23 @@ class Address:
         """The host and port as an HTTPS URL, which selects the proxy for SSH too."""
         return URL.build(scheme="https", host=self.host, port=self.port)
 
+    @property
+    def is_azure_devops(self) -> bool:
+        return f".{self.host.lower()}".endswith((".dev.azure.com", ".visualstudio.com"))
+
+    @property
+    def is_bitbucket_cloud(self) -> bool:
+        return f".{self.host.lower()}".endswith(".bitbucket.org")
+
+    def https_user(self, password: str) -> str:
+        """Return the URL's user name, or the one that the host expects with this token."""
+        if self.user:
+            return self.user
+        if not self.is_bitbucket_cloud:
+            return "x-access-token"
+        is_api_token = password.startswith("ATAT")  # access tokens begin with ATCT
+        return "x-bitbucket-api-token-auth" if is_api_token else "x-token-auth"
+
 
 def checked_remote(remote: Remote) -> Remote:
     """Validate all fields and their combination, and return them normalized."""
@@ -67,7 +84,7 @@ def checked_remote(remote: Remote) -> Remote:
         branch=_checked_branch(remote.branch),
         path=_checked_path(remote.path),
         password=remote.password and _checked_password(remote.password),
-        ssh_key=remote.ssh_key and _checked_ssh_key(remote.ssh_key),
+        ssh_key=remote.ssh_key and _checked_ssh_key(remote.ssh_key, address),
         known_hosts=remote.known_hosts and _checked_known_hosts(remote.known_hosts),
     )
 
@@ -162,7 +179,7 @@ def _checked_password(text: str) -> str:
     return password
 
 
-def _checked_ssh_key(text: str) -> str:
+def _checked_ssh_key(text: str, address: Address) -> str:
     key = "\n".join(_lines(text))
     if key.startswith("PuTTY-User-Key-File"):
         raise _invalid(
@@ -176,10 +193,11 @@ def _checked_ssh_key(text: str) -> str:
             "Use the whole file that ssh-keygen created, not the one that ends in .pub.",
         )
     if _has_passphrase(kind=match[1].strip(), body=match[2]):
+        key_type = "rsa" if address.is_azure_devops else "ed25519"
         raise _invalid(
             "ssh_key",
             "is protected by a passphrase, which a node cannot enter",
-            "Create a deploy key without one: `ssh-keygen -t ed25519 -N '' -f deploy-key`.",
+            f"Create a deploy key without one: `ssh-keygen -t {key_type} -N '' -f deploy-key`.",
         )
     return key + "\n"
 

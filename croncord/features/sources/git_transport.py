@@ -25,7 +25,6 @@ from croncord.net.proxies import Proxy, proxy_for, without_passwords
 from croncord.storage.memory_file import create_memory_file
 from croncord.tls.trust import CA_VARIABLES
 
-_DEFAULT_HTTPS_USER: Final = "x-access-token"
 _ENVIRONMENT: Final = {
     "HOME": os.devnull,
     "LC_ALL": "C",
@@ -68,7 +67,7 @@ class GitTransport:
         self._cleanup = cleanup
         self._address = parse_repository(remote.repository)
         self._proxy = self._find_proxy()
-        login = f"{self._address.user or _DEFAULT_HTTPS_USER}:{remote.password}"
+        login = f"{self._address.https_user(remote.password)}:{remote.password}"
         self._basic_credentials = base64.b64encode(login.encode()).decode()
 
     def environment(self) -> dict[str, str]:
