@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Parameter
-from croncord.errors import FieldError, Forbidden, Invalid, Malformed, TooLarge
+from croncord.errors import Conflict, FieldError, Forbidden, Invalid, Malformed, TooLarge
 from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.form_fields import form_fields
 from croncord.features.webhooks.operations import (
@@ -20,7 +20,8 @@ from croncord.features.webhooks.operations import (
     StartBody,
 )
 from croncord.features.webhooks.repository_deliveries import read_delivery, sender_of
-from croncord.features.webhooks.repository_events import FORGE_NAMES, why_ignored
+from croncord.features.webhooks.repository_events import FORGE_NAMES
+from croncord.features.webhooks.repository_filters import why_ignored
 from croncord.features.webhooks.service import Started, Webhook, WebhookService
 from croncord.service.runs.input_files import Files, InputFile
 from croncord.web import auth
@@ -61,9 +62,19 @@ async def start(call: Call[ops.StartRequest]) -> web.Response:
         return await _outcome(call, await _start_generic(call, webhook))
     event, payload, key = await read_delivery(call.request, hook.sender, webhook.secret)
     if reason := why_ignored(hook, event):
-        return json_response(IgnoredDelivery(ignored=True, summary=f"no run started: {reason}"))
-    started = await webhooks.start_for_event(webhook, remote, event, payload, key)
+        return _ignored(reason)
+    try:
+        started = await webhooks.start_for_event(webhook, remote, event, payload, key)
+    except Conflict:
+        # GitLab disables a webhook after a few error responses, so a pause must not be one.
+        if reason := webhooks.why_paused(webhook):
+            return _ignored(reason)
+        raise
     return await _outcome(call, started)
+
+
+def _ignored(reason: str) -> web.Response:
+    return json_response(IgnoredDelivery(ignored=True, summary=f"no run started: {reason}"))
 
 
 async def _start_generic(call: Call[ops.StartRequest], webhook: Webhook) -> Started:

@@ -29,6 +29,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "create a webhook or ping URL for a job; the URL is printed only once",
         example="croncord webhook create deploy ci --respect-pauses\n"
         "croncord webhook create deploy repo --sender github --branch main\n"
+        "croncord webhook create deploy ci --sender gitlab --event pipeline.success --branch main\n"
         "croncord webhook create mainframe-dump host --report",
     )
     create.add_argument("job", metavar="JOB", help="job name")
@@ -49,7 +50,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--event",
         action="append",
         metavar="GLOB",
-        help="repository event that starts the job, such as release.published; repeatable (default: push)",
+        help="repository event that starts the job, such as release.published, pipeline.success or "
+        "workflow_run.success:ci.yml; repeatable (default: pushes)",
     )
     create.add_argument(
         "--branch",
@@ -99,6 +101,7 @@ async def create_webhook(client: Transport, args: argparse.Namespace) -> None:
         print_json(reply.json)
         return
     created = reply.value
+    _warn(created)
     echo(created.url)
     if created.secret:
         echo(created.secret)
@@ -136,6 +139,13 @@ async def list_webhooks(client: Transport, args: argparse.Namespace) -> None:
         ),
     ]
     print_table(columns, reply.value.items, "The job has no webhooks or ping URLs.")
+    for webhook in reply.value.items:
+        _warn(webhook)
+
+
+def _warn(webhook: ops.JobAddressView) -> None:
+    for warning in webhook.warnings:
+        note(fmt.cell(f"warning: {webhook.name}: {warning}"))
 
 
 def _throttling(webhook: ops.JobAddressView, now: datetime) -> str:

@@ -17,7 +17,7 @@ class NewJobAddress(Value, frozen=True, kw_only=True):
     """Request to create a webhook (`purpose` is `start`) or a ping URL (`purpose` is `report`) for a job.
 
     A webhook whose `sender` is `github` or `gitlab` accepts that service's repository events. `events`
-    (default: `push`) and `branches` are glob patterns that select the events that start the job. With
+    (default: pushes) and `branches` are glob patterns that select the events that start the job. With
     `respect_pauses`, pauses, calendars and the job's start and end dates stop the webhook.
     """
 
@@ -49,6 +49,8 @@ class JobAddressView(View, frozen=True, kw_only=True):
     """When the rate limit last rejected a request; updated at most once an hour."""
     problem: str
     """Why the URL does not work; empty if it works."""
+    warnings: list[str]
+    """Filter patterns that never start the job, or that start it for unsuccessful or unrelated CI runs."""
 
 
 class JobAddressList(View, frozen=True, kw_only=True):
@@ -199,7 +201,7 @@ CALL_WEBHOOK = Operation(
     "`workflow` its whole workflow, finishes within `wait` seconds, and 202 otherwise. With "
     "`require_success`, an unsuccessful end returns 424 and an active run 504. A GitHub or "
     "GitLab webhook takes that service's payload instead, and returns 200 with `ignored` and "
-    "`summary` for an event that starts no run",
+    "`summary` for an event that a filter, a pause or the job's dates exclude",
     role=None,
     status=202,
     other_status=200,

@@ -92,7 +92,8 @@ def _check(event: RepositoryEvent, sender: Forge) -> None:
             f"the delivery names no event: {place} is missing",
             hint=f"This webhook accepts only the standard payloads of {FORGE_NAMES[sender]}.",
         )
-    for name, value in event.variables().items():
+    ci = {"the CI result": event.result, "the workflow file": event.workflow}
+    for name, value in (event.variables() | ci).items():
         if len(value) > _FIELD_CHARACTERS_MAX or not _is_text(value):
             raise Malformed(
                 f"the value for {name} must be at most {_FIELD_CHARACTERS_MAX} characters, "

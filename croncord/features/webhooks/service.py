@@ -15,14 +15,23 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from croncord.domain.auth.credentials import AddressPurpose, JobAddress
+from croncord.domain.feature_level import Rule
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Parameter
 from croncord.domain.repository_webhook import EVENT_VARIABLES, RepositoryHook
+from croncord.domain.runs.gates import GATES, Source, outside_dates, stopping_pause
+from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.rate_limits import WebhookLimits
 from croncord.features.webhooks.repository_events import PAYLOAD_PARAMETER, RepositoryEvent
+from croncord.features.webhooks.repository_filters import (
+    default_events,
+    filter_errors,
+    filter_warnings,
+    names_ci_result,
+)
 from croncord.features.webhooks.results import Links, webhook_result
 from croncord.operations import Json
 from croncord.service import Services
@@ -110,9 +119,11 @@ class WebhookService:
             hook = RepositoryHook(
                 sender=wanted.sender,
                 salt=secrets.token_urlsafe(24),
-                events=wanted.events or ("push",),
+                events=wanted.events or default_events(wanted.sender, wanted.branches),
                 branches=wanted.branches,
             )
+            if errors := filter_errors(hook):
+                raise Invalid(errors)
         created: JobAddress = await self._state_client.propose(
             lambda at: PutJobAddress(
                 at=at,
@@ -170,7 +181,16 @@ class WebhookService:
             sender=hook.sender if hook else "generic",
             events=list(hook.events) if hook else [],
             branches=list(hook.branches) if hook else [],
+            warnings=list(self._warnings(hook)) if hook else [],
         )
+
+    def _warnings(self, hook: RepositoryHook) -> Iterator[str]:
+        yield from filter_warnings(hook)
+        if names_ci_result(hook) and not self._state_client.state.has(Rule.CI_RESULT_FILTERS):
+            yield (
+                f"nodes below feature level {Rule.CI_RESULT_FILTERS.level} ignore CI results; "
+                "send deliveries only to upgraded nodes"
+            )
 
     # Requests to a webhook or ping URL
 
@@ -235,6 +255,18 @@ class WebhookService:
                 files={PAYLOAD_PARAMETER: payload} if wants_payload else {},
                 idempotency_key=idempotency_key,
             )
+
+    def why_paused(self, webhook: Webhook) -> str:
+        """Return the pause, start date or end date that stops the webhook; empty if none does."""
+        state = self._state_client.state
+        job = state.jobs.get(webhook.job_id)
+        if job is None or not webhook.address.respect_pauses:
+            return ""
+        gates = GATES[Source.PAUSABLE_WEBHOOK]
+        if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
+            paused = "job" if pause is Reason.PAUSED else "cluster"
+            return f"the {paused} is paused; redeliver the event after it resumes"
+        return outside_dates(job, self._state_client.now())
 
     async def outcome(
         self, job_id: str, started: Started, remote: str, site: str, *, workflow: bool

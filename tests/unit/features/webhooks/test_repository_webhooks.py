@@ -9,14 +9,18 @@ from urllib.parse import urlencode, urlsplit
 
 import pytest
 
+from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.repository_webhook import RepositoryHook
+from croncord.state.webhooks import PutJobAddress
 from tests.support.backend.services import ADMIN
 from tests.support.state.snapshots import snapshot_of
+from tests.support.web.ci_payloads import COMMIT, pipeline, workflow_run
 from tests.support.web.page_client import check_html
 
 pytestmark = pytest.mark.heavy
 
 ADDRESSES = "/api/v1/jobs/deploy/addresses"
-COMMIT, ZEROS = "5e" * 20, "0" * 40
+ZEROS = "0" * 40
 FORM = "application/x-www-form-urlencoded"
 SENDERS = ["github", "gitlab"]
 
@@ -167,7 +171,7 @@ async def test_branch_filter_matches_whole_branch_names_and_explicit_refs(api, s
         ("github", {}, "pull_request", PULL_REQUEST, "pull_request.opened does not match"),
         ("gitlab", {}, "", MERGE_REQUEST, "does not match the event filter (push)"),
         ("github", {"events": ["release.created"]}, "release", GITHUB_RELEASE, "event filter"),
-        ("github", {"events": ["star"], "branches": ["*"]}, "star", {"a": 1}, "has no branch"),
+        ("github", {"events": ["*"], "branches": ["*"]}, "star", {"a": 1}, "has no branch"),
         *[(it, {}, "push", push(it, after=ZEROS), "deleted refs/heads/main") for it in SENDERS],
     ],
 )
@@ -181,6 +185,71 @@ async def test_ignored_event_gets_200_with_the_reason(api, sender, options, even
 async def test_event_filter_can_name_an_action(api):
     repository = await connect(api, "github", events=["release.published"])
     assert (await repository.send(GITHUB_RELEASE, event="release"))[0] == 202
+
+
+@pytest.mark.parametrize("sender", SENDERS)
+async def test_pause_is_no_error_and_the_event_can_be_redelivered(api, sender):
+    repository = await connect(api, sender, respect_pauses=True)
+    first = (await repository.send(delivery="before"))[1]["run"]
+    for subject, path in (("job", "jobs/deploy"), ("cluster", "cluster")):
+        assert (await api.ask("POST", f"/api/v1/{path}/pause", json={})).status < 300
+        status, reply = await repository.send(delivery="during")
+        assert (status, reply["ignored"], len(runs(api))) == (200, True, 1)
+        assert f"the {subject} is paused" in reply["summary"]
+        assert (await repository.send(delivery="before"))[1]["run"] == first
+        assert (await api.ask("POST", f"/api/v1/{path}/resume", json={})).status < 300
+    assert (await repository.send(delivery="during"))[0] == 202
+    assert len(runs(api)) == 2
+
+
+async def test_delivery_before_the_start_date_is_no_error(api):
+    job = {"start_at": "2100-01-01T00:00:00Z"}
+    status, reply = await (await connect(api, "gitlab", job, respect_pauses=True)).send()
+    assert (status, reply["ignored"], runs(api)) == (200, True, [])
+    assert "start date" in reply["summary"]
+
+
+@pytest.mark.parametrize("respect_pauses", [False, True])
+async def test_full_queue_is_an_error(api, monkeypatch, respect_pauses):
+    monkeypatch.setattr("croncord.state.runs.manual.is_queue_full", lambda *_: True)
+    job = {"paused": not respect_pauses}
+    repository = await connect(api, "gitlab", job, respect_pauses=respect_pauses)
+    assert (await repository.send())[0] == 409
+
+
+@pytest.mark.parametrize(
+    ("sender", "pattern", "payload", "failure", "action"),
+    [
+        ("github", "workflow_run.success:ci.yml", workflow_run, "failure", "completed"),
+        ("gitlab", "pipeline.success", pipeline, "failed", "success"),
+    ],
+)
+async def test_job_starts_when_ci_passes_on_main(api, sender, pattern, payload, failure, action):
+    repository = await connect(api, sender, events=[pattern], branches=["main"])
+    for result, status in ((failure, 200), ("success", 202)):
+        assert (await repository.send(payload(result), event="workflow_run"))[0] == status
+    (run,) = runs(api)
+    values = [run.environment[f"WEBHOOK_{it}"] for it in ("ACTION", "BRANCH", "COMMIT")]
+    assert values == [action, "main", COMMIT]
+    assert (await api.get(ADDRESSES))["items"][0]["warnings"] == []
+    api.backend.replica.state.level = 4
+    assert "ignore CI results" in (await api.get(ADDRESSES))["items"][0]["warnings"][0]
+
+
+async def test_gitlab_tag_filter_needs_no_event_filter(api):
+    repository = await connect(api, "gitlab", branches=["refs/tags/v*"])
+    assert (await repository.send(push("gitlab", "refs/tags/v1")))[0] == 202
+
+
+async def test_stored_filter_that_cannot_match_is_listed_with_a_warning(page_client, backend):
+    job = await backend.job("deploy")
+    hook = RepositoryHook(sender="gitlab", salt="s", events=("pipeline",), branches=("main",))
+    now = backend.services.state_client.now()
+    made = JobAddress(id="w", name="ci", sha256="0", created_at=now, created_by="", repository=hook)
+    await backend.replica.propose(PutJobAddress(at=now, job_id=job.id, made=made))
+    await page_client.sign_in("operator")
+    page = await page_client.text("/jobs/deploy/addresses")
+    assert re.search("Warning: the pattern .*pipeline.* never starts the job", page)
 
 
 @pytest.mark.parametrize("sender", SENDERS)
@@ -301,6 +370,7 @@ async def test_generic_webhook_cannot_set_event_variables(api):
         ({"respect_pauses": True, "purpose": "report"}, "respect_pauses"),
         ({"sender": "github", "branches": ["!main"]}, "branches"),
         ({"sender": "gitlab", "events": ["Push Hook"]}, "events"),
+        ({"sender": "gitlab", "events": ["pipeline"], "branches": ["main"]}, "events"),
     ],
 )
 async def test_options_that_could_never_apply_are_rejected(api, fields, wrong):

@@ -52,6 +52,16 @@ def test_repository_webhook_prints_its_secret_and_lists_its_options(croncord, no
     assert secret not in shown
 
 
+def test_warning_about_a_filter_is_printed_at_creation_and_in_the_list(croncord, node):
+    node.do(node.backend.job("deploy"))
+    create = ("create", "deploy", "ci", "--sender", "gitlab", "--event", "pipeline")
+    for arguments in (create, ("list", "deploy")):
+        status, _, errors = croncord("webhook", *arguments)
+        assert status == 0
+        assert "warning: ci: 'pipeline' starts the job even if CI fails" in errors
+
+
 def test_a_sender_of_a_newer_release_is_listed_as_a_webhook():
     webhook = Reply({"purpose": "start", "sender": "novel"}, JobAddressView).value
     assert _type(webhook) == "webhook"
+    assert webhook.warnings == []
