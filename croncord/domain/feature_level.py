@@ -122,6 +122,7 @@ class Rule(Enum):
     EMPTY_BRANCHES = 5, "An empty list ends only its own branch, and cleanup follows any work"
     NOTHING_REPAIRS_NOTHING = 5, "A retry or rerun that finds no work after a failure is a warning"
     CI_RESULT_FILTERS = 5, "Webhook filters can select the result of a CI run"
+    SOURCE_CONTENT = 5, "A source records the content of its commits, and its warnings"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
     JOB_IDENTITY = 5, "Deleted jobs and former names are kept, and a job can change its source"
 

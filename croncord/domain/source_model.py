@@ -17,6 +17,10 @@ ManagedState = Literal["synced", "drifted", "orphaned"]
 SourceState = Literal[
     "synced", "pending", "behind", "pinned", "drifted", "held", "failed", "unreachable"
 ]
+ExcludePatterns = Annotated[
+    tuple[Annotated[str, msgspec.Meta(min_length=1, max_length=1000)], ...],
+    msgspec.Meta(max_length=100),
+]
 
 
 def short_commit(commit: str) -> str:
@@ -42,6 +46,8 @@ class SourceSpec(Value, frozen=True, kw_only=True):
     run_on: NodeLabels = ()
     known_hosts: Annotated[str, msgspec.Meta(max_length=65536)] = ""
     """The SSH server's public keys, in the format of OpenSSH."""
+    exclude: Annotated[ExcludePatterns, since(5)] = ()
+    """Files and directories that are not read as job files."""
 
     @property
     def grant(self) -> Grant:
@@ -56,6 +62,23 @@ class SourceCredential(Value, frozen=True, kw_only=True):
     key_id: str
 
 
+class SyncWarning(Value, frozen=True, kw_only=True):
+    """A warning about what a sync did. `job` is a name, or empty for the whole source."""
+
+    job: str
+    text: str
+
+
+class SyncWarnings(Value, frozen=True, kw_only=True):
+    """What a source keeps of the warnings of its applied plans."""
+
+    changes: tuple[SyncWarning, ...] = ()
+    """From the last sync that changed anything."""
+    job_ids: tuple[str, ...] = ()
+    """The jobs whose definitions had warnings. Those are not stored, because their causes can end."""
+    omitted: int = 0
+
+
 class AppliedCommit(Value, frozen=True, kw_only=True):
     """The commit that a source's jobs were last taken from."""
 
@@ -66,6 +89,9 @@ class AppliedCommit(Value, frozen=True, kw_only=True):
     committed_at: datetime | None = None
     instead_of: str = ""
     """After `sync --commit`, the head of the branch at that time, which polling does not apply."""
+    skipped_content: Annotated[str, since(5)] = ""
+    """The content of `instead_of`. Polling applies no other commit with that content either."""
+    warnings: Annotated[SyncWarnings, since(5)] = SyncWarnings()
 
 
 class PendingCommit(Value, frozen=True, kw_only=True):
@@ -76,6 +102,12 @@ class PendingCommit(Value, frozen=True, kw_only=True):
     message: str
     plan: bytes
     """A `Plan` of limited size as JSON, so that every member can show it without fetching."""
+    content: Annotated[str, since(5)] = ""
+    """A digest of the definitions and errors in the commit's job files; empty if unknown."""
+
+    def is_same_problem(self, other: "PendingCommit") -> bool:
+        has_same_content = bool(self.content) and self.content == other.content
+        return self.state == other.state and (self.commit == other.commit or has_same_content)
 
 
 class Source(Value, frozen=True, kw_only=True):
@@ -98,6 +130,8 @@ class Source(Value, frozen=True, kw_only=True):
     fetch_error: str = ""
     alert: str = ""
     """The notified problem, until its recovery is notified."""
+    held_commits: Annotated[tuple[str, ...], since(5)] = ()
+    """The latest commits that were held and never applied. Confirming one is no rollback."""
 
     @property
     def stamp(self) -> str:
@@ -117,9 +151,12 @@ class Source(Value, frozen=True, kw_only=True):
     def skipped_commit(self) -> str:
         return self.applied.instead_of if self.applied else ""
 
-    def wanted_commit(self, head: str) -> str:
-        """Return the commit that polling applies for this head of the branch."""
-        return self.applied.commit if self.applied and head == self.skipped_commit else head
+    def skips(self, head: str, content: str = "") -> bool:
+        """Whether a rollback keeps polling from applying this head of the branch."""
+        if self.applied is None:
+            return False
+        has_same_content = bool(content) and content == self.applied.skipped_content
+        return head == self.applied.instead_of or has_same_content
 
     def is_at(self, commit: str) -> bool:
         """Whether that commit is applied with the current settings, and no other is pending."""

@@ -71,6 +71,22 @@ def parse(text: str, kind: str) -> Any:
 
 def parse_documents(text: str, kind: str) -> list[tuple[Any, Lines]]:
     """Like `parse`, but return each document with its line numbers. Only YAML has several."""
+    return [(_without_extras(value), lines) for value, lines in _documents(text, kind)]
+
+
+def _without_extras(value: Any) -> Any:
+    """Remove `$schema`, which is for editors, and next to `jobs` the `x-` keys for YAML anchors."""
+    if not isinstance(value, dict):
+        return value
+    ignored = ["$schema"]
+    if "jobs" in value:
+        ignored += [key for key in value if key.startswith("x-")]
+    for key in ignored:
+        value.pop(key, None)
+    return value
+
+
+def _documents(text: str, kind: str) -> list[tuple[Any, Lines]]:
     try:
         if kind == "YAML":
             return parse_yaml(text)
@@ -107,7 +123,7 @@ def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
         if others := [other for other in jobs if other != "jobs"]:
             raise ConfigError(
                 f"{name}: unknown top-level key {others[0]!r} next to `jobs`",
-                hint="Remove the key, or move it into the job that it applies to.",
+                hint="Remove the key, or move it into the job that it applies to. A key that only holds a YAML anchor must start with `x-`.",
             )
         jobs = jobs["jobs"]
     if not isinstance(jobs, list) or not all(isinstance(job, dict) for job in jobs):

@@ -29,6 +29,8 @@ _PATH_MAX: Final = 4096
 _MESSAGE_MAX: Final = 2000
 _LINE: Final = re.compile(r"^line (\d+):? |\(at line (\d+), column \d+\)$|: line (\d+) column \d+ ")
 _CODE_FIELD: Final = re.compile(rf"\b(?:{'|'.join(CODE_FIELDS)})\b")
+_DEFINES_CODE: Final = re.compile(rb"\bscript(?:_file)?[\"']?[ \t]*[=:]")
+_CONTENT_LINE: Final = re.compile(r"^[ \t]*(?!---[ \t]*$)[^\s#]", re.MULTILINE)
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _LFS_POINTER: Final = "version https://git-lfs.github.com/spec/"
 _CONFLICT_MARKERS: Final = ("\n<<<<<<< ", "\n=======\n", "\n>>>>>>> ")
@@ -78,6 +80,8 @@ class JobFiles:
     """The paths that `script_file` fields refer to."""
     has_path: bool = True
     """False if the only error is a missing path. In git, a directory ends with its last file."""
+    strays: list[str] = field(default_factory=list)
+    """The files that have errors and do not look like job files."""
 
     def desired(self) -> DesiredJobs:
         return DesiredJobs(
@@ -115,13 +119,14 @@ def read_files(
     script_path: Callable[[str, str], str],
     *,
     size_max: int,
+    skips_commented_out: bool,
 ) -> JobFiles:
     """Read the jobs in `files`.
 
     `script_path` takes a job file and its `script_file`, and returns a path for `read`. Both raise
     FileError. `size_max` limits all jobs together, counting each use of a script or YAML alias.
     """
-    return _Reader(read, script_path, size_max).read(files)
+    return _Reader(read, script_path, size_max).read(files, skips_commented_out=skips_commented_out)
 
 
 def read_each(
@@ -177,11 +182,13 @@ class _Reader:
         self._scripts: dict[str, str | FileError] = {}
         self._by_name: dict[str, _Entry] = {}
         self._result = JobFiles()
+        self._damaged: set[str] = set()
+        """The files that cannot be parsed, but probably define jobs."""
 
-    def read(self, files: Sequence[str]) -> JobFiles:
+    def read(self, files: Sequence[str], *, skips_commented_out: bool) -> JobFiles:
         doubtful: dict[str, list[_Entry] | FileError] = {}
         for file in files:
-            size, content = self._parse(file)
+            size, content = self._parse(file, skips_commented_out=skips_commented_out)
             if isinstance(content, list) and any(it.looks_like_job for it in content):
                 if not all(map(self._add, content)):
                     return self._result
@@ -197,13 +204,19 @@ class _Reader:
         self._result.errors.sort(key=lambda it: (it.file, it.line))
         return self._result
 
-    def _parse(self, file: str) -> tuple[int, list[_Entry] | FileError]:
+    def _parse(
+        self, file: str, *, skips_commented_out: bool
+    ) -> tuple[int, list[_Entry] | FileError]:
         """Return the size and the contents of a file."""
         data = b""
         try:
             data = self._read(file)
+            if skips_commented_out and _is_commented_out(_text(data)):
+                return len(data), []
             return len(data), list(_entries(file, data))
         except FileError as error:
+            if _DEFINES_CODE.search(data):
+                self._damaged.add(file)
             # The traceback of the original holds all of the parsed data.
             return len(data), FileError(error.message, line=error.line, hint=error.hint)
 
@@ -213,6 +226,9 @@ class _Reader:
         return self._result.errors or self._result.definitions[0]
 
     def _add_file(self, file: str, content: list[_Entry] | FileError) -> bool:
+        """Record the errors of a file that has no job."""
+        if content and file not in self._damaged:
+            self._result.strays.append(_encodable(file))
         if isinstance(content, FileError):
             self._result.errors.append(file_error(file, content))
             return True
@@ -318,6 +334,11 @@ def _entries(file: str, data: bytes) -> Iterator[_Entry]:
         items = [lines] if jobs and jobs[0] is value else lines.keys.get("jobs", lines).items
         for index, fields in enumerate(jobs):
             yield _Entry(file, fields, items[index] if index < len(items) else lines)
+
+
+def _is_commented_out(text: str) -> bool:
+    # An empty file does not count: a failed generator leaves one, and its jobs would be pruned.
+    return "#" in text and not _CONTENT_LINE.search(normalize_newlines(text))
 
 
 def _syntax_hint(text: str, line: int) -> str:

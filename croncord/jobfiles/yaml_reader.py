@@ -2,7 +2,7 @@
 
 PyYAML implements YAML 1.1, where the key `on` is a boolean, `022` is 18 and `22:30` is a base-60
 number. Only its parser is therefore used, and every scalar except true, false, null and plain
-decimal numbers is a string. Duplicate keys and tags are rejected.
+decimal numbers is a string. Duplicate keys and tags are rejected. Merge keys (`<<`) work as in 1.1.
 
 PyYAML is optional (`pip install 'croncord[yaml]'`). Nodes need it only for git sources.
 """
@@ -20,6 +20,7 @@ VALUES_MAX: Final = 1_000_000
 """More than 20,000 jobs need."""
 
 _LONG_CHARACTERS: Final = 256 * 1024
+_MERGE_KEY: Final = "<<"
 _KEYWORDS: Final = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
@@ -149,6 +150,7 @@ class _Builder:
 
     def _mapping(self, lines: Lines) -> dict[str, Any]:
         made: dict[str, Any] = {}
+        has_merge_key = False
         while key := self._next():
             line = key.lines.line if isinstance(key, _Collection) else key.start_mark.line + 1
             if not isinstance(key, self._yaml.ScalarEvent):
@@ -157,7 +159,23 @@ class _Builder:
                 raise ValueError(f"line {line}: duplicate key {key.value!r}")
             made[sys.intern(key.value)], inner = self._value(self._next())
             lines.add_key(key.value, Lines(line, inner.keys, inner.items))
+            has_merge_key |= key.value == _MERGE_KEY and not key.style
+        if has_merge_key:
+            _merge(made, lines)
         return made
+
+
+def _merge(mapping: dict[str, Any], lines: Lines) -> None:
+    """Replace the merge key. The mapping's own keys take precedence, then earlier mappings."""
+    value, merged = mapping.pop(_MERGE_KEY), lines.keys.pop(_MERGE_KEY)
+    bases = zip(value, merged.items, strict=True) if isinstance(value, list) else [(value, merged)]
+    for base, base_lines in bases:
+        if not isinstance(base, dict):
+            message = "the value of << must be a mapping or a list of mappings, as in <<: *base"
+            raise ValueError(f"line {merged.line}: {message}")  # noqa: TRY004
+        for name, it in base.items():
+            mapping.setdefault(name, it)
+            lines.add_key(name, base_lines.keys[name])
 
 
 def _plain(text: str, line: int) -> Any:

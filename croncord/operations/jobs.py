@@ -193,6 +193,10 @@ class ManagedBy(View, frozen=True, kw_only=True):
     state: str
     override: OverrideView | None
     diff: list[FieldChange]
+    source_state: str
+    """`synced` if the source has applied its branch; else its state, such as `failed` or `held`."""
+    source_message: str
+    """The cause of that state, for a caller who may plan the source."""
 
 
 class JobAnswer(JobDefinition, frozen=True, kw_only=True):

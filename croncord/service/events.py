@@ -9,6 +9,7 @@ from croncord.service.auth.visibility import sees_all, sees_job_id, sees_tags
 from croncord.service.jobs.views import job_state
 from croncord.state.command import Command
 from croncord.state.port import Replica, ReplicaStatus
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, Outcome
 
 Event = dict[str, Any]
@@ -89,6 +90,9 @@ def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
         return sees_tags(caller, event["tags"])
     if "job_id" in event:
         return sees_job_id(state, caller, event["job_id"])
+    if event["kind"] == "source" and not sees_all(caller):
+        source = SOURCES.of(state).get(event["name"])
+        return source is not None and caller.may_plan_source(source.spec.tags)
     return event["kind"] in _PUBLIC_KINDS or sees_all(caller)
 
 

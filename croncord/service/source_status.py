@@ -1,8 +1,9 @@
 """The status of git sources for the API, the overview and metrics, from the replicated state."""
 
+import re
 from collections import Counter
 from collections.abc import Iterator
-from typing import NamedTuple, get_args
+from typing import Final, NamedTuple, get_args
 
 from croncord.clock.pacing import paced
 from croncord.domain.source_model import ManagedState, Source, SourceState, short_commit
@@ -13,6 +14,17 @@ from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
+
+_URL_USER: Final = re.compile(r"https://[^/\s]*@")
+_FAILED_HINT: Final = "No job was changed. Fix the errors in the repository or in the cluster."
+_HINTS_WITHOUT_SYNC: Final[dict[SourceState, str]] = {
+    "unreachable": "The jobs still run. If this lasts, ask an admin to check the source.",
+    "behind": "Ask an admin to sync the source.",
+    "held": "Push a fix, or ask an admin to confirm the commit.",
+    "failed": _FAILED_HINT,
+    "pinned": "Push a fix, or ask an admin to end the rollback.",
+    "drifted": "Commit the changes, or ask an admin to discard them.",
+}
 
 
 class SourceStatus(NamedTuple):
@@ -30,47 +42,80 @@ class SourceStatus(NamedTuple):
 
 
 async def source_statuses(state: ClusterState, caller: Caller) -> dict[str, SourceStatus]:
-    """Return the statuses, sorted by name; none for a caller who cannot see all jobs."""
-    if not sees_all(caller):
-        return {}
-    sources = sorted(SOURCES.of(state).items())
-    jobs: dict[str, Counter[ManagedState]] = {name: Counter() for name, _ in sources}
-    async for record in paced(list(MANAGED_JOBS.of(state).values())):
+    """Return the statuses of the sources that the caller may plan, sorted by name.
+
+    A caller who sees all jobs also gets the other sources' states, without their causes.
+    """
+    sources = [
+        it
+        for _, it in sorted(SOURCES.of(state).items())
+        if sees_all(caller) or caller.may_plan_source(it.spec.tags)
+    ]
+    jobs: dict[str, Counter[ManagedState]] = {it.name: Counter() for it in sources}
+    async for record in paced(list(MANAGED_JOBS.of(state).values()) if sources else ()):
         if record.source in jobs:
             jobs[record.source][record.state] += 1
-    return {name: SourceStatus(it, jobs[name], *_judge(it, jobs[name])) for name, it in sources}
+    return {it.name: _status(it, jobs[it.name], caller) for it in sources}
 
 
-def confirmation_hint(name: str, commit: str) -> str:
+def sync_state(source: Source, caller: Caller) -> tuple[SourceState, str]:
+    """Return the state without regard to drift, and its cause if the caller may know it."""
+    state, message = _state_and_cause(source)
+    if not caller.may_plan_source(source.spec.tags):
+        return state, ""
+    return state, without_user_name(message, caller)
+
+
+def without_user_name(text: str, caller: Caller) -> str:
+    """Show the user names in HTTPS URLs only to admins, because some hosts take a token there."""
+    return text if caller.may("admin") else _URL_USER.sub("https://", text)
+
+
+def confirmation_hint(name: str, commit: str, *, is_head: bool = True) -> str:
+    if not is_head:
+        return (
+            f"To confirm it, run `croncord source sync {name} --commit {commit} --allow-deletes`."
+        )
     return (
-        f"Review the deletions with `croncord source show {name}`, then confirm them with "
-        f"`croncord source sync {name} --commit {commit} --allow-deletes`."
+        f"Review the changes with `croncord source show {name}`, then confirm them with "
+        f"`croncord source sync {name} --expect-commit {commit} --allow-deletes`."
     )
 
 
-def _judge(source: Source, jobs: Counter[ManagedState]) -> tuple[SourceState, str, str]:
-    sync, applied = f"croncord source sync {source.name}", source.applied
+def _state_and_cause(source: Source) -> tuple[SourceState, str]:
     if source.fetch_error:
-        return "unreachable", source.fetch_error, f"The jobs still run. Retry with `{sync}`."
+        return "unreachable", source.fetch_error
     if not source.is_checked:
-        return "pending", "the repository has not been fetched with these settings yet", ""
-    if (pending := source.pending) is not None:
-        hints = {
-            "behind": f"Apply it with `{sync}`.",
-            "held": confirmation_hint(source.name, pending.commit),
-            "failed": "No job was changed. Fix the errors in the repository or in the cluster.",
-        }
-        return pending.state, pending.message, hints[pending.state]
-    if applied is not None and applied.instead_of:
-        message = (
-            f"commit {short_commit(applied.commit)} is applied instead of "
-            f"{short_commit(applied.instead_of)}, until branch {source.spec.branch} moves"
+        return "pending", "the repository has not been fetched with these settings yet"
+    if source.pending is not None:
+        return source.pending.state, source.pending.message
+    if source.applied is not None and source.applied.instead_of:
+        return "pinned", (
+            f"commit {short_commit(source.applied.commit)} is applied instead of "
+            f"{short_commit(source.skipped_commit)}, until the jobs on branch "
+            f"{source.spec.branch} change"
         )
-        return "pinned", message, f"Push a commit, or return to the branch with `{sync}`."
-    if jobs["drifted"]:
-        message = f"overrides changed {plural(jobs['drifted'], 'job')}"
-        return "drifted", message, f"Commit the changes, or discard them with `{sync} --reset`."
-    return "synced", "", ""
+    return "synced", ""
+
+
+def _status(source: Source, jobs: Counter[ManagedState], caller: Caller) -> SourceStatus:
+    state, message = sync_state(source, caller)
+    if state == "synced" and jobs["drifted"]:
+        state, message = "drifted", f"overrides changed {plural(jobs['drifted'], 'job')}"
+    hints = _hints_with_sync(source) if caller.may("operator") else _HINTS_WITHOUT_SYNC
+    return SourceStatus(source, jobs, state, message, hints.get(state, ""))
+
+
+def _hints_with_sync(source: Source) -> dict[SourceState, str]:
+    sync = f"croncord source sync {source.name}"
+    return {
+        "unreachable": f"The jobs still run. Retry with `{sync}`.",
+        "behind": f"Apply it with `{sync}`.",
+        "held": confirmation_hint(source.name, source.pending.commit if source.pending else ""),
+        "failed": _FAILED_HINT,
+        "pinned": f"Push a fix, or return to the branch with `{sync}`.",
+        "drifted": f"Commit the changes, or discard them with `{sync} --reset`.",
+    }
 
 
 def source_metrics(statuses: dict[str, SourceStatus]) -> Iterator[Family]:

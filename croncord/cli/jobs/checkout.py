@@ -2,14 +2,36 @@
 
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from croncord.cli.jobs.files import read_file
-from croncord.errors import ConfigError
+from croncord.client.http import Transport
+from croncord.errors import ConfigError, Forbidden, NotFound
 from croncord.jobfiles.reader import JobFiles
 from croncord.jobfiles.tree import FILE_BYTES_MAX, job_files_in, read_tree
+from croncord.operations import Input, Operation, View
 
 _LINK_MODES = ("120000", "160000")
+
+
+class _SourceName(Input, frozen=True, kw_only=True):
+    source: str
+
+
+class _SourceFiles(View, frozen=True, kw_only=True):
+    exclude: list[str]
+
+
+_GET_SOURCE = Operation("GET /api/v1/sources/{source}", _SourceName, _SourceFiles, "Get a source")
+"""The part of the sources feature's operation that a plan needs. The core cannot import that."""
+
+
+async def excluded_patterns(client: Transport, source: str) -> list[str]:
+    try:
+        return (await client.call(_GET_SOURCE, _SourceName(source=source))).value.exclude
+    except (Forbidden, NotFound):  # a release without patterns, or else the plan reports the cause
+        return []
 
 
 class Checkout:
@@ -24,14 +46,29 @@ class Checkout:
         """Relative to the root of the repository."""
         self._in_lfs = set(self._list(":(attr:filter=lfs)"))
 
-    def read(self) -> JobFiles:
+    def read(self, source: str, exclude: Sequence[str]) -> JobFiles:
         modes = {it.partition("\t")[2]: it.partition(" ")[0] for it in self._list("--stage")}
         paths = modes.keys() - self._list("--deleted")
         links = [it for it in paths if modes[it] in _LINK_MODES or (self._root / it).is_symlink()]
-        return read_tree(paths, self._read_file, path=self.path, links=links)
+        return read_tree(
+            paths,
+            self._read_file,
+            path=self.path,
+            links=links,
+            link_target=self._link_target,
+            exclude=exclude,
+            source=source,
+        )
 
-    def untracked_job_files(self) -> list[str]:
-        return job_files_in(self._list("--others", "--exclude-standard"), self.path)
+    def untracked_job_files(self, exclude: Sequence[str]) -> list[str]:
+        return job_files_in(self._list("--others", "--exclude-standard"), self.path, (), exclude)
+
+    def _link_target(self, path: str) -> str | None:
+        file = self._root / path
+        if file.is_symlink():
+            return str(file.readlink())
+        # Git for Windows checks a link out as a file with the target, and a submodule is a directory.
+        return os.fsdecode(read_file(str(file))) if file.is_file() else None
 
     def _read_file(self, path: str) -> bytes:
         file = self._root / path

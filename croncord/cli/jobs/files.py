@@ -62,7 +62,9 @@ def read_local(path: Path, *, recursive: bool) -> LocalFiles:
             script = Path(file).parent / script_file.replace("\\", "/")
         return listed.get(os.path.realpath(script), str(script))
 
-    files = read_files(names, read_file, script_path, size_max=_SIZE_MAX)
+    files = read_files(
+        names, read_file, script_path, size_max=_SIZE_MAX, skips_commented_out=path.is_dir()
+    )
     files.errors.extend(_pattern_errors(files))
     used = {*names, *files.scripts}
     return LocalFiles(files, [it for it in entries if str(it) not in used and it.name[0] != "."])

@@ -18,7 +18,12 @@ def add_override_option(parser: argparse.ArgumentParser) -> None:
 
 def source_cell(job: JobAnswer) -> str:
     managed = job.managed_by
-    return fmt.cell(managed and f"{managed.source} ({managed.state})")
+    if managed is None:
+        return fmt.cell(None)
+    if managed.source_state in ("synced", ""):  # older nodes do not report it
+        return fmt.cell(f"{managed.source} ({managed.state})")
+    own = "" if managed.state == "synced" else f"{managed.state}, "
+    return fmt.cell(f"{managed.source} ({own}source {managed.source_state})")
 
 
 def source_facts(job: JobAnswer, now: datetime) -> list[tuple[str, str]]:
@@ -30,6 +35,8 @@ def source_facts(job: JobAnswer, now: datetime) -> list[tuple[str, str]]:
         ("file", fmt.cell(managed.file)),
         ("commit", fmt.cell(managed.commit)),
     ]
+    if managed.source_message:
+        facts.insert(1, ("source status", fmt.cell(managed.source_message)))
     if it := managed.override:
         facts.append(("override", fmt.cell(f"{it.reason} ({it.by}, {fmt.relative(it.at, now)})")))
     return facts

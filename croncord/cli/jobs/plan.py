@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from croncord.cli.auth.permissions import may_edit
 from croncord.cli.calling import connected
-from croncord.cli.jobs.checkout import Checkout
+from croncord.cli.jobs.checkout import Checkout, excluded_patterns
 from croncord.cli.jobs.files import LocalFiles, names_left_out, read_local
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.plan_output import print_plan
@@ -108,7 +108,8 @@ async def _plan_files(client: Transport, args: argparse.Namespace) -> Plan:
 
 async def _plan_commit(client: Transport, args: argparse.Namespace) -> Plan:
     checkout = Checkout(args.file)
-    files = checkout.read()
+    exclude = await excluded_patterns(client, args.source)
+    files = checkout.read(args.source, exclude)
     if files.errors and files.has_path:
         plan = _failed(files.errors)
     else:
@@ -116,7 +117,7 @@ async def _plan_commit(client: Transport, args: argparse.Namespace) -> Plan:
         plan = files.located((await client.call(PLAN_JOBS, PlanRequest(body=body))).value)
         if not (files.definitions or plan.items or plan.errors):
             plan = _failed(files.errors or [no_jobs_error(checkout.path)])
-    if untracked := checkout.untracked_job_files():
+    if untracked := checkout.untracked_job_files(exclude):
         plan.notes.append(f"Skipped until you run `git add`: {_names(untracked)}")
     return plan
 

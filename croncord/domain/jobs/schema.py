@@ -133,12 +133,14 @@ def file_schema() -> Schema:
         "type": "string",
         "description": "The previous name of the job, which keeps its ID and run history",
     }
+    job["properties"]["$schema"] = schema_url = {"type": "string", "description": "For editors"}
     job["anyOf"].append({"required": ["script_file"]})
     job["not"] = {"required": ["script", "script_file"]}
     jobs = {"type": "array", "items": {"$ref": "#/$defs/Job"}}
     several = {
         "type": "object",
-        "properties": {"jobs": jobs},
+        "properties": {"jobs": jobs, "$schema": schema_url},
+        "patternProperties": {"^x-": {}},
         "required": ["jobs"],
         "additionalProperties": False,
     }

@@ -45,6 +45,7 @@ Kind = Literal[
     "calendar",
     "source_failure",
     "source_recovery",
+    "source_warning",
     "report",
     "test",
 ]
@@ -245,7 +246,7 @@ class Notice(_Value, frozen=True, kw_only=True):
         feature_level.since(
             4, "delayed", "on_time", "warning", "source_failure", "source_recovery"
         ),
-        feature_level.since(5, "node_down", "node_up"),
+        feature_level.since(5, "node_down", "node_up", "source_warning"),
     ]
     at: _Moment
     job_id: str = ""
@@ -253,7 +254,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     calendar: Annotated[str, feature_level.since(2)] = ""
     """For `calendar`: the calendar's name."""
     git_source: Annotated[str, feature_level.since(4)] = ""
-    """For `source_failure` and `source_recovery`: the source's name."""
+    """For `source_failure`, `source_recovery` and `source_warning`: the source's name."""
     run_id: str = ""
     state: str = ""
     reason: str = ""

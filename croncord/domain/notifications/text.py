@@ -80,6 +80,7 @@ def headline(notice: Notice) -> str:
         "source_failure": f"the git source {notice.git_source} cannot be synced",
         "source_recovery": f"the git source {notice.git_source} "
         + ("was deleted" if notice.reason == "deleted" else "recovered"),
+        "source_warning": f"the git source {notice.git_source} undid a manual change",
         "report": notice.detail.partition("\n")[0],
         "test": "this is a test notification",
     }

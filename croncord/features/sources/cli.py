@@ -2,12 +2,14 @@
 
 import argparse
 import asyncio
+import sys
 import time
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.jobs.checks import note_warnings
 from croncord.cli.jobs.plan_output import note_remarks, print_item
 from croncord.cli.output import Column, echo, note, print_fields, print_table
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, duration, entries, whole_number
@@ -50,7 +52,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "show",
         ops.GET_SOURCE,
         _print_source,
-        "show a source's settings, state, pending changes and errors",
+        "show a source's settings, state, warnings, pending changes and errors",
         example="croncord source show shop",
     )
     _add_sync(verbs)
@@ -77,6 +79,14 @@ def _add_set(verbs: Verbs[Any]) -> None:
     add("--repository", metavar="URL", help="HTTPS, SSH or file URL; required for a new source")
     add("--branch", help="branch to follow; default: main")
     add("--path", help="directory or file with the jobs; default: the whole repository")
+    add(
+        "--exclude",
+        action="extend",
+        type=entries,
+        metavar="PATTERN",
+        help="do not read these files or directories as job files, such as '*.json' or jobs/data; "
+        "repeatable; replaces the earlier patterns; '' removes them",
+    )
     add(
         "--every",
         dest="every_seconds",
@@ -117,8 +127,16 @@ def _add_sync(verbs: Verbs[Any]) -> None:
         example="croncord source sync shop\ncroncord source sync shop --allow-deletes",
     ).add_argument
     add("source", metavar="NAME", help="source name")
-    add("--commit", metavar="SHA", help="apply this commit (full ID) until the branch moves")
-    add("--expect-commit", metavar="SHA", help="apply nothing unless this is the branch's head")
+    add(
+        "--commit",
+        metavar="SHA",
+        help="apply this commit (full ID) until the jobs on the branch change",
+    )
+    add(
+        "--expect-commit",
+        metavar="SHA",
+        help="apply nothing unless the branch's head has the same jobs as this commit",
+    )
     add(
         "--allow-deletes",
         action="store_true",
@@ -168,8 +186,9 @@ async def _current_settings(client: Transport, query: ops.SourceQuery) -> dict[s
         source = (await client.call(ops.GET_SOURCE, query)).value
     except NotFound:
         return {}
+    kept_by_node = {*_FILE_OPTIONS, "exclude"}
     return {
-        it: getattr(source, it) for it in SourceSpec.__struct_fields__ if it not in _FILE_OPTIONS
+        it: getattr(source, it) for it in SourceSpec.__struct_fields__ if it not in kept_by_node
     }
 
 
@@ -243,6 +262,9 @@ def _print_source(source: ops.SourceView, *, brief: bool = False) -> None:
         ]
         echo()
         print_table(columns, jobs, "")
+    sys.stdout.flush()
+    for warning in source.warnings:
+        note_warnings([warning.text], warning.job)
     if source.plan:
         echo()
         _print_plan(source.plan, brief=brief)

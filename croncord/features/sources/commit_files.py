@@ -6,7 +6,9 @@ from typing import IO, Final, NamedTuple
 
 from croncord.jobfiles.reader import FileError
 
-_LINK_MODES: Final = (b"120000", b"160000")
+_SYMBOLIC_LINK: Final = b"120000"
+_LINK_MODES: Final = (_SYMBOLIC_LINK, b"160000")
+_TARGET_BYTES_MAX: Final = 4096
 _LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
 
 
@@ -60,6 +62,13 @@ class CommitFiles:
         if data.startswith(_LFS_POINTER):
             raise FileError("is stored in Git LFS", hint="Commit it as a regular file.")
         return data
+
+    def link_target(self, path: str) -> str | None:
+        """Return the target of one of `links`; None for a submodule. This blocks."""
+        entry = self.entries[path]
+        if entry.mode != _SYMBOLIC_LINK or entry.size > _TARGET_BYTES_MAX:
+            return None
+        return self._read_object(entry).decode(errors="backslashreplace")
 
     def _read_object(self, entry: TreeEntry) -> bytes:
         try:

@@ -1,6 +1,8 @@
 """Reading the job files of a commit. A subprocess does this, so the module imports little."""
 
+import hashlib
 import os
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
@@ -8,6 +10,7 @@ import msgspec
 from croncord.clock.parser_worker import report_progress
 from croncord.features.sources.commit_files import Commit, CommitFiles, DamagedObject, TreeEntry
 from croncord.jobfiles.lines import Lines
+from croncord.jobfiles.reader import Definition
 from croncord.jobfiles.tree import read_tree
 from croncord.operations.job_plans import Location, PlanError
 
@@ -20,7 +23,9 @@ class ReadRequest(msgspec.Struct):
     entries: dict[str, TreeEntry]
     descriptors: tuple[int, int]
     file_bytes_max: int
+    source: str
     path: str
+    exclude: tuple[str, ...]
 
 
 class CommitJob(msgspec.Struct):
@@ -45,6 +50,9 @@ class CommitJobs(msgspec.Struct):
 
     jobs: list[CommitJob]
     errors: list[PlanError]
+    content: str
+    """See `content_digest`."""
+    scripts: list[str] = []
     has_path: bool = True
 
 
@@ -62,11 +70,31 @@ def read_commit(data: bytes) -> bytes:
             return files.read(path)
 
         try:
-            found = read_tree(files.paths, read, path=request.path, links=files.links)
+            found = read_tree(
+                files.paths,
+                read,
+                path=request.path,
+                links=files.links,
+                link_target=files.link_target,
+                exclude=request.exclude,
+                source=request.source,
+            )
         except DamagedObject:
             return DAMAGED
     jobs = [
         CommitJob(it.spec, it.renamed_from, it.location, msgspec.msgpack.encode(it.lines))
         for it in ([] if found.errors else found.definitions)
     ]
-    return msgspec.json.encode(CommitJobs(jobs, found.errors, found.has_path))
+    content = content_digest(found.definitions, found.errors)
+    return msgspec.json.encode(
+        CommitJobs(jobs, found.errors, content, sorted(found.scripts), found.has_path)
+    )
+
+
+def content_digest(definitions: Sequence[Definition], errors: Sequence[PlanError]) -> str:
+    """Identify what job files say. Comments, formats and the places of jobs do not count."""
+    digest = hashlib.sha256()
+    for it in sorted(definitions, key=lambda it: it.spec.name):
+        digest.update(msgspec.json.encode((it.spec, it.renamed_from), order="sorted"))
+    digest.update(msgspec.json.encode([(it.file, it.job, it.field, it.message) for it in errors]))
+    return digest.hexdigest()

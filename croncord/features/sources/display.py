@@ -17,6 +17,7 @@ def settings(source: SourceSummary) -> list[tuple[str, str]]:
         ("Repository", source.repository),
         ("Branch", source.branch),
         ("Path", source.path or "whole repository"),
+        *([("Excluded", ", ".join(source.exclude))] if source.exclude else []),
         ("Credential", _CREDENTIALS.get(source.credential, source.credential)),
         ("New commits", f"checked every {source.every_seconds} s, {mode}"),
         ("Removed jobs", pruned if source.prune else "kept and marked as orphaned"),

@@ -13,7 +13,7 @@ from croncord.operations import ReadInput
 async def _sources(client: Transport) -> list[HealthCheck]:
     try:
         sources = (await client.call(LIST_SOURCES, ReadInput(stale="allow"))).value.items
-    except CronCordError:  # not an admin, an older release, or a problem that other checks report
+    except CronCordError:  # no permission, an older release, or a problem that other checks report
         return []
     return [
         HealthCheck(

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from croncord.domain.model import Value
-from croncord.domain.source_model import ManagedState, SourceSpec, SourceState
+from croncord.domain.source_model import ExcludePatterns, ManagedState, SourceSpec, SourceState
 from croncord.operations import NO_CONTENT, Input, Operation, ReadInput, Time, View
 from croncord.operations.job_plans import Plan
 
@@ -25,15 +25,17 @@ class SourceBody(SourceSpec, frozen=True, kw_only=True):
     ssh_key: Annotated[str, msgspec.Meta(max_length=32768)] = ""
     """A private key without a passphrase."""
     remove_credential: bool = False
+    exclude: ExcludePatterns | None = None  # type: ignore[assignment]
+    """Files and directories that are not job files. Without this field, the patterns are kept."""
 
 
 class SyncBody(Value, frozen=True, kw_only=True):
     """Options of a manual sync."""
 
     commit: CommitId = ""
-    """Apply this commit instead of the head of the branch, until the branch moves. Admins only."""
+    """Apply this commit instead of the head of the branch, until its jobs change. Admins only."""
     expect_commit: CommitId = ""
-    """Apply nothing unless this is the head of the branch. Send the commit that you reviewed."""
+    """Apply nothing unless the head of the branch has the same jobs as this reviewed commit."""
     allow_deletes: bool = False
     """Confirm a held commit: `commit`, `expect_commit`, or else the pending commit."""
     reset: bool = False
@@ -65,6 +67,7 @@ class SourceSummary(View, frozen=True, kw_only=True):
     repository: str
     branch: str
     path: str
+    exclude: list[str]
     every_seconds: int
     manual: bool
     prune: bool
@@ -87,7 +90,7 @@ class SourceSummary(View, frozen=True, kw_only=True):
     applied_at: Time | None
     applied_by: str
     pending_commit: str
-    """The head of the branch if it is not applied."""
+    """The head of the branch if it is not applied. After a rollback, the head at that time."""
     job_count: int
     drifted_count: int
     orphaned_count: int
@@ -106,6 +109,13 @@ class SourceJob(View, frozen=True, kw_only=True):
     """Whether an override deleted the job."""
 
 
+class SourceWarning(View, frozen=True, kw_only=True):
+    """A warning about one of a source's jobs, or about the source if `job` is empty."""
+
+    job: str
+    text: str
+
+
 class SourceView(SourceSummary, frozen=True, kw_only=True):
     """A git source with its jobs and its pending plan."""
 
@@ -114,10 +124,12 @@ class SourceView(SourceSummary, frozen=True, kw_only=True):
     """Drifted and orphaned jobs come first."""
     plan: Plan | None
     """The changes and errors of `pending_commit`. Its notes say if a large plan was shortened."""
+    warnings: list[SourceWarning]
+    """Of the last sync that changed jobs, and those about the applied definitions that still hold."""
 
 
 class SourceList(View, frozen=True, kw_only=True):
-    """All git sources."""
+    """The git sources that the caller may plan."""
 
     items: list[SourceSummary]
 
@@ -130,14 +142,13 @@ class SyncResult(View, frozen=True, kw_only=True):
 
 
 LIST_SOURCES = Operation(
-    "GET /api/v1/sources", ReadInput, SourceList, "List git sources", role="admin"
+    "GET /api/v1/sources", ReadInput, SourceList, "List the git sources that the caller may plan"
 )
 GET_SOURCE = Operation(
     "GET /api/v1/sources/{source}",
     SourceQuery,
     SourceView,
-    "Get a git source with its status, jobs and pending plan",
-    role="admin",
+    "Get a git source with its status, jobs and pending plan. Requires the permission to plan it",
 )
 PUT_SOURCE = Operation(
     "PUT /api/v1/sources/{source}",

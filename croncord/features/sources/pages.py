@@ -27,7 +27,7 @@ HERE: Final = "/sources"
 _NEW: Final = "/new-source"
 """Not below HERE, where it would hide a source named `new`."""
 _TEXTS: Final = ("repository", "branch", "path", "known_hosts", "ssh_key")
-_LISTS: Final = ("tags", "run_as", "run_on")
+_LISTS: Final = ("exclude", "tags", "run_as", "run_on")
 _SWITCHES: Final = ("manual", "prune", "remove_credential")
 _NUMBERS: Final = (
     ("every_seconds", parse_seconds, "must be a duration such as 60s or 5m"),
@@ -98,7 +98,6 @@ class SourcePages:
         return see_other(f"{HERE}/{name}", f"Source {name} saved.")
 
     async def sync(self, caller: Caller, post: Form) -> web.Response:
-        caller.require("admin")
         body = ops.SyncBody(
             expect_commit=text_of(post, "expect_commit"),
             allow_deletes=bool(post.get("allow_deletes")),
@@ -157,6 +156,6 @@ def _body(post: Form) -> ops.SourceBody:
 PAGES = (SourcePages,)
 SETTINGS = (
     SettingsLink(
-        55, "Sources", HERE, "Git repositories that define jobs", lambda it: it.may("admin")
+        55, "Sources", HERE, "Git repositories that define jobs", lambda it: it.may_some_job("plan")
     ),
 )

@@ -21,7 +21,9 @@ _ORDER: Final = ("delete", "orphan", "update", "create", "unchanged")
 """A shortened plan keeps the deletions, which users must review."""
 
 
-def pending_commit(commit: str, planned: SourcePlan, delay: str = "") -> PendingCommit:
+def pending_commit(
+    commit: str, content: str, planned: SourcePlan, delay: str = ""
+) -> PendingCommit:
     """Describe a plan. `delay` is a temporary reason why it could not be applied."""
     plan = planned.plan
     if plan.errors:
@@ -35,7 +37,14 @@ def pending_commit(commit: str, planned: SourcePlan, delay: str = "") -> Pending
         state="failed" if plan.errors else "held" if planned.held else "behind",
         message=shorten(f"commit {short_commit(commit)} {text}", _MESSAGE_MAX),
         plan=msgspec.json.encode(_shortened(plan)),
+        content=content,
     )
+
+
+def moved_to(pending: PendingCommit, commit: str) -> PendingCommit:
+    """Describe a later commit with the same files."""
+    message = pending.message.replace(short_commit(pending.commit), short_commit(commit), 1)
+    return replace(pending, commit=commit, message=message)
 
 
 def stored_plan(pending: PendingCommit) -> Plan:
@@ -49,7 +58,8 @@ def is_same(one: PendingCommit, other: PendingCommit) -> bool:
 
 def _timeless(pending: PendingCommit) -> object:
     plan = stored_plan(pending)
-    return pending.commit, pending.message, plan.errors, [_outline(it) for it in plan.items]
+    items = [_outline(it) for it in plan.items]
+    return pending.commit, pending.content, pending.message, plan.errors, items
 
 
 def _outline(item: PlannedChange) -> PlannedChange:

@@ -1,14 +1,21 @@
 """Reading and planning the job files of a fetched commit."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from croncord.domain.source_model import Source
 from croncord.errors import CronCordError, TooLarge
-from croncord.features.sources.commit_files import CommitFiles, DamagedObject
-from croncord.features.sources.commit_reader import DAMAGED, CommitJobs, ReadRequest, read_commit
+from croncord.features.sources.commit_files import Commit, CommitFiles, DamagedObject
+from croncord.features.sources.commit_reader import (
+    DAMAGED,
+    CommitJobs,
+    ReadRequest,
+    content_digest,
+    read_commit,
+)
+from croncord.features.sources.replanning import CommitMemory
 from croncord.jobfiles.reader import FileError, file_error, located, with_former_name
 from croncord.jobfiles.tree import no_jobs_error
 from croncord.operations.job_plans import DesiredJobs, Plan, PlanError
@@ -24,25 +31,47 @@ from croncord.service.plans.source_rules import SourcePlan, SyncOptions
 from croncord.text.json_data import try_decoding
 
 _LIMIT_HINT: Final = (
-    "Move data files out of the source's path. Split large job files, or use several sources."
+    "An admin can exclude data files with `croncord source set --exclude`. Split large job files, "
+    "or use several sources."
 )
 
 
+class PlannedCommit(NamedTuple):
+    commit: Commit
+    content: str
+    result: SourcePlan
+
+
 class CommitPlanner:
-    def __init__(self, plans: PlanService, inputs: LargeInputs) -> None:
+    """Its methods raise NotReady if the node is too busy."""
+
+    def __init__(self, plans: PlanService, inputs: LargeInputs, memory: CommitMemory) -> None:
         self._plans = plans
         self._inputs = inputs
+        self._memory = memory
 
-    async def plan(self, source: Source, files: CommitFiles, options: SyncOptions) -> SourcePlan:
-        """Plan a commit. Whatever is wrong with it becomes an error of the plan.
-
-        Raises NotReady if the node is too busy.
-        """
+    async def plan(self, source: Source, files: CommitFiles, options: SyncOptions) -> PlannedCommit:
+        """Plan a commit. Whatever is wrong with it becomes an error of the plan."""
         async with self._inputs.hold(source.actor):
-            return await self._plan(source, files, options)
+            found = await self._read(source, files)
+            result = await self._plan(source, files, found, options)
+        return PlannedCommit(files.commit, found.content, result)
 
-    async def _plan(self, source: Source, files: CommitFiles, options: SyncOptions) -> SourcePlan:
-        found = await _read(files, source.spec.path)
+    async def content(self, source: Source, files: CommitFiles) -> str:
+        """Return the digest of a commit's jobs, without planning."""
+        if known := await self._memory.same_files(source, files):
+            return known.content
+        async with self._inputs.hold(source.actor):
+            return (await self._read(source, files)).content
+
+    async def _read(self, source: Source, files: CommitFiles) -> CommitJobs:
+        found = await _read(source, files)
+        await self._memory.remember_files(source, files, found.scripts, found.content)
+        return found
+
+    async def _plan(
+        self, source: Source, files: CommitFiles, found: CommitJobs, options: SyncOptions
+    ) -> SourcePlan:
         desired = DesiredJobs(
             jobs=tuple(with_former_name(it.spec, it.renamed_from) for it in found.jobs),
             locations=tuple(it.location for it in found.jobs),
@@ -72,9 +101,16 @@ def rejected_plan(source: Source, error: CronCordError) -> SourcePlan:
     return empty_plan([PlanError.of(error, job="", file=source.spec.path or ".", line=0, field="")])
 
 
-async def _read(files: CommitFiles, path: str) -> CommitJobs:
+async def _read(source: Source, files: CommitFiles) -> CommitJobs:
+    path, exclude = source.spec.path, source.spec.exclude
     request = ReadRequest(
-        files.commit, files.entries, files.descriptors, files.file_bytes_max, path
+        files.commit,
+        files.entries,
+        files.descriptors,
+        files.file_bytes_max,
+        source.name,
+        path,
+        exclude,
     )
     try:
         output = await parse_limited(
@@ -87,7 +123,8 @@ async def _read(files: CommitFiles, path: str) -> CommitJobs:
             await require_fits(try_decoding, output, "all jobs together")
     except ParserLimit as limit:
         error = FileError(limit.message, hint=_LIMIT_HINT)
-        return CommitJobs([], [file_error(limit.place or path or ".", error)])
+        errors = [file_error(limit.place or path or ".", error)]
+        return CommitJobs([], errors, content_digest([], errors))
     if output == DAMAGED:
         raise DamagedObject
     return msgspec.json.decode(output, type=CommitJobs)

@@ -13,11 +13,15 @@ from croncord.features.sources import operations as ops
 from croncord.features.sources.credentials import encrypted, keeps_credential, new_remote
 from croncord.features.sources.git_remote import checked_commit
 from croncord.features.sources.pending import stored_plan
-from croncord.features.sources.sync import SourceSync, find_source
+from croncord.features.sources.sync import SourceSync
+from croncord.features.sources.sync_warnings import current_warnings
+from croncord.jobfiles.exclusion import check_patterns
 from croncord.operations import ReadInput
 from croncord.service import Caller, Services
+from croncord.service.auth.visibility import sees_tags
 from croncord.service.implements import implements
-from croncord.service.source_status import SourceStatus, source_statuses
+from croncord.service.plans.source_rules import find_plannable
+from croncord.service.source_status import SourceStatus, source_statuses, without_user_name
 from croncord.state.sources.commands import DeleteSource, PutSource
 from croncord.state.sources.managed_jobs import records_of
 from croncord.state.sources.table import SOURCES
@@ -34,13 +38,14 @@ class SourceService:
 
     @implements(ops.LIST_SOURCES)
     async def list_sources(self, caller: Caller, query: ReadInput) -> ops.SourceList:
-        caller.require("admin")
+        caller.require_some_job("plan")
         statuses = await source_statuses(await self._client.read(stale=bool(query.stale)), caller)
-        return ops.SourceList(items=[_summary(it) for it in statuses.values()])
+        plannable = (it for it in statuses.values() if caller.may_plan_source(it.source.spec.tags))
+        return ops.SourceList(items=[_summary(it, caller) for it in plannable])
 
     @implements(ops.GET_SOURCE)
     async def get(self, caller: Caller, query: ops.SourceQuery) -> ops.SourceView:
-        caller.require("admin")
+        caller.require_some_job("plan")
         await self._client.read(stale=bool(query.stale))
         return await self._view(caller, query.source)
 
@@ -57,7 +62,17 @@ class SourceService:
         old = SOURCES.of(await self._client.read()).get(name)
         remote = new_remote(self._vault, body, old)
         spec = SourceSpec(**{field: getattr(body, field) for field in SourceSpec.__struct_fields__})
-        spec = replace(spec, branch=remote.branch, path=remote.path, known_hosts=remote.known_hosts)
+        exclude = body.exclude
+        if exclude is None:  # an older CLI sends back only the settings that it knows
+            exclude = old.spec.exclude if old else ()
+        check_patterns(exclude)
+        spec = replace(
+            spec,
+            branch=remote.branch,
+            path=remote.path,
+            known_hosts=remote.known_hosts,
+            exclude=exclude,
+        )
         kept = old.spec.repository if old and old.credential and keeps_credential(body) else ""
         await self._client.propose(
             lambda at: PutSource(
@@ -93,37 +108,41 @@ class SourceService:
             request.source, body, caller.name, by_admin=caller.may("admin")
         )
         return ops.SyncResult(
-            source=_summary(await self._status(caller, request.source)), plan=plan
+            source=_summary(await self._status(caller, request.source), caller), plan=plan
         )
 
     async def _status(self, caller: Caller, name: str) -> SourceStatus:
-        find_source(self._client.state, name)
+        find_plannable(self._client.state, caller, name)
         return (await source_statuses(self._client.state, caller))[name]
 
     async def _view(self, caller: Caller, name: str) -> ops.SourceView:
         state = self._client.state
         records = records_of(state, name)
         status = await self._status(caller, name)
-        jobs = [
-            ops.SourceJob.of(record, name=job.name, is_deleted=job_id not in state.jobs)
-            async for job_id, record in paced(records.items())
-            if (job := state.jobs.get(job_id) or record.definition)
-        ]
+        jobs = []
+        async for job_id, record in paced(records.items()):
+            job = state.jobs.get(job_id)
+            spec = job.spec if job else record.definition
+            if spec and sees_tags(caller, spec.tags):
+                jobs.append(ops.SourceJob.of(record, name=spec.name, is_deleted=job is None))
+        warnings = await current_warnings(self._client, status.source)
         pending = status.source.current_pending
         return ops.SourceView.of(
-            _summary(status),
+            _summary(status, caller),
             known_hosts=status.source.spec.known_hosts,
             jobs=sorted(jobs, key=lambda it: (it.state == "synced", it.name)),
             plan=stored_plan(pending) if pending else None,
+            warnings=[ops.SourceWarning.of(it) for it in warnings],
         )
 
 
-def _summary(status: SourceStatus) -> ops.SourceSummary:
+def _summary(status: SourceStatus, caller: Caller) -> ops.SourceSummary:
     source = status.source
     applied, pending = source.applied, source.current_pending
     return ops.SourceSummary.of(
         source.spec,
         name=source.name,
+        repository=without_user_name(source.spec.repository, caller),
         credential=source.credential.kind if source.credential else "",
         state=status.state,
         message=status.message,

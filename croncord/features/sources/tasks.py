@@ -107,7 +107,7 @@ class SourcePoller(LeaderTask):
         except Exception as bug:  # noqa: BLE001 - a restart would delay the other sources
             report_failure(f"syncing source {source.name}", bug)
             error = GitError("the sync failed with an internal error", "See the node's daemon log.")
-            await self._sync.record_failure(source, error)
+            await self._sync.results.record_failure(source, error)
 
 
 def _settings(source: Source) -> object:

@@ -9,7 +9,9 @@ from croncord.operations.jobs import ManagedBy, OverrideView
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.jobs.edits import field_changes
+from croncord.service.source_status import sync_state
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
 
@@ -24,7 +26,11 @@ def managed_by(
         in_file = replace(job, spec=replace(record.definition, paused=job.spec.paused))
         diff = field_changes(*(redact_job(state, caller, it).spec for it in (in_file, job)))
     override = record.override and OverrideView.of(record.override)
-    return ManagedBy.of(record, override=override, diff=diff)
+    source = SOURCES.of(state).get(record.source)
+    source_state, message = sync_state(source, caller) if source else ("synced", "")
+    return ManagedBy.of(
+        record, override=override, diff=diff, source_state=source_state, source_message=message
+    )
 
 
 def job_ids_of_sources(

@@ -8,10 +8,15 @@ from typing import Annotated
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import since
-from croncord.domain.source_model import SOURCE_ACTOR, AppliedCommit
+from croncord.domain.source_model import SOURCE_ACTOR, AppliedCommit, SyncWarnings
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.plans.batch import JobBatch, apply_batch
-from croncord.state.sources.commands import SOURCE_CHANGED, source_event, store_result
+from croncord.state.sources.commands import (
+    SOURCE_CHANGED,
+    notify_warning,
+    source_event,
+    store_result,
+)
 from croncord.state.sources.managed_jobs import RecordChange, check_records, write_records
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, Outcome
@@ -37,6 +42,10 @@ class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="Apply
     allow_deletes: bool = False
     take_over: Annotated[bool, since(5)] = False
     """Like `reset` and `allow_deletes`, only for the audit log."""
+    skipped_content: Annotated[str, since(5)] = ""
+    warnings: Annotated[SyncWarnings, since(5)] = SyncWarnings()
+    notification: Annotated[str, since(5)] = ""
+    """Which overrides or rollback this commit undoes."""
 
     def apply(self, state: ClusterState) -> Outcome[dict[str, int]]:
         source = SOURCES.of(state).get(self.name)
@@ -53,8 +62,13 @@ class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="Apply
                 at=self.at,
                 by=self.requested_by or self.by,
                 instead_of=self.instead_of,
+                skipped_content=self.skipped_content,
+                warnings=self.warnings,
             )
-            store_result(state, replace(source, applied=applied), None, self.at)
+            held = tuple(it for it in source.held_commits if it != self.commit)
+            store_result(state, replace(source, applied=applied, held_commits=held), None, self.at)
+            if self.notification:
+                notify_warning(state, source, self.notification, self.at)
         return outcome
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:

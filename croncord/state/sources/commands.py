@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.model import Notice
 from croncord.domain.source_model import (
     SOURCE_ACTOR,
@@ -14,6 +15,7 @@ from croncord.domain.source_model import (
     Source,
     SourceCredential,
     SourceSpec,
+    SyncWarnings,
 )
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.notifications.alerts import notify_cluster
@@ -23,6 +25,7 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 SOURCES_MAX: Final = 100
 ALERT_AFTER_FAILURES: Final = 2
+_HELD_COMMITS_KEPT: Final = 200
 SOURCE_CHANGED: Final = refuse("version", "the source was changed or synced by another request")
 
 
@@ -60,6 +63,9 @@ class PutSource(Command[None], frozen=True, kw_only=True, tag="PutSource"):
                 updated_by=self.by,
             )
         elif (old.spec, old.credential) != (self.spec, credential):
+            if old.applied and old.spec.tags != self.spec.tags:
+                # The warnings can name jobs that the source's new viewers cannot see.
+                old = replace(old, applied=replace(old.applied, warnings=SyncWarnings()))
             sources[self.name] = replace(
                 old,
                 spec=self.spec,
@@ -76,6 +82,7 @@ class PutSource(Command[None], frozen=True, kw_only=True, tag="PutSource"):
         spec = self.spec
         parts = (
             f"{spec.repository}, branch {spec.branch}, path {spec.path or '.'}",
+            f"exclude {', '.join(spec.exclude)}" if spec.exclude else "",
             spec.grant.words(),
             "manual" if spec.manual else "",
             f"prune up to {spec.prune_limit}" if spec.prune else "",
@@ -148,11 +155,11 @@ class RecordSource(Command[str | None], frozen=True, kw_only=True, tag="RecordSo
 def store_result(
     state: ClusterState, source: Source, pending: PendingCommit | None, at: datetime
 ) -> None:
-    """Store the status after a successful fetch. A failed or held commit is notified once."""
+    """Store the status after a successful fetch. Failed or held content is notified once."""
     alert, known = "", source.pending
     if pending is not None and pending.state != "behind":
         alert = pending.message
-        if known is None or (known.commit, known.state) != (pending.commit, pending.state):
+        if known is None or not known.is_same_problem(pending):
             _notify(state, source, Notice(kind="source_failure", at=at, detail=alert))
     elif source.alert:
         _notify(state, source, Notice(kind="source_recovery", at=at))
@@ -164,7 +171,22 @@ def store_result(
         fetch_failures=0,
         fetch_error="",
         alert=alert,
+        held_commits=_held_commits(state, source, pending),
     )
+
+
+def _held_commits(
+    state: ClusterState, source: Source, pending: PendingCommit | None
+) -> tuple[str, ...]:
+    known = source.held_commits
+    if pending is None or pending.state != "held" or not state.has(Rule.SOURCE_CONTENT):
+        return known
+    return tuple(dict.fromkeys((*known, pending.commit)))[-_HELD_COMMITS_KEPT:]
+
+
+def notify_warning(state: ClusterState, source: Source, detail: str, at: datetime) -> None:
+    notice = Notice(kind="source_warning", at=at, git_source=source.name, detail=detail)
+    notify_cluster(state, notice, f"{source.stamp}/warning", at)  # a recovery has the plain stamp
 
 
 def source_event(name: str, change: str) -> Event:

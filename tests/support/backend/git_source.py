@@ -37,8 +37,8 @@ class GitSource:
         body = ops.SourceBody(**{"repository": self.repository.url, "path": "jobs/"} | settings)
         return await self.service.put(ADMIN, ops.SourceDefinition(source=self.name, body=body))
 
-    async def show(self):
-        return await self.service.get(ADMIN, ops.SourceQuery(source=self.name))
+    async def show(self, caller=ADMIN):
+        return await self.service.get(caller, ops.SourceQuery(source=self.name))
 
     async def poll(self):
         await self.syncing.poll(self.name)

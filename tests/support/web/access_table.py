@@ -149,9 +149,17 @@ ROWS = (
         "POST /api/v1/jobs:try",
     ),
     Row(
-        "Plan changes to jobs",
+        "Plan changes to jobs; list the git sources that you can view",
         "– ✓ ✓ – ✓ ✓ – – ✓ ✓",
-        "POST /api/v1/jobs:plan",
+        """
+        POST /api/v1/jobs:plan
+        GET /api/v1/sources
+        """,
+    ),
+    Row(
+        "View a git source without tags (with tags, the operator role for all of them is enough)",
+        "– ✓ ✓ – – – – – – ✓",
+        "GET /api/v1/sources/{source}",
     ),
     Row(
         "Apply, import or bulk edit jobs (each job requires permission to create or edit it)",
@@ -189,8 +197,6 @@ ROWS = (
         "Manage users, tokens, sessions, secrets, channels, git sources, nodes and the cluster; create backups",
         "– – ✓ – – – – – – –",
         """
-        GET /api/v1/sources
-        GET /api/v1/sources/{source}
         PUT /api/v1/sources/{source}
         DELETE /api/v1/sources/{source}
         PUT /api/v1/cluster/label-limits

@@ -51,7 +51,7 @@ FORMS = {
     # Git sources
     "POST /new-source": "/sources | press Add source | fill Name: new | fill Repository URL: file:///nonexistent/shop | press Save source | see Source new saved.",
     "POST /sources/{source}/edit": "/sources/new | press Edit | fill Polling interval: 5m | press Save source | see checked every 300 s",
-    "POST /sources/{source}/sync": "/ | source held | go /sources/held | press Confirm deletions | press Apply commit | see 2 jobs changed. | press Reset drifted jobs | press Reset | see 1 job changed. | press Sync now | see 0 jobs changed.",
+    "POST /sources/{source}/sync": "/ | source held | go /sources/held | press Confirm commit | press Apply commit | see 2 jobs changed. | press Reset drifted jobs | press Reset | see 1 job changed. | press Sync now | see 0 jobs changed.",
     "POST /sources/{source}/delete": "/sources/new | press Delete | press Delete | see Source new deleted.",
     # Failures
     "POST /failures/acknowledge": "/ | fail east west | go / | press Acknowledge: 2 jobs | see 2 failures acknowledged.",

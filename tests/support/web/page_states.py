@@ -132,7 +132,7 @@ STATES = {
     "GET /new-source": ["/sources | press Add source"],
     "GET /sources/{source}": [
         "/ | source held | go /sources/held | see - delete held-old",
-        "/sources/held | press Confirm deletions",
+        "/sources/held | press Confirm commit",
         "/ | source failed | go /sources/failed | see jobs/failed-job.toml:3",
     ],
     "GET /sources/{source}/edit": ["/ | source held | go /sources/held | press Edit"],

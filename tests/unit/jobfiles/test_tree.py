@@ -5,7 +5,9 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from jsonschema import Draft202012Validator
 
+from croncord.domain.jobs.schema import file_schema
 from croncord.domain.jobs.validation import read_job
 from croncord.jobfiles import toml_writer
 from croncord.jobfiles.lines import json_lines, toml_lines
@@ -119,6 +121,105 @@ def test_rejects_unusable_scripts(script_file, cause):
 def test_rejects_links_pointers_and_conflicts_among_job_files():
     files = {"a.toml": f"name = 'a'\nscript = '''\n{CONFLICT}'''", "b.yaml": LFS}
     assert places(files, links=["team"]) == [("a.toml", 3, ""), ("b.yaml", 1, ""), ("team", 0, "")]
+
+
+@pytest.mark.parametrize(
+    ("target", "is_rejected"),
+    [
+        ("../docs/a.md", False),
+        ("/etc/motd", False),
+        ("gone", False),
+        ("../to-file", False),
+        ("../docs/", True),
+        ("..", True),
+        ("../to-docs", True),
+        ("../module/jobs", True),
+        ("link.d", True),
+    ],
+)
+def test_link_is_ignored_unless_it_can_hide_job_files(target, is_rejected):
+    links = {"jobs/link.d": target, "to-file": "docs/a.md", "to-docs": "docs", "module": None}
+    found = read({"docs/a.md": ""}, path="jobs", links=links, link_target=links.get)
+    assert ["--exclude jobs/link.d" in it.hint for it in found.errors] == [True] * is_rejected
+
+
+def test_link_with_the_name_of_a_job_file_is_rejected():
+    assert places({"a.txt": ""}, links=["b.toml"], link_target=lambda _: "a.txt") == [
+        ("b.toml", 0, "")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "left"),
+    [
+        ("a.toml", ["x/y/b.toml"]),
+        ("/a.toml", ["x/a.toml", "x/y/b.toml"]),
+        ("y/", ["a.toml", "x/a.toml"]),
+        ("x/*.toml", ["a.toml", "x/y/b.toml"]),
+        ("x", ["a.toml"]),
+        ("*.toml", []),
+    ],
+)
+def test_excluded_files_are_not_read(pattern, left):
+    files = {it: job(n) for n, it in enumerate(["a.toml", "x/a.toml", "x/y/b.toml"])}
+    assert [it.file for it in read(files, exclude=[pattern]).definitions] == left
+
+
+def test_excluded_file_can_be_a_script():
+    (it,) = read({"a.toml": job("a", "x.yml"), "x.yml": "["}, exclude=["*.yml"]).definitions
+    assert it.spec.script == "["
+
+
+def test_exclusion_is_suggested_only_for_files_that_are_not_job_files():
+    files = {
+        "package.json": '{"name": "tools", "scripts": {}}',
+        "pyproject.toml": "[project.scripts]\nx = 'y'",
+        "empty.yaml": "",
+        "typo.toml": job("a") + "nice = = 1",
+        "invalid.toml": job("b") + "nice = 99",
+    }
+    errors = read(files).errors
+    assert {it.file for it in errors} == set(files)
+    assert {it.file for it in errors if "--exclude" in it.hint} == set(list(files)[:3])
+    assert not any("/typo" in it.hint for it in errors)
+
+
+def test_commented_out_files_have_no_jobs():
+    files = {"a.yaml": "---\r\n# name: a\r\n\r\n  # script: x", "b.toml": "# name = 'b'\n"}
+    found = read(files | {"c.toml": "# c\n" + job("c")})
+    assert (found.errors, len(found.definitions)) == ([], 1)
+
+
+def test_schema_key_is_ignored_and_valid_in_the_schema():
+    one = {"$schema": "jobs.schema.json", "name": "a", "script": "x"}
+    many = {"$schema": "jobs.schema.json", "x-base": 1, "jobs": [{"name": "b", "script": "x"}]}
+    found = read({"a.json": json.dumps(one), "b.json": json.dumps(many)})
+    assert (found.errors, len(found.definitions)) == ([], 2)
+    for value in (one, many):
+        Draft202012Validator(file_schema()).validate(value)
+
+
+def test_merge_keys_prefer_own_keys_and_then_earlier_mappings():
+    text = """
+x-slow: &slow {nice: 9, owner: slow}
+jobs:
+  - &base {name: a, script: ./sync, nice: 1}
+  - name: b
+    <<: [*slow, *base]
+    owner: own
+    environment: {<<: {A: '1'}, B: '2'}
+  - {<<: *base, name: c}
+"""
+    jobs = [it.spec for it in read({"a.yaml": text}).definitions]
+    assert [(it.name, it.script, it.nice, it.owner) for it in jobs] == [
+        ("a", "./sync", 1, ""),
+        ("b", "./sync", 9, "own"),
+        ("c", "./sync", 1, ""),
+    ]
+    assert jobs[1].environment == {"A": "1", "B": "2"}
+    assert places({"a.yaml": text.replace("nice: 9", "nice: 99")}) == [("a.yaml", 2, "nice")]
+    (error,) = read({"a.yaml": "name: a\n<<: base"}).errors
+    assert (error.line, "must be a mapping" in error.message) == (2, True)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -107,7 +107,7 @@ def _steps(
     A warning or an unusual run opens no incident, because nothing would close it.
     """
     notice = outbound.notice
-    if notice.kind in ("unusual", "warning"):
+    if notice.kind in ("unusual", "warning", "source_warning"):
         return []
     if notice.kind == "node_up" and notice.still:  # the incident is open for the other nodes
         return []

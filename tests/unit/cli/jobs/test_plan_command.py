@@ -120,7 +120,7 @@ def test_a_checkout_rejects_what_a_sync_could_not_read(repository):
         }
     )
     (root / "a.sh").write_text("echo downloaded by Git LFS\n")
-    pointer, ignored, link = Checkout(root / "jobs").read().errors
+    pointer, ignored, link = Checkout(root / "jobs").read("shop", ()).errors
     assert "Git LFS pointer" in pointer.message
     assert "does not exist in the repository" in ignored.message
     assert "symbolic link" in link.message
@@ -128,5 +128,5 @@ def test_a_checkout_rejects_what_a_sync_could_not_read(repository):
 
 def test_a_sparse_checkout_gives_all_jobs(repository):
     repository.git("sparse-checkout", "set", "other")
-    files = Checkout(repository.directory / "jobs").read()
+    files = Checkout(repository.directory / "jobs").read("shop", ())
     assert [it.spec.name for it in files.definitions] == ["a", "b"]

@@ -1,6 +1,8 @@
 """`croncord source`, and the checks of `croncord doctor` for sources."""
 
 import json
+import re
+import shlex
 import sys
 
 import pytest
@@ -69,6 +71,38 @@ def test_set_changes_only_the_given_settings(croncord, shop):
     assert settings("--tag", "", "--no-prune") == ([], False, 300)
 
 
+def test_suggested_exclusion_applies_to_syncs_and_plans(croncord, shop, set_shop):
+    strays = {
+        "package.json": '{"name": "tools"}',
+        "chart/a b,[1].yaml": "db: {host: x}",
+        "x.yml": "[",
+    }
+    shop.repository.commit(strays)
+    shop.push(report="")
+    (shop.repository.directory / "README.md").symlink_to("jobs/report.toml")
+    shop.repository.commit({})
+    plan = ("job", "plan", "-f", str(shop.repository.directory), "--source", "shop")
+    status, _, err = set_shop("--repository", shop.repository.url, "--exclude", "*.yml")
+    (command,) = set(re.findall(r"`croncord source set shop (.*)`", err))
+    assert (status, command in croncord(*plan)[2]) == (1, True)
+    assert set_shop(*shlex.split(command))[0] == 0
+    assert set_shop("--every", "5m")[0] == 0
+    assert croncord(*plan)[:2] == (0, "1 unchanged.\n")
+    assert set_shop("--exclude", "")[0] == 1
+    assert "not a supported pattern" in croncord("source", "set", "shop", "--exclude", "**/a")[2]
+
+
+def test_show_prints_warnings_and_jobs_name_a_failed_source(croncord, node, shop):
+    node.do(shop.create())
+    shop.push(report='after = ["extrcat"]')
+    node.do(shop.poll())
+    assert "report: Upstream job 'extrcat'" in croncord("source", "show", "shop")[2]
+    shop.push(broken='schedule = "soon"')
+    node.do(shop.poll())
+    assert "shop (source failed)" in croncord("job", "list")[1]
+    assert "jobs/broken.toml:3" in croncord("job", "show", "report")[1]
+
+
 def test_password_file_from_powershell(croncord, shop, set_shop, tmp_path, monkeypatch):
     shop.push(report="")
     file = tmp_path / "token"
@@ -93,7 +127,7 @@ def test_sync_succeeds_only_if_the_commit_is_applied(croncord, node, shop):
     assert "- delete report" in croncord("source", "show", "shop")[1]
     status, out, _ = croncord("source", "sync", "shop", "--allow-deletes", "--json")
     assert (status, json.loads(out)["source"]["commit"]) == (0, commit)
-    shop.repository.commit({}, "Newer")
+    shop.repository.commit({"jobs/other.toml": None}, "Newer")
     source = json.loads(croncord("source", "sync", "shop", "--commit", commit, "--json")[1])[
         "source"
     ]

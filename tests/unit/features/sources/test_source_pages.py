@@ -89,10 +89,51 @@ async def test_job_deleted_with_an_override_is_listed_without_a_link(page_client
     assert "report (deleted)</td>" in await page_client.text("/sources/shop")
 
 
-async def test_pages_are_for_admins(page_client, shop):
+async def test_only_admins_change_a_source(page_client, shop):
     await page_client.sign_in("operator")
-    for path in ("/sources", "/new-source", "/sources/shop", "/sources/shop/edit"):
+    for path in ("/new-source", "/sources/shop/edit"):
         assert (await page_client.get(path)).status == 403
-    for path in ("/new-source", *(f"/sources/shop/{it}" for it in ("edit", "sync", "delete"))):
+    for path in ("/new-source", "/sources/shop/edit", "/sources/shop/delete"):
         response = await page_client.post(path, FIELDS | {"repository": shop.repository.url})
         assert response.status == 403
+    assert (await page_client.post("/sources/shop/sync", {"take_over": "yes"})).status == 403
+    assert (await page_client.post("/sources/shop/sync", {})).status == 303
+    pages = await page_client.text("/sources") + await page_client.text("/sources/shop")
+    assert "Sync now" in pages
+    assert not any(it in pages for it in ("/new-source", "shop/edit", "shop/delete"))
+    await page_client.sign_in("viewer")
+    for path in ("/sources", "/sources/shop"):
+        assert (await page_client.get(path)).status == 403
+
+
+@pytest.mark.heavy
+async def test_failed_source_shows_on_its_jobs(page_client, shop):
+    shop.push(broken='schedule = "soon"')
+    await shop.poll()
+    for role, knows_cause in (("operator", True), ("viewer", False)):
+        await page_client.sign_in(role)
+        page = await page_client.text("/jobs/report")
+        assert ("Source failed" in page, "broken.toml" in page) == (True, knows_cause)
+        assert "(failed)" in await page_client.text("/jobs")
+
+
+@pytest.mark.heavy
+async def test_page_shows_warnings_and_offers_a_takeover_after_a_conflict(
+    page_client, shop, backend
+):
+    shop.push(load='after = ["extrcat"]')
+    await shop.sync()
+    page = await page_client.text("/sources/shop")
+    assert ("extrcat" in page, "Take over" in page) == (True, False)
+    other = await GitSource(backend, "other").create()
+    await other.poll()
+    page = await page_client.text("/sources/other")
+    check_html(page)
+    assert 'name="take_over"' in page
+
+
+async def test_form_sets_and_removes_the_excluded_files(page_client, shop):
+    for text, patterns in (("*.json, docs/", ["*.json", "docs/"]), ("", [])):
+        fields = FIELDS | {"repository": shop.repository.url, "exclude": text}
+        await page_client.post("/sources/shop/edit", fields)
+        assert (await shop.show()).exclude == patterns

@@ -6,21 +6,24 @@ from unittest import mock
 import pytest
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.notifications.model import NotifySettings
 from croncord.domain.notifications.text import headline, link_to
 from croncord.errors import Conflict, Forbidden, Invalid, NotReady, VersionChanged
 from croncord.features.notifications.alerts.active import cluster_alerts
-from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.sources import pending
-from croncord.features.sources.sync import SourceSync
 from croncord.service import Caller
 from croncord.service.source_status import source_statuses
-from croncord.state.notifications.channels import SetNotifySettings
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR
-from tests.support.state.snapshots import through_snapshot
+from tests.support.backend.source_checks import (
+    check_idle,
+    kinds,
+    names,
+    notices,
+    notifying_source,
+    other_member,
+)
 
 pytestmark = pytest.mark.heavy
 
@@ -30,44 +33,8 @@ DAILY = 'schedule = "@daily"'
 
 @pytest.fixture
 async def shop(backend):
-    chat = {"kind": "webhook", "url": "http://127.0.0.1:1/"}
-    await backend.notification_service.put_channel(ADMIN, ChannelDefinition(channel="c", body=chat))
-    settings = NotifySettings(channels=("c",))
-    await backend.do(SetNotifySettings(at=backend.clock.now(), settings=settings))
-    source = await GitSource(backend).create(prune=True, prune_limit=1)
-    assert (await source.show()).state == "pending"
-    assert (await source.poll()).state == "synced"
-    yield source
-    state = backend.replica.state
-    assert through_snapshot(state).digest() == state.digest()
-
-
-def names(backend):
-    return [job.name for job in backend.replica.state.jobs_by_name()]
-
-
-def notices(backend):
-    return [it.notice for it in backend.replica.state.deliveries.values()]
-
-
-def kinds(backend):
-    return [it.kind.removeprefix("source_") for it in notices(backend)]
-
-
-def other_member(backend):
-    other = SourceSync(backend.services)
-    other.use_cache(backend.path / "other")
-    return other
-
-
-async def check_idle(backend, shop):
-    """Check that a poll plans nothing, and that not even a new leader's poll writes."""
-    index = backend.replica.status().commit_index
-    await shop.poll()
-    with mock.patch.object(backend.services.plans, "prepare_source", side_effect=AssertionError):
-        await shop.poll()
-    await other_member(backend).poll("shop")
-    assert backend.replica.status().commit_index == index
+    async with notifying_source(backend) as source:
+        yield source
 
 
 async def test_commit_is_applied_as_one_audited_change(backend, shop):
@@ -195,7 +162,7 @@ async def test_shortened_plan_keeps_deletions(shop, monkeypatch):
     assert "20 to create, 1 to delete" in plan.notes[-1]
 
 
-async def test_rollback_lasts_until_the_branch_moves(backend, shop):
+async def test_rollback_lasts_until_the_jobs_change(backend, shop):
     head = shop.push(new="")
     await shop.poll()
     with pytest.raises(Forbidden):
