@@ -59,6 +59,7 @@ class CommitMemory:
         tables = (
             *(state.versions, MANAGED_JOBS.of(state), state.secrets, state.calendars),
             *(state.channels, state.nodes, state.join_tokens, state.users, state.tokens),
+            state.deleted_jobs,
         )
         return (state.level, *(it.digest for it in tables))
 

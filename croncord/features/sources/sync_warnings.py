@@ -104,7 +104,8 @@ def _discarded_overrides(state: ClusterState, planned: SourcePlan, commit: str) 
         if record is None or record.override is None or record.definition is None:
             continue
         if job is None:  # the override was a deletion
-            name, is_discarded = record.definition.name, record.definition.name in saved
+            name = record.definition.name
+            is_discarded = change.job_id in by_id or name in saved
         else:
             name, step = job.name, by_id.get(job.id)
             is_discarded = step is not None and _undoes(step.spec, job.spec, record.definition)

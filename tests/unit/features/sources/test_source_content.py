@@ -196,7 +196,9 @@ async def test_new_secret_applies_a_failed_commit_after_unrelated_commits(backen
     assert (await shop.poll()).state == "synced"
 
 
-async def test_failed_commit_applies_once_another_source_has_deleted_the_job(backend, shop):
+@pytest.mark.parametrize("prune", [True, False])
+async def test_failed_commit_applies_once_another_source_gives_up_the_job(backend, shop, prune):
+    await shop.set(prune=prune)
     other = await GitSource(backend, "other").create()
     assert (await other.poll()).state == "failed"
     push_unrelated(other)

@@ -117,7 +117,7 @@ async def test_narrowing_the_tags_drops_the_warnings_about_other_jobs(backend, s
 
 async def test_only_admins_see_the_user_name_in_the_url(backend):
     source = GitSource(backend)
-    await source.set(repository="https://t0ken@127.0.0.1:1/shop.git")
+    await source.set(repository="https://t0ken@127.0.0.1:1/shop.git", password="x-oauth-basic")
     error = GitError("no password for 'https://t0ken@127.0.0.1:1'", "")
     with mock.patch.object(GitCache, "fetch", side_effect=error):
         assert "t0ken" in (await source.poll()).repository
