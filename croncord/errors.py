@@ -44,6 +44,14 @@ class CronCordError(Exception):
         self.message = message
         self.hint = hint
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Unpickle without `__init__`, whose arguments differ from `args` in some subclasses."""
+        return _uninitialized, (type(self), self.args), self.__dict__
+
+
+def _uninitialized(kind: type[CronCordError], args: tuple[object, ...]) -> CronCordError:
+    return kind.__new__(kind, *args)
+
 
 class Invalid(CronCordError):
     """One or more fields have invalid values. Nothing was changed."""

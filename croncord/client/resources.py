@@ -4,7 +4,7 @@ import asyncio
 import builtins
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
-from datetime import datetime
+from datetime import date, datetime
 from typing import Literal
 
 from msgspec.structs import replace
@@ -97,6 +97,7 @@ class AsyncJobs(_Resource):
         parameters: Mapping[str, str | int | float | bool] | None = None,
         environment: Mapping[str, str] | None = None,
         node: str = "",
+        business_date: date | str = "",
         idempotency_key: str = "",
     ) -> runs.RunView:
         """Start a run without waiting for it. A known `idempotency_key` returns the first run."""
@@ -104,6 +105,7 @@ class AsyncJobs(_Resource):
             parameters=dict(parameters or {}),
             environment=dict(environment or {}),
             node=node,
+            business_date=str(business_date),
             idempotency_key=idempotency_key,
         )
         return await self._call(job_ops.RUN_JOB, job_ops.JobStart(job=job), body=body)

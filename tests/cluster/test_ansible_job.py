@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import runpy
 import shlex
 import shutil
 import subprocess
@@ -10,7 +11,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from msgspec import inspect
 
+from croncord.domain.model import JobSpec
 from tests import ROOT
 from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, free_ports
 from tests.support.nodes.tls_fleet import TlsFleet
@@ -63,9 +66,14 @@ def ansible(node, tmp_path):
 def results(ansible, tmp_path):
     """Run the module once for each set of options, and return its results."""
 
-    def run(*options):
+    def run(*options, check_mode=False):
         tasks = [
-            {"croncord_job": it, "register": f"r{n}", "ignore_errors": True}
+            {
+                "croncord_job": it,
+                "register": f"r{n}",
+                "ignore_errors": True,
+                "check_mode": check_mode,
+            }
             for n, it in enumerate(options)
         ]
         content = f"{{{{ [{', '.join(task['register'] for task in tasks)}] | to_json }}}}"
@@ -138,6 +146,78 @@ def test_each_failure_names_its_cause_and_changes_nothing(node, results):
         assert (result["failed"], result["changed"]) == (True, False)
         assert cause in result["msg"]
     assert node.call("GET", "/api/v1/jobs/refused").status == 404
+
+
+def test_check_mode_assumes_that_earlier_tasks_have_run(node, results):
+    node.post("/api/v1/jobs", {"name": "up", "script": "true"})
+    node.post("/api/v1/jobs", {"name": "down", "script": "true", "wait_for": ["up"]})
+    grants = [{"role": "operator", "tags": ["shop"], "run_as": ["*"]}]
+    team = node.post("/api/v1/tokens", {"name": "shop", "grants": grants, "scopes": ["plan"]})
+    waiting = {"script": "true", "tags": ["shop"], "wait_for": ["extract", "it's"]}
+    new, of_team, deletion, invalid, hidden = results(
+        {"name": "load", "definition": waiting},
+        {"name": "load", "definition": waiting | {"after": ["x"]}, "token": team["token"]},
+        {"name": "up", "state": "absent"},
+        {"name": "load", "definition": waiting | {"secrets": ["DB"]}},
+        {"name": "load", "definition": waiting | {"wait_for": ["up"]}, "token": team["token"]},
+        check_mode=True,
+    )
+    assert [it["change"] for it in (new, of_team, deletion)] == ["create", "create", "delete"]
+    assert "wait_for" in [it["field"] for it in new["differences"]]
+    assert "Job 'extract' does not exist" in str(new["warnings"])
+    assert "job down depends on" in str(deletion["warnings"])
+    assert invalid["msg"] == "secrets: no secret is named 'DB'"
+    assert "does not exist, or you cannot access it" in hidden["msg"]
+    real = results({"name": "load", "definition": waiting}, {"name": "up", "state": "absent"})
+    assert [it["failed"] for it in real] == [True, True]
+
+
+def test_text_is_converted_and_numbers_for_text_get_a_warning(node, results):
+    definition = {
+        "script": "true",
+        "nice": "{{ '5' }}",
+        "paused": "yes",
+        "retries": {"count": "3", "backoff": "1.5", "delay": "10"},
+        "exit_codes": {"warning": ["3"]},
+        "for_each": [7, "010"],
+        "rollout": {"batch": "50%"},
+        "environment": {"N": "007"},
+    }
+    first, second, wrong = results(
+        *[{"name": "typed", "definition": definition}] * 2,
+        {"name": "typed", "definition": definition | {"nice": "low"}},
+    )
+    assert (first["changed"], second["changed"]) == (True, False)
+    assert "(for_each: 7)" in str(first["warnings"])
+    assert wrong["msg"].startswith("nice: must be a whole number")
+    job = node.get("/api/v1/jobs/typed")
+    assert (job["nice"], job["paused"], job["exit_codes"]["warning"]) == (5, True, [3])
+    assert (job["retries"]["count"], job["retries"]["backoff"]) == (3, 1.5)
+    assert (job["for_each"]["items"], job["environment"]) == (["7", "010"], {"N": "007"})
+
+
+def test_every_number_and_boolean_field_is_converted():
+    def fields(kind, path):
+        match kind:
+            case inspect.Metadata():
+                yield from fields(kind.type, path)
+            case inspect.VarTupleType():
+                yield from fields(kind.item_type, path)
+            case inspect.UnionType():
+                for member in kind.types:
+                    yield from fields(member, path)
+            case inspect.StructType():
+                for field in kind.fields:
+                    yield from fields(field.type, f"{path}.{field.encode_name}")
+            case inspect.IntType() | inspect.FloatType() | inspect.BoolType():
+                if not path.endswith("_seconds"):
+                    yield path[1:], type(kind).__name__.removesuffix("Type").lower()
+
+    module = runpy.run_path(ROOT / "deploy/ansible/library/croncord_job.py")
+    found = {
+        name: it.__name__.removeprefix("check_type_") for name, it in module["CONVERSIONS"].items()
+    }
+    assert found == {"retries": "int", **dict(fields(inspect.type_info(JobSpec), ""))}
 
 
 def test_the_same_task_for_several_hosts_saves_the_job_once(node, ansible):

@@ -22,6 +22,7 @@ options:
     description:
       - The job's fields, as in a job file. Required with O(state=present).
       - Omitted fields get their defaults, except C(paused), which stays as it is.
+      - Text is converted for fields that take a number or a boolean.
     type: dict
   url:
     description: The URLs of one or more members. Defaults to E(CRONCORD_URL).
@@ -63,15 +64,19 @@ differences:
 """
 
 # ruff: noqa: E402 - Ansible expects the documentation before the imports
+import ast
 import json
+import re
 import ssl
 import time
+from collections.abc import Iterator
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
 from ansible.module_utils.basic import AnsibleModule, env_fallback
+from ansible.module_utils.common.validation import check_type_bool, check_type_float, check_type_int
 from ansible.module_utils.urls import open_url
 
 ARGUMENTS = {
@@ -94,6 +99,34 @@ ARGUMENTS = {
     "timeout": {"type": "int", "default": 30},
 }
 CONCURRENT_CHANGE = (409, 412)
+
+INTEGERS = (
+    *("nice", "pause_after_failures", "retries", "retries.count", "wait_for.min_bytes"),
+    *("misfire.max_runs", "misfire.per_minute"),
+    *("limits.log_bytes", "limits.files_bytes", "limits.memory_bytes"),
+    *("limits.processes", "limits.open_files", "limits.cpu_percent"),
+    *("retention.runs", "retention.failures", "retention.days", "retention.bytes"),
+    *("exit_codes.success", "exit_codes.warning", "exit_codes.nothing", "exit_codes.no_retry"),
+    *("rollout.first", "rollout.batch", "rollout.max_failures"),
+)
+BOOLEANS = (
+    *("paused", "approve_in_workflow", "retries.other_node", "parameters.required", "wait_for.new"),
+    *("target.every_node", "target.on_join", "target.on_boot"),
+    *("notify.muted", "notify.ignore_unusual"),
+)
+CONVERSIONS = {
+    **dict.fromkeys(INTEGERS, check_type_int),
+    **dict.fromkeys(BOOLEANS, check_type_bool),
+    "retries.backoff": check_type_float,
+}
+"""The fields for which a template may yield text. The cluster reads durations from text itself."""
+NUMBERS_BECOME_TEXT = re.compile(
+    r"for_each(\.items)?|environment\..+|parameters\.(default|choices|by_schedule\..+)"
+)
+MISSING_UPSTREAM = re.compile(
+    r"(?:no job is named|job) (['\"].*['\"])(?:; create that job first| does not exist, or you)"
+)
+HAS_DOWNSTREAM = re.compile(r" depends? on ")
 
 
 class Failure(Exception):
@@ -179,14 +212,96 @@ def desired_jobs(params: dict[str, Any]) -> dict[str, Any]:
         raise Failure("definition.name: differs from `name`. To rename a job, use `renamed_from`.")
     if "script_file" in definition:
         raise Failure("definition.script_file: use `script` with the `file` lookup instead")
-    return {"jobs": [{**definition, "name": name}], "keep_paused": True}
+    return {"jobs": [{**converted(definition), "name": name}], "keep_paused": True}
 
 
-def planned_change(cluster: Cluster, desired: dict[str, Any]) -> dict[str, Any]:
+def converted(value: Any, field: str = "") -> Any:
+    """Convert text as Ansible does for the options of a module."""
+    if isinstance(value, dict):
+        return {key: converted(it, f"{field}.{key}".lstrip(".")) for key, it in value.items()}
+    if isinstance(value, list):
+        return [converted(it, field) for it in value]
+    if not isinstance(value, str) or field not in CONVERSIONS:
+        return value
+    try:
+        return CONVERSIONS[field](value)
+    except (TypeError, ValueError, OverflowError):
+        return value  # the cluster accepts it, like 10%, or says what the field takes
+
+
+def unquoted_numbers(value: Any, field: str = "") -> Iterator[str]:
+    """Name the numbers that the cluster stores as text. Their spelling is already lost."""
+    if isinstance(value, dict):
+        for key, it in value.items():
+            yield from unquoted_numbers(it, f"{field}.{key}".lstrip("."))
+    elif isinstance(value, list):
+        for it in value:
+            yield from unquoted_numbers(it, field)
+    elif isinstance(value, (int, float)) and NUMBERS_BECOME_TEXT.fullmatch(field):
+        yield f"{field}: {value}"
+
+
+def number_warnings(desired: dict[str, Any]) -> list[str]:
+    found = list(unquoted_numbers(desired.get("jobs")))
+    if not found:
+        return []
+    shown = ", ".join(found[:5]) + (f" and {len(found) - 5} more" if len(found) > 5 else "")
+    text = (
+        f"Numbers are saved as text ({shown}). Ansible reads 010 as 8 and 3.10 as 3.1, so put "
+        "such values in quotes."
+    )
+    return [text]
+
+
+def planned_change(
+    cluster: Cluster, desired: dict[str, Any], *, is_check_mode: bool
+) -> dict[str, Any]:
     plan = cluster.post("plan", desired)
+    if plan["can_apply"]:
+        return next(iter(plan["items"]), {"change": "unchanged", "differences": [], "warnings": []})
+    if is_check_mode:  # earlier tasks have not changed their jobs
+        if "delete" in desired:
+            change = _without_downstream(plan["errors"][0])
+        else:
+            change = _with_upstream(cluster, desired, plan)
+        if change:
+            return change
+    raise Failure("\n".join(map(_describe_error, plan["errors"])))
+
+
+def _with_upstream(
+    cluster: Cluster, desired: dict[str, Any], plan: dict[str, Any]
+) -> dict[str, Any] | None:
+    """Plan again with a placeholder for each missing upstream job, which finds the other errors."""
+    [job] = desired["jobs"]
+    allowed = {key: job[key] for key in ("tags", "user", "target") if key in job}
+    missing: list[str] = []
+    while name := _missing_upstream(plan["errors"], missing):
+        missing.append(name)
+        placeholders = [{**allowed, "name": it, "script": "true"} for it in missing]
+        plan = cluster.post("plan", {**desired, "jobs": [job, *placeholders]})
+    if any(it["job"] in missing for it in plan["errors"]):
+        return None  # the caller could not create that job either
     if not plan["can_apply"]:
         raise Failure("\n".join(map(_describe_error, plan["errors"])))
-    return next(iter(plan["items"]), {"change": "unchanged", "differences": [], "warnings": []})
+    # The cluster's own warnings would describe the placeholders.
+    warnings = [f"Job {it!r} does not exist. An earlier task must create it." for it in missing]
+    return {**plan["items"][0], "warnings": warnings}
+
+
+def _missing_upstream(errors: list[dict[str, Any]], known: list[str]) -> str:
+    matches = (MISSING_UPSTREAM.match(it["message"]) for it in errors)
+    names = (ast.literal_eval(it[1]) for it in matches if it)
+    return next((it for it in names if it not in known), "")
+
+
+def _without_downstream(error: dict[str, Any]) -> dict[str, Any] | None:
+    """Return the deletion if only downstream jobs prevent it."""
+    if error["status"] != 409 or not HAS_DOWNSTREAM.search(error["message"]):
+        return None
+    warning = f"An earlier task must allow the deletion: {error['message']}."
+    change = {"job": error["job"], "change": "delete", "differences": [], "script_diff": ""}
+    return {**change, "warnings": [warning]}
 
 
 def _describe_error(error: dict[str, Any]) -> str:
@@ -218,13 +333,13 @@ def main() -> None:
     module = AnsibleModule(ARGUMENTS, supports_check_mode=True)
     try:
         cluster, desired = Cluster(module.params), desired_jobs(module.params)
-        change = planned_change(cluster, desired)
+        change = planned_change(cluster, desired, is_check_mode=module.check_mode)
         is_changed = change["change"] != "unchanged"
         if is_changed and not module.check_mode:
             apply(cluster, desired)
     except Failure as failure:
         module.fail_json(str(failure))
-    for warning in change["warnings"]:
+    for warning in [*change["warnings"], *number_warnings(desired)]:
         module.warn(f"{module.params['name']}: {warning}")
     module.exit_json(
         changed=is_changed,

@@ -1,20 +1,24 @@
 """The public client as a library: threads, interrupts, imports and secrets."""
 
 import os
+import pickle
 import signal
 import socket
 import subprocess
 import sys
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from datetime import date
 
 import pytest
+from msgspec.structs import replace
 
 from croncord import errors
 from croncord.client import AsyncClient, Client
 from croncord.operations import Input
 from croncord.operations.jobs import GET_JOB, JobQuery
 from croncord.operations.runs import STREAM_EVENTS
+from tests.support.backend.services import OPERATOR
 from tests.support.waiting import HANG_SECONDS
 
 PYTHON = (sys.executable, "-W", "error", "-c")
@@ -41,6 +45,34 @@ async def test_one_client_works_in_threads_and_inside_an_event_loop(node):
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(client.jobs.put, ({"name": it, "script": "true"} for it in names)))
     assert [it.name for it in client.jobs.list()] == names
+
+
+def test_put_changes_the_pause_only_if_the_caller_changed_it(node):
+    jobs, others = Client().jobs, node.backend.services.jobs
+    job = jobs.put({"name": "a", "script": "true"})
+    node.do(others.pause(OPERATOR, "a"))
+    job = jobs.put(replace(job, owner="x"))
+    assert (job.owner, job.paused) == ("x", True)
+    node.do(others.resume(OPERATOR, "a"))
+    assert not jobs.put(replace(job, owner="y")).paused
+    node.do(others.pause(OPERATOR, "a"))
+    assert not jobs.put(replace(jobs.get("a"), paused=False)).paused
+
+
+@pytest.mark.parametrize("day", [date(2026, 1, 31), "2026-01-31"])
+def test_a_run_can_have_a_business_date(node, day):
+    jobs = Client().jobs
+    jobs.put({"name": "a", "script": "true"})
+    assert jobs.run("a", business_date=day).business_date == "2026-01-31"
+
+
+def test_every_error_can_be_pickled():
+    wrong = [errors.FieldError("name", "is required")]
+    for kind in vars(errors).values():
+        if isinstance(kind, type) and issubclass(kind, errors.CronCordError):
+            error = kind(wrong if kind is errors.Invalid else "it failed", hint="Try again.")
+            copy = pickle.loads(pickle.dumps(error))  # noqa: S301 - data of this test
+            assert (type(copy), str(copy), vars(copy)) == (kind, str(error), vars(error))
 
 
 def test_the_largest_script_is_sent_without_a_warning(node):
