@@ -70,6 +70,9 @@ The `ETag` of a job is the version number of its definition. Use it to avoid ove
 
 Both `If-Match` and `If-None-Match` also accept a list of ETags.
 
+A write that changes nothing keeps the version. Pausing and resuming keep it too, so `PUT` and `jobs:apply`
+[keep a pause](scheduling.md#saving-a-paused-job) unless you ask to end it.
+
 ## Idempotent requests
 
 To make a write safe to retry, send an `Idempotency-Key` header with a unique value of up to 128 characters. If you

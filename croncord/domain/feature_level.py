@@ -123,6 +123,7 @@ class Rule(Enum):
     NOTHING_REPAIRS_NOTHING = 5, "A retry or rerun that finds no work after a failure is a warning"
     CI_RESULT_FILTERS = 5, "Webhook filters can select the result of a CI run"
     SOURCE_CONTENT = 5, "A source records the content of its commits, and its warnings"
+    UNCHANGED_SAVES = 5, "A save that changes nothing creates no version"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
     JOB_IDENTITY = 5, "Deleted jobs and former names are kept, and a job can change its source"
 

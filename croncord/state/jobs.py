@@ -134,6 +134,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         retimed, spec = self.is_retiming(old), _following_own_rename(state, self.spec, old)
         if old is not None and self.keeps_paused:
             spec = msgspec.structs.replace(spec, paused=old.spec.paused)
+        if old is not None and self._changes_nothing(state, old, spec):
+            return Outcome(old, is_unchanged=True)
         moved = self.move.moved if self.move else None
         was_held = runs_to_update(state, old, spec)  # the same change may resume the job
         job = Job(
@@ -175,6 +177,11 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             _suspend(state, job, downstream.difference(self.keeps_downstream))
         rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
         return Outcome(job, rows=(*rows, *update_held_runs(state, job, was_held, self)))
+
+    def _changes_nothing(self, state: ClusterState, old: Job, spec: JobSpec) -> bool:
+        """Compare the rights too: a save can lift a restriction or resume a dependency."""
+        is_same = (spec, _rights(old, self)) == (old.spec, old.rights)
+        return is_same and state.has(Rule.UNCHANGED_SAVES)
 
     def _restore(self, state: ClusterState, deleted: DeletedJob) -> Job:
         """Store a deleted job again. Its scheduled times continue from now."""
@@ -230,7 +237,9 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         is_same = self.calendar_revision == calendar_revision(state, self.spec)
         return None if is_same and (self.move is None or self.move.is_current(state)) else OUTDATED
 
-    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
+        if outcome.is_unchanged:
+            return None
         if self.restores:
             detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
             return AuditText("job.restore", f"job:{self.spec.name}", detail, self.job_id)
@@ -245,12 +254,15 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if outcome.value.version == 1 or not kept:
             detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
-        detail = f"version {outcome.value.version}: {_describe_changes(kept[-1].spec, outcome.value.spec) or 'nothing'}"
+        changes = _describe_changes(kept[-1].spec, outcome.value.spec)
+        if not changes:  # the pause action and suspensions create no version to compare with
+            changes = "pause or permissions" if state.has(Rule.UNCHANGED_SAVES) else "nothing"
+        detail = f"version {outcome.value.version}: {changes}"
         detail = _with_override(detail, self.override)
         return AuditText("job.edit", f"job:{kept[-1].name}", detail, self.job_id)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
-        return [job_event(outcome.value, "saved")]
+        return [] if outcome.is_unchanged else [job_event(outcome.value, "saved")]
 
 
 def _following_own_rename(state: ClusterState, spec: JobSpec, old: Job | None) -> JobSpec:

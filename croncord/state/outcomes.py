@@ -16,6 +16,7 @@ _KINDS_BEFORE_0_5: Final = frozenset(
     | {"WorkerKey", "WorkerPolicy", "tuple"}
 )
 """Earlier releases decode by these names. They are only written, and a new type needs no entry."""
+_UNCHANGED: Final = "unchanged"
 
 
 class _StoredOutcome(msgspec.Struct, frozen=True, array_like=True):
@@ -32,6 +33,8 @@ def encode_outcome(outcome: Outcome) -> bytes:
     """Encode an outcome identically on every node."""
     name = type(outcome.value).__name__
     kind = name if name in _KINDS_BEFORE_0_5 else "plain"
+    if outcome.is_unchanged:
+        kind = _UNCHANGED
     return _encode(_StoredOutcome(kind, outcome.refusal, msgspec.Raw(_encode(outcome.value))))
 
 
@@ -40,4 +43,5 @@ def decode_outcome(data: bytes, command_type: type[Command[R_co]]) -> Outcome[R_
     stored = _decode(data)
     if stored.refusal is not None:
         return Outcome(refusal=stored.refusal)
-    return Outcome(value=msgspec.msgpack.decode(stored.value, type=command_type.result_type()))
+    value = msgspec.msgpack.decode(stored.value, type=command_type.result_type())
+    return Outcome(value, is_unchanged=stored.kind == _UNCHANGED)

@@ -76,6 +76,8 @@ class Outcome(msgspec.Struct, Generic[R_co], frozen=True):
     steps: tuple[StepReport, ...] = ()
     audit_entries: tuple[AuditEntry, ...] = ()
     """Set for the replica's listeners."""
+    is_unchanged: bool = False
+    """A job was saved as it already was, so there is no audit entry or event."""
 
 
 def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome[Never]:

@@ -128,8 +128,11 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     if changed is None:
         note("Nothing was changed.")
         return 0
-    await print_saved(client, changed, "Updated", as_json=args.json)
-    if not args.json:
+    is_saved = changed.value.version != job.value.version
+    await print_saved(
+        client, changed, "Updated" if is_saved else "No changes to", as_json=args.json
+    )
+    if is_saved and not args.json:
         for line in list(describe_changes(job.json, changed.json)) or ["no field changed"]:
             echo(f"  {line}")
     return 0

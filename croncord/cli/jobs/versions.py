@@ -6,6 +6,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
+from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.edit import print_saved
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.output import Column, echo, print_json, print_table
@@ -95,8 +96,11 @@ def print_diff(diff: list[ops.FieldChange]) -> None:
 
 
 async def restore_version(client: Transport, args: argparse.Namespace) -> None:
+    before = await get_job(client, args.job)
     job = await client.call(
         ops.RESTORE_VERSION,
         ops.VersionRef(job=args.job, version=str(args.version), override=args.override),
     )
-    await print_saved(client, job, f"Restored version {args.version} of", as_json=args.json)
+    is_saved = job.value.version != before.value.version
+    done = f"Restored version {args.version} of" if is_saved else "No changes to"
+    await print_saved(client, job, done, as_json=args.json)

@@ -73,7 +73,7 @@ from croncord.state.auth.accounts import find_account
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, Outcome
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 from croncord.text.timestamps import iso_utc
 
@@ -304,17 +304,25 @@ class JobService:
         self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
     ) -> JobAnswer:
         """Replace a job, or create it with the name `ref`. `if_match` 0 only creates."""
+        job, _ = await self.put(caller, ref, fields, if_match=if_match)
+        return job
+
+    async def put(
+        self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
+    ) -> tuple[JobAnswer, bool]:
+        """Like `replace`, but also return whether the job was created."""
         state = await self._state_client.read()
         if saved := self._original(caller, PutJob):
-            return self._shown(caller, saved, state)
+            is_new = saved.value.version == 1 and not saved.is_unchanged
+            return self._shown(caller, saved.value, state), is_new
         old = find_job(state, caller, ref, "edit", missing_ok=True)
         if old is not None:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
             # If `old` is deleted first, edits that are based on it must not apply to the new job.
             if if_match == 0 and spec.name == old.name:
-                return await self._create(caller, spec)
+                return await self._create(caller, spec), True
             decided = pauses.replaced(state, caller, spec, fields, old)
-            return await self._put(caller, old.id, decided, expect_version=if_match)
+            return await self._put(caller, old.id, decided, expect_version=if_match), False
         if if_match:
             raise VersionChanged(
                 "the job does not exist", hint="Omit the If-Match header to create the job."
@@ -323,7 +331,7 @@ class JobService:
         if spec.name != ref:
             message = f"is {spec.name!r} in the request body but {ref!r} in the URL"
             raise Invalid([FieldError("name", message)])
-        return await self._create(caller, spec)
+        return await self._create(caller, spec), True
 
     async def patch(
         self, caller: Caller, ref: str, patch: Json, *, if_match: int | None = None
@@ -334,7 +342,7 @@ class JobService:
             raise Invalid([FieldError(name, "is read-only") for name in fixed])
         state = await self._state_client.read()
         if saved := self._original(caller, PutJob):
-            return self._shown(caller, saved, state)
+            return self._shown(caller, saved.value, state)
         job = find_job(state, caller, ref, "edit")
         fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
         spec = await self._patterns.read_job(caller, fields, job.spec)
@@ -356,7 +364,7 @@ class JobService:
         """
         state = await self._state_client.read()
         if saved := self._original(caller, PutJob):
-            return self._shown(caller, saved, state)
+            return self._shown(caller, saved.value, state)
         job = find_job(state, caller, ref, "edit")
         old = state.job_version(job.id, version)
         if old is None:
@@ -521,8 +529,10 @@ class JobService:
         """Whether an earlier attempt of the current request has changed or deleted its job."""
         return self._state_client.original_outcome(PutJob) is not None  # all return the job
 
-    def _original(self, caller: Caller, command_type: type[PutJob | DeleteJob]) -> Job | None:
-        """Return the job that an earlier attempt of this request saved or deleted."""
+    def _original(
+        self, caller: Caller, command_type: type[PutJob | DeleteJob]
+    ) -> Outcome[Job] | None:
+        """Return the outcome of an earlier attempt of this request that saved or deleted the job."""
         outcome = self._state_client.original_outcome(command_type)
         if outcome is None:
             return None
@@ -530,7 +540,7 @@ class JobService:
         if job.id in state.jobs:
             find_job(state, caller, job.id, "edit")
         caller.require_job("edit", job.spec.tags)
-        return job
+        return outcome
 
     async def _create(self, caller: Caller, spec: JobSpec) -> JobAnswer:
         job_id = secrets.token_hex(8)

@@ -69,11 +69,14 @@ def apply_batch(state: ClusterState, command: Command, batch: JobBatch) -> Outco
     reports = []
     for step in steps:
         saved = "updated" if step.job_id in state.jobs else "created"
-        counts["deleted" if isinstance(step, DeleteJob) else saved] += 1
         followers = _following_rename(state, step)
         outcome = step.store(state)
+        audit = step.audit(state, outcome)
+        if audit is None:  # the job was already as the step defines it
+            continue
+        counts["deleted" if isinstance(step, DeleteJob) else saved] += 1
         rows += outcome.rows
-        reports.append(StepReport(step.audit(state, outcome), tuple(step.events(outcome))))
+        reports.append(StepReport(audit, tuple(step.events(outcome))))
         reports += (_rename_report(state.jobs[it.id]) for it in followers)
     return Outcome(dict(counts), rows=tuple(rows), steps=tuple(reports))
 

@@ -69,13 +69,13 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
 async def replace(call: Call[ops.JobUpdate]) -> web.Response:
     ref, fields, version = call.input.job, call.input.body, await _version_to_change(call)
     try:
-        job = await call.services.jobs.replace(_editor(call), ref, fields, if_match=version)
+        job, is_new = await call.services.jobs.put(_editor(call), ref, fields, if_match=version)
     except (VersionChanged, NameTaken):
         if version != 0:
             raise
         hint = "Omit the If-None-Match header to replace the job."
         raise VersionChanged("the job already exists", hint=hint) from None
-    return _job(job, status=201 if job.version == 1 else 200)
+    return _job(job, status=201 if is_new else 200)
 
 
 @handles(ops.PATCH_JOB)

@@ -78,7 +78,7 @@ def test_an_edit_replaces_the_waiting_run_without_a_new_delay(items):
         return {(run.job_version, run.is_waiting) for run in chain.open_runs()}
 
     assert wait_for("/typo", 1) == wait_for("/typo", 2) == {(1, True)}
-    assert wait_for("/in", 3) == {(3, True)}
+    assert wait_for("/in", 3) == {(2, True)}
 
 
 @pytest.mark.parametrize("state", ["succeeded", "failed", "timed_out", "killed", "lost"])

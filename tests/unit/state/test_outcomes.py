@@ -34,7 +34,9 @@ def test_every_outcome_of_the_scenes_survives_a_round_trip():
     accepted = set()
     for kind, outcome in outcomes([*recorded, *scenes(LEVEL)]):
         decoded = decode_outcome(encode_outcome(outcome), kind)
-        assert decoded == Outcome(outcome.value, outcome.refusal), kind
+        assert decoded == Outcome(
+            outcome.value, outcome.refusal, is_unchanged=outcome.is_unchanged
+        ), kind
         if outcome.refusal is None:
             accepted.add(kind)
     assert accepted == set(COMMAND_TYPES)

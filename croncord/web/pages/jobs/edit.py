@@ -195,7 +195,8 @@ class JobEditor:
             )
         except CronCordError as error:
             return await self._show_error(request, typed, error, ref=ref)
-        return see_other(job_path(job.name, job.id), _saved(job, typed))
+        note = "Nothing was changed." if job.version == current.version else _saved(job, typed)
+        return see_other(job_path(job.name, job.id), note)
 
     async def review(self, request: web.Request) -> web.Response:
         """Show what saving would change. The page carries the form input along."""

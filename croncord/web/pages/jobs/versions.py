@@ -49,13 +49,16 @@ class VersionPage:
         number = int(request.match_info["version"])
         post = await form_of(request)
         seen = str(post.get("if_match", ""))
-        job = await self._frame.services.jobs.restore(
-            auth.caller(request).overriding(str(post.get("override", ""))),
-            request.match_info["job"],
-            number,
-            if_match=int(seen) if seen.isdecimal() else None,
+        caller = auth.caller(request).overriding(str(post.get("override", "")))
+        jobs, ref = self._frame.services.jobs, request.match_info["job"]
+        caller.require_some_job("edit")
+        before = await jobs.get(caller, ref)
+        job = await jobs.restore(
+            caller, ref, number, if_match=int(seen) if seen.isdecimal() else None
         )
         note = f"Version {number} restored as version {job.version}."
+        if job.version == before.version:
+            note = f"Nothing was changed: the job already has the definition of version {number}."
         return see_other(job_path(job.name, job.id), note)
 
 

@@ -104,14 +104,14 @@ def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
 )
 def test_a_failure_midway_reports_what_was_saved(apply, node, monkeypatch, error, report):
     node.state.level = 3
-    real = node.backend.services.jobs.replace
+    real = node.backend.services.jobs.put
 
     async def failing(caller, ref, fields, *, if_match=None):
         if ref == "b":
             raise error
         return await real(caller, ref, fields, if_match=if_match)
 
-    monkeypatch.setattr(node.backend.services.jobs, "replace", failing)
+    monkeypatch.setattr(node.backend.services.jobs, "put", failing)
     status, out, err = apply([job("a"), job("b"), job("c")], "--json")
     assert status != 0
     assert report in err

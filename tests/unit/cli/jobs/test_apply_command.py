@@ -116,12 +116,12 @@ def test_below_feature_level_4_a_conflict_stops_only_its_job(
 ):
     node.state.level = 3
     croncord("job", "apply", "-f", str(jobs_file))
-    real = node.backend.services.jobs.replace
+    real = node.backend.services.jobs.put
 
     async def somebody_was_faster(caller, ref, fields, *, if_match=None):
         return await real(caller, ref, fields, if_match=99 if ref == "a" else if_match)
 
-    monkeypatch.setattr(node.backend.services.jobs, "replace", somebody_was_faster)
+    monkeypatch.setattr(node.backend.services.jobs, "put", somebody_was_faster)
     jobs_file.write_text(TWO_JOBS.replace('name = "', 'owner = "ops"\nname = "'))
     status, out, err = croncord("job", "apply", "-f", str(jobs_file))
     assert status == 1

@@ -80,9 +80,9 @@ def restored(state: ClusterState, store) -> ClusterState:
 
 def edited_cluster(store: CountingStore, jobs: int) -> Cluster:
     cluster = UncheckedCluster()
-    for _ in range(VERSIONS_KEPT):
+    for version in range(VERSIONS_KEPT):
         for number in range(jobs):
-            cluster.add_job(f"job-{number}")
+            cluster.add_job(f"job-{number}", description=str(version))
     cluster.state = restored(cluster.state, store)
     return cluster
 

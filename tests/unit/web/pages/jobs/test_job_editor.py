@@ -9,7 +9,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.state.tables.job_versions import VERSIONS_KEPT
-from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
 from tests.support.web.page_client import check_html, refused
 
 pytestmark = pytest.mark.heavy
@@ -179,6 +179,24 @@ async def test_saving_keeps_a_pause_that_began_after_the_form_was_opened(admin):
     assert (saved(admin).owner, saved(admin).paused) == ("me", True)
     await admin.post(EDIT, await form_at(admin, EDIT) | {"paused": ""})
     assert not saved(admin).paused
+
+
+async def test_the_form_ends_another_users_pause_that_it_showed(admin):
+    await admin.backend.job()
+    await admin.backend.services.jobs.pause(OPERATOR, "backup")
+    form = await form_at(admin, EDIT) | {"paused": ""}
+    checked = await admin.post("/jobs/check?job=backup", form)
+    assert "stays paused" not in await checked.text()
+    await admin.post(EDIT, form)
+    assert not saved(admin).paused
+
+
+async def test_an_unchanged_form_or_restore_reports_no_new_version(admin):
+    await admin.backend.job()
+    for path, form in ((EDIT, await form_at(admin, EDIT)), ("/jobs/backup/versions/1/restore", {})):
+        await admin.post(path, form)
+        assert "Nothing was changed" in await admin.text("/jobs/backup")
+    assert admin.backend.replica.state.job_named("backup").version == 1
 
 
 async def test_an_unchanged_field_follows_a_renamed_upstream_job(admin):
