@@ -232,7 +232,7 @@ class Comparison:
         if pruned and len(pruned) == len(others) and not desired.jobs:
             error = Conflict(
                 f"no job is defined, so this would delete all jobs that you may edit ({len(pruned):,})",
-                hint="If you intend that, add --allow-deletes. In the API, name the jobs in `delete`.",
+                hint="To delete all jobs, add --allow-deletes. In the API, name the jobs in `delete`.",
             )
             self.errors.append(PlanError.of(error, job="", file="", line=0, field="prune"))
         return pruned
