@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from croncord.features.web import ENDPOINTS
-from croncord.web.api.openapi import CHANGE, describe
+from croncord.web.api.openapi import CHANGE, DESIRED, describe
 
 PAGE = Path(__file__).parent / "api.md"
 Json = dict[str, Any]
@@ -119,10 +119,10 @@ Error responses have the media type `application/problem+json` and use the [Prob
 
 ## Generating a client
 
-You can generate an API client from the OpenAPI document. These generators have been tested:
+You can generate an API client from the OpenAPI document. Every change to CronCord is tested with these generators:
 
-- `openapi-python-client`
-- `openapi-typescript`, with the option `--default-non-nullable false`
+- `openapi-python-client` 0.29
+- `openapi-typescript` 7, with the option `--default-non-nullable false`
 """
 
 FIRST_SECTIONS = (
@@ -215,7 +215,7 @@ def _shape(name: str, schema: Json) -> str:
     lines = [f"### {name}\n"]
     if about := schema.get("description", ""):
         lines.append(" ".join(about.split()) + "\n")
-    if name == CHANGE:
+    if name in (CHANGE, DESIRED):
         return "\n".join(lines)
     if "properties" not in schema:
         return "\n".join([*lines, f"{_type(schema)}\n"])

@@ -212,7 +212,8 @@ def _bounds(then: Json, now: Json, path: str) -> Iterator[str]:
             if key in now and (key not in then or worse(float(now[key]), float(then[key]))):
                 yield f"{path}: {key} is {now[key]} and was {then.get(key, 'free')}"
     for key in ("pattern", "format"):
-        if key in now and now[key] != then.get(key):
+        is_any_bytes = (key, now.get(key)) == ("format", "binary")  # which includes all text
+        if key in now and now[key] != then.get(key) and not is_any_bytes:
             yield f"{path}: {key} is {now[key]} and was {then.get(key, 'free')}"
 
 

@@ -23,6 +23,8 @@ from croncord.web.forms import MULTIPART
 _REF = "#/components/schemas/{name}"
 CHANGE = "JobChange"
 """Name of the schema for a job merge patch, which has no required fields or defaults."""
+DESIRED = "DesiredJob"
+"""Name of the schema for a job in a plan."""
 _IDEMPOTENCY_KEY = {
     "name": "Idempotency-Key",
     "in": "header",
@@ -58,6 +60,8 @@ def describe(operations: Collection[AnyOperation]) -> Json:
     fields["schedule"] = one_or_many(fields["schedule"])
     components["JobSpec"]["required"].remove("script")
     fields["script"]["description"] = "Required unless `container.command` is set"
+    # A generated client sends defaults, and an explicit `false` resumes a paused job.
+    del fields["paused"]["default"]
     # `JobSpec` documents the definition in responses too, with its constraints and defaults.
     components = {k: v for k, v in components.items() if k not in vars(job_definition)}
     components["JobVersion"]["properties"]["definition"] = _schema(JobSpec)
@@ -76,6 +80,13 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         "type": "object",
         "properties": {name: _patch_of(field, components) for name, field in fields.items()},
     }
+    components["JobChanges"]["properties"]["save"]["items"] = _job_or_object("JobSpec")
+    components["DesiredJobs"]["properties"]["jobs"]["items"] = _job_or_object(DESIRED)
+    components[DESIRED] = components["JobSpec"] | {
+        "title": DESIRED,
+        "description": "The fields of JobSpec, and `renamed_from`: the current name of a job to rename.",
+        "properties": fields | {"renamed_from": {"type": "string"}},
+    }
     paths: Json = {}
     for operation in operations:
         paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation)
@@ -89,6 +100,11 @@ def describe(operations: Collection[AnyOperation]) -> Json:
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
+
+
+def _job_or_object(name: str) -> Json:
+    """Describe a job in a list. Any object is accepted: it can use short forms, or get its errors."""
+    return {"anyOf": [{"$ref": _REF.format(name=name)}, _schema(Json)]}
 
 
 def _patch_of(schema: Json, components: Json) -> Json:
@@ -158,8 +174,10 @@ def _forms(operation: AnyOperation) -> Json:
     text, file = {"type": "string"}, {"type": "string", "format": "binary"}
     parts = {
         "type": "object",
-        "description": "One part per parameter, with its name. An input file needs a file name.",
-        "additionalProperties": {"anyOf": [file, text]},
+        "description": "One part per parameter, with its name. A part with a file name is an input "
+        "file, and a part without one is a value.",
+        # For a union of file and text, openapi-python-client generates invalid code.
+        "additionalProperties": file,
     }
     if operation.form == "run":
         return {
@@ -219,5 +237,5 @@ def _schema(kind: Any) -> Json:
     if typing.get_origin(kind) is list:
         return {"type": "array", "items": _schema(typing.get_args(kind)[0])}
     if typing.get_origin(kind) is dict:
-        return {"type": "object"}
+        return {"type": "object", "additionalProperties": True}
     return {"$ref": _REF.format(name=kind.__name__)}
