@@ -125,6 +125,7 @@ class Rule(Enum):
     SOURCE_CONTENT = 5, "A source records the content of its commits, and its warnings"
     UNCHANGED_SAVES = 5, "A save that changes nothing creates no version"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
+    MCP_KEYS_PER_TOKEN = 5, "Each token has its own idempotency keys for the MCP tool run_job"
     JOB_IDENTITY = 5, "Deleted jobs and former names are kept, and a job can change its source"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -265,6 +265,8 @@ def _union_error(info: inspect.UnionType, value: object, annotation: Any) -> str
     kinds = [_without_metadata(it) for it in info.types if not isinstance(it, inspect.NoneType)]
     if len(kinds) == 1:
         return _error_message(kinds[0], value, annotation)
+    if any(isinstance(it, inspect.FloatType) for it in kinds):  # "a number" includes whole ones
+        kinds = [it for it in kinds if not isinstance(it, inspect.IntType)]
     return f"must be {', or '.join(dict.fromkeys(map(_wanted, kinds)))}"
 
 

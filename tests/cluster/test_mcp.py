@@ -17,7 +17,8 @@ from jsonschema import Draft202012Validator
 from mcp.client.streamable_http import streamable_http_client
 
 from croncord.features.mcp.protocol import CAPABILITIES_KEY, VERSION_KEY
-from tests.support.nodes.fleet import TOKEN, free_ports, wait_for
+from tests.support.nodes.fleet import TOKEN, Fleet, free_ports, wait_for
+from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 
@@ -97,7 +98,8 @@ def bridge(url, *messages, **env):
     done = subprocess.run(
         [sys.executable, *BRIDGE], input=lines, env=env, capture_output=True, text=True, check=False
     )
-    return done, {it["id"]: it for it in map(json.loads, done.stdout.splitlines())}
+    answers = map(json.loads, done.stdout.splitlines())
+    return done, {"batch" if isinstance(it, list) else it.get("id"): it for it in answers}
 
 
 @pytest.mark.parametrize("connect", [over_http, over_stdio])
@@ -208,6 +210,96 @@ async def test_plan_of_an_edit_saves_nothing(node, failed):
     assert node.get("/api/v1/jobs/payroll")["version"] == 1
 
 
+async def test_long_definition_is_complete_or_refused_by_a_plan(node):
+    items = [f"item-{n}" for n in range(150)]
+    environment = {f"V{n}": "v" * 4001 for n in range(15)}
+    node.post("/api/v1/jobs", {"name": "many", "script": "true", "for_each": items})
+    huge = {"for_each": [it * 9 for it in items], "environment": environment}
+    node.post("/api/v1/jobs", {"name": "huge", "script": "true", **huge})
+    async with over_http(node.url) as client:
+        many, huge = [
+            (await call(client, "get_job", job=it))["definition"] | {"script": "true"}
+            for it in ("many", "huge")
+        ]
+        assert many["for_each"]["items"] == items
+        assert (await call(client, "plan_jobs", jobs=[many]))["items"][0]["change"] == "unchanged"
+        error = (await call(client, "plan_jobs", jobs=[huge], fails=True))["error"]
+    assert "jobs.for_each: has a note" in error
+    assert "jobs.environment: has a note" in error
+
+
+@pytest.mark.parametrize(
+    ("tool", "more"), [("list_runs", {}), ("list_failures", {}), ("search_output", {"q": "zzz"})]
+)
+async def test_filter_that_selects_no_job_is_an_error(node, failed, tool, more):
+    node.change("PUT", "/api/v1/jobs/idle", {"script": "true", "tags": ["quiet"]})
+    async with over_http(node.url) as client:
+        refusal = await call(client, tool, job="payrol", fails=True, **more)
+        assert refusal == {"error": "job 'payrol' not found", "hint": "Did you mean payroll?"}
+        assert "team-bb" in (await call(client, tool, tag=["team-bb"], fails=True, **more))["error"]
+        assert [] in (await call(client, tool, job="idle", tag=["quiet"], **more)).values()
+
+
+async def test_runs_of_a_deleted_job_are_listed(node):
+    run = finished(node, "gone", "true")
+    node.change("DELETE", "/api/v1/jobs/gone")
+    async with over_http(node.url) as client:
+        assert (await call(client, "list_runs", job="gone"))["runs"][0]["id"] == run["id"]
+
+
+async def test_arguments_are_read_as_a_model_means_them(node):
+    parameters = [{"name": "RATE", "kind": "number"}, {"name": "REGION", "default": "eu"}]
+    node.post("/api/v1/jobs", {"name": "rate", "script": "true", "parameters": parameters})
+    async with over_http(node.url) as client:
+        values = {"RATE": 0.5, "REGION": None}
+        run = await call(client, "run_job", job="rate", key="k", parameters=values)
+        assert run["environment"] == {"RATE": "0.5", "REGION": "eu"}
+        page = await call(client, "list_jobs", q=None, tag=None, cursor=None, limit=1.0)
+        assert len(page["jobs"]) == 1
+        assert (await call(client, "get_job", job=None, fails=True))["error"] == "job: is required"
+        assert (
+            "inputSchema" in (await call(client, "list_runs", state="failed", fails=True))["hint"]
+        )
+        assert (await call(client, "get_run", run="nope", fails=True))["hint"]
+
+
+async def start(node, secret, key):
+    """Return the ID of the run, and whether it is marked as a repetition."""
+    async with over_http(node.url, secret) as client:
+        run = await call(client, "run_job", job="keyed", key=key)
+    return run["id"], "repeated" in run
+
+
+async def test_each_token_has_its_own_keys(fleet, node):
+    node.post("/api/v1/jobs", {"name": "keyed", "script": "true", "overlap": "allow"})
+    tokens = [token(node, name, role="operator") for name in ("first", "second")]
+    started = [await start(node, it, "run-1") for it in tokens]
+    through_api = node.post("/api/v1/jobs/keyed/run", {"idempotency_key": "run-1"})
+    assert len({through_api["id"], *(run for run, _ in started)}) == 3
+    assert [is_repeated for _, is_repeated in started] == [False, False]
+    repeated = [await start(fleet.leader(), it, "run-1") for it in tokens]
+    assert repeated == [(run, True) for run, _ in started]
+
+
+async def test_key_starts_one_run_during_and_after_an_upgrade(tmp_path):
+    mixed = Fleet(tmp_path)
+    old, new, _ = mixed.nodes
+    old.release = [it for it in releases() if it.level == 4][-1]
+    with mixed:
+        old.post("/api/v1/jobs", {"name": "keyed", "script": "true", "overlap": "allow"})
+        other = token(old, "other", role="operator")
+        runs = {it.name: (await start(it, TOKEN, it.name))[0] for it in (old, new)}
+        assert await start(new, TOKEN, old.name) == (runs[old.name], True)
+        assert (await start(old, TOKEN, new.name))[0] == runs[new.name]
+        old.stop()
+        old.release = None
+        mixed.start_cluster()
+        for key, run in runs.items():
+            assert await start(old, TOKEN, key) == (run, True)
+            assert (await start(old, other, key))[0] != run
+        assert len(old.get("/api/v1/runs?job=keyed")["items"]) == 4
+
+
 async def test_run_starts_once_and_waits_for_approval(fleet, node):
     parameters = [{"name": "REGION"}, {"name": "PIN", "kind": "secret"}]
     node.post(
@@ -266,16 +358,18 @@ async def test_long_output_and_scripts_are_paged(node):
         job = await call(client, "get_job", job="long")
         rest = await call(client, "get_job", job="long", script_offset=job["next_script_offset"])
         assert job["script"] + rest["script"] == script
-        assert job["definition"]["environment"]["V0"].endswith("(500 more characters)")
+        assert job["definition"]["environment"] == environment
 
 
 async def test_pages_show_terminal_output_and_cut_no_escape_sequence(node):
-    script = r"printf '\r%d%%' $(seq 100); echo; printf '\033[38;5;9m€%d\033[0m\n' 1 2 3"
+    script = r"printf '\r%d%%' $(seq 100); echo; printf '\033[38;5;9m€%d\033[0m\n' 1 2 3; false"
     run = finished(node, "colors", script)["id"]
     async with over_http(node.url) as client:
         whole = await call(client, "read_output", run=run)
         assert whole["untrusted_output"] == "100%\n€1\n€2\n€3\n"
+        assert "€1\n€2\n€3" in (await call(client, "get_run", run=run))["untrusted_excerpt"]
         (match,) = (await call(client, "search_output", q="€1", run=run))["matches"]
+        assert match["untrusted_text"] == "€1"
         text, page = "", {"next_offset": match["offset"] + 2}
         while "next_offset" in page:
             page = await call(client, "read_output", run=run, offset=page["next_offset"], limit=5)
@@ -305,7 +399,7 @@ def test_bad_messages_get_json_rpc_errors(node):
 
     for body in (b"{", b'"\xff"', b"[" * 100_000):
         assert error(body) == (400, -32700)
-    for body in ([rpc("ping")], {"id": 1}, rpc("ping", None), rpc("ping", True)):
+    for body in ([], [rpc("ping")] * 51, {"id": 1}, rpc("ping", None), rpc("ping", True)):
         assert error(body) == (400, -32600)
     assert error(rpc("nope")) == (200, -32601)
     assert error(rpc("nope", _meta=meta), "nope") == (404, -32601)
@@ -315,6 +409,52 @@ def test_bad_messages_get_json_rpc_errors(node):
     assert error(rpc("tools/list", _meta=meta), "ping") == (400, -32020)
     assert error(rpc("tools/call", name="run_job", _meta=meta), "tools/call") == (400, -32020)
     assert error(rpc("tools/list", _meta=meta | {VERSION_KEY: "2099-01-01"})) == (400, -32022)
+
+
+def test_unknown_revision_gets_the_supported_ones(node):
+    for body in (rpc("tools/list"), [rpc("tools/list")]):
+        answer = node.call("POST", "/mcp", body, MCP_Protocol_Version="2024-11-05")
+        error = answer.json()["error"]
+        assert (answer.status, error["code"]) == (400, -32022)
+        assert error["data"] == {
+            "supported": ["2026-07-28", "2025-11-25", "2025-06-18", "2025-03-26"],
+            "requested": "2024-11-05",
+        }
+
+
+def test_error_for_an_unreadable_message_has_no_id(node):
+    answer = node.call("POST", "/mcp", b"{", Content_Type="application/json")
+    assert answer.json().keys() == {"jsonrpc", "error"}
+
+
+NOTIFICATION = {"jsonrpc": "2.0", "method": "notifications/initialized", "params": None}
+
+
+@pytest.mark.parametrize("transport", ["http", "stdio"])
+def test_batch_gets_a_response_for_each_request(node, transport):
+    batch = [rpc("ping", 1) | {"params": None}, NOTIFICATION, rpc("nope", 2), 7]
+    batch += [rpc("initialize", 3), rpc("tools/call", 4, name="list_jobs")]
+    if transport == "http":
+        responses = node.post("/mcp", batch)
+        assert node.post("/mcp", [NOTIFICATION], expect=[202]) is None
+    else:
+        done, answers = bridge(node.url, batch, [NOTIFICATION])
+        assert (done.stdout.count("\n"), done.stderr) == (1, "")
+        responses = answers["batch"]
+    codes = {it.get("id"): it.get("error", {}).get("code") for it in responses}
+    assert codes == {1: None, 2: -32601, None: -32600, 3: -32600, 4: None}
+
+
+@pytest.mark.parametrize("version", ["2025-06-18", "2026-07-28"])
+def test_later_revisions_have_no_batches(node, version):
+    answer = node.call("POST", "/mcp", [rpc("ping")], MCP_Protocol_Version=version)
+    assert (answer.status, answer.json()["error"]["code"]) == (400, -32600)
+
+
+def test_cancelled_request_is_left_out_of_its_batch(node):
+    cancel = NOTIFICATION | {"method": "notifications/cancelled", "params": {"requestId": 1}}
+    _, answers = bridge(node.url, [rpc("ping", 1), rpc("ping", 2), cancel])
+    assert [it["id"] for it in answers["batch"]] == [2]
 
 
 async def test_only_same_origin_posts_with_a_token_are_served(node):

@@ -1,10 +1,11 @@
 """The arguments of the tools. Their input schemas derive from these structs."""
 
 from datetime import datetime
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, field
 
+from croncord.domain.fields import S, read_fields
 from croncord.operations import Input, Json
 from croncord.operations.runs import Count
 
@@ -20,6 +21,23 @@ States = Annotated[
     Meta(max_length=50, description="Such as failed, timed_out, lost, missed, running"),
 ]
 Instant = Annotated[datetime, Meta(tz=True, description="Such as 2027-01-31T22:00:00Z")]
+
+
+def read_arguments(kind: type[S], arguments: Json) -> S:
+    """Convert a tool's arguments. Raises Invalid.
+
+    Models send null for an argument or a parameter that they mean to omit.
+    """
+    given = {name: _as_meant(it) for name, it in arguments.items() if it is not None}
+    return read_fields(kind, given)
+
+
+def _as_meant(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: it for name, it in value.items() if it is not None}
+    if isinstance(value, float) and value.is_integer():  # 5.0 is an integer in JSON Schema
+        return int(value)
+    return value
 
 
 class JobRef(Input, frozen=True, kw_only=True):
@@ -101,7 +119,8 @@ class RunJob(JobRef, frozen=True, kw_only=True):
         str, Meta(min_length=1, max_length=128, description="Idempotency key, such as a new UUID")
     ]
     parameters: Annotated[
-        dict[str, str | int | bool], Meta(description="Values of the job's declared parameters")
+        dict[str, str | int | float | bool],
+        Meta(description="Values of the job's declared parameters"),
     ] = field(default_factory=dict)
     business_date: Annotated[
         str, Meta(max_length=64, description="The date to process, such as 2027-01-31")

@@ -29,34 +29,76 @@ _CONCURRENT_MAX: Final = 16
 
 async def run_bridge(connection: Connection) -> None:
     """Serve until standard input ends and all requests are answered."""
-    pending: dict[RequestId, asyncio.Task[None]] = {}
-    slots = asyncio.Semaphore(_CONCURRENT_MAX)
-
-    async def answer(message: Message, line: bytes) -> None:
-        try:
-            async with slots:
-                _write(await _forward(client, connection, message))
-        except RpcError as error:
-            _write(error.response_to(line))
-        finally:
-            pending.pop(message.id, None)
-
     try:
         async with Transport(connection) as client, asyncio.TaskGroup() as tasks:
+            bridge = _Bridge(client, connection, tasks)
             async for line in _input_lines():
-                try:
-                    message = protocol.parse(line)
-                except RpcError as error:
-                    _write(error.response_to(line))
-                    continue
-                if message.id is not msgspec.UNSET:
-                    pending[message.id] = tasks.create_task(answer(message, line))
-                elif message.method == "notifications/cancelled":
-                    request_id = message.params.get("requestId")
-                    if isinstance(request_id, int | str) and request_id in pending:
-                        pending.pop(request_id).cancel()
+                bridge.receive(line)
     except* BrokenPipeError:
         raise BrokenPipeError from None  # the CLI handles it, but not inside a group
+
+
+class _Bridge:
+    """Forwards each request by itself, also those of a batch, so that each can fail over."""
+
+    def __init__(self, client: Transport, connection: Connection, tasks: asyncio.TaskGroup) -> None:
+        self._client = client
+        self._connection = connection
+        self._tasks = tasks
+        self._pending: dict[RequestId, asyncio.Task[Json]] = {}
+        self._slots = asyncio.Semaphore(_CONCURRENT_MAX)
+
+    def receive(self, line: bytes) -> None:
+        body = None
+        try:
+            body = protocol.decode(line)
+            _check_size(line)
+        except RpcError as error:
+            _write(error.response_to(body))
+            return
+        is_batched = isinstance(body, list)
+        errors, requests = [], []
+        for value in body if is_batched else [body]:
+            try:
+                message = protocol.read_message(value, is_batched=is_batched)
+            except RpcError as error:
+                errors.append(error.response_to(value))
+                continue
+            if message.id is not msgspec.UNSET:
+                self._pending[message.id] = self._tasks.create_task(self._answer(message))
+                requests.append(self._pending[message.id])
+            elif message.method == "notifications/cancelled":
+                self._cancel(message.params.get("requestId"))
+        self._tasks.create_task(_write_responses(errors, requests, is_batched=is_batched))
+
+    def _cancel(self, request_id: object) -> None:
+        if isinstance(request_id, int | str) and request_id in self._pending:
+            self._pending.pop(request_id).cancel()
+
+    async def _answer(self, message: Message) -> Any:
+        try:
+            async with self._slots:
+                return await _forward(self._client, self._connection, message)
+        except RpcError as error:
+            return error.response_to({"id": message.id})
+        finally:
+            self._pending.pop(message.id, None)
+
+
+def _check_size(line: bytes) -> None:
+    limit = protocol.MESSAGE_BYTES_MAX
+    if len(line) > limit:
+        raise RpcError(protocol.INVALID_REQUEST, f"the message exceeds the limit of {limit} bytes")
+
+
+async def _write_responses(
+    errors: list[Json], requests: list[asyncio.Task[Json]], *, is_batched: bool
+) -> None:
+    """Respond to one line when its requests have ended. A cancelled request gets no response."""
+    if requests:
+        await asyncio.wait(requests)
+    if responses := errors + [it.result() for it in requests if not it.cancelled()]:
+        _write(responses if is_batched else responses[0])
 
 
 async def _forward(client: Transport, connection: Connection, message: Message) -> Any:
@@ -73,7 +115,8 @@ async def _forward(client: Transport, connection: Connection, message: Message) 
             return await _call_upgraded_node(connection, request)
     except CronCordError as error:
         if message.method == "tools/call":
-            return protocol.response(message, protocol.tool_error(error.message, error.hint))
+            hint = error.hint or protocol.general_hint(error)
+            return protocol.response(message, protocol.tool_error(error.message, hint))
         raise RpcError(protocol.INTERNAL_ERROR, f"{error.message}. {error.hint}".strip()) from None
 
 
@@ -117,6 +160,6 @@ async def _read_input() -> bytes:
     return os.read(descriptor, 2**16)
 
 
-def _write(response: Json) -> None:
+def _write(response: Json | list[Json]) -> None:
     sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
     sys.stdout.buffer.flush()

@@ -1,18 +1,23 @@
 """MCP's JSON-RPC messages and protocol versions, for the server and the bridge."""
 
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
+from croncord.errors import CronCordError, Invalid
 from croncord.operations import Json
 
 VERSION: Final = "2026-07-28"
 """Each request of this revision carries the version in `params._meta`."""
-HANDSHAKE_VERSIONS: Final = ("2025-11-25", "2025-06-18")
+BATCH_VERSION: Final = "2025-03-26"
+"""The only revision with batches. Its clients send no `MCP-Protocol-Version` header."""
+HANDSHAKE_VERSIONS: Final = ("2025-11-25", "2025-06-18", BATCH_VERSION)
 """The revisions that start with `initialize`, newest first."""
+VERSIONS: Final = (VERSION, *HANDSHAKE_VERSIONS)
 VERSION_KEY: Final = "io.modelcontextprotocol/protocolVersion"
 CAPABILITIES_KEY: Final = "io.modelcontextprotocol/clientCapabilities"
 MESSAGE_BYTES_MAX: Final = 2 * 2**20
+BATCH_MESSAGES_MAX: Final = 50
 
 PARSE_ERROR: Final = -32700
 INVALID_REQUEST: Final = -32600
@@ -39,10 +44,6 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
         return meta if isinstance(meta, dict) else {}
 
 
-class _Identified(msgspec.Struct):
-    id: int | str
-
-
 class RpcError(Exception):
     """A JSON-RPC error. A tool that fails returns `tool_error` instead."""
 
@@ -51,26 +52,35 @@ class RpcError(Exception):
         self.code = code
         self._error = {"code": code, "message": message} | ({"data": data} if data else {})
 
-    def response_to(self, request: bytes) -> Json:
-        try:
-            request_id = msgspec.json.decode(request, type=_Identified).id
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            request_id = None
-        return {"jsonrpc": "2.0", "id": request_id, "error": self._error}
+    def response_to(self, request: Any) -> Json:
+        """Return the response to a decoded message. It has no `id` if the message has none."""
+        request_id = request.get("id") if isinstance(request, dict) else None
+        identity = {"id": request_id} if type(request_id) in (int, str) else {}
+        return {"jsonrpc": "2.0", **identity, "error": self._error}
 
 
-def parse(data: bytes) -> Message:
-    """Decode one message. Raises RpcError."""
-    if len(data) > MESSAGE_BYTES_MAX:
-        raise RpcError(
-            INVALID_REQUEST, f"the message exceeds the limit of {MESSAGE_BYTES_MAX} bytes"
-        )
+def decode(data: bytes) -> Any:
+    """Decode a message, or a batch of them as a list. Raises RpcError."""
     try:
-        return msgspec.convert(msgspec.json.decode(data), Message)
-    except msgspec.ValidationError as error:
-        raise RpcError(INVALID_REQUEST, f"not a single JSON-RPC request: {error}"[:300]) from None
+        value = msgspec.json.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise RpcError(PARSE_ERROR, f"the message is not valid JSON: {error}") from None
+    if isinstance(value, list) and not 1 <= len(value) <= BATCH_MESSAGES_MAX:
+        raise RpcError(INVALID_REQUEST, f"a batch must have 1 to {BATCH_MESSAGES_MAX} messages")
+    return value
+
+
+def read_message(value: Any, *, is_batched: bool) -> Message:
+    """Convert one decoded message. Raises RpcError."""
+    if isinstance(value, dict) and value.get("params") is None:
+        value = value | {"params": {}}
+    try:
+        message = msgspec.convert(value, Message)
+    except msgspec.ValidationError as error:
+        raise RpcError(INVALID_REQUEST, f"not a JSON-RPC request: {error}"[:300]) from None
+    if is_batched and message.method == "initialize":
+        raise RpcError(INVALID_REQUEST, "initialize must not be part of a batch")
+    return message
 
 
 def check_meta(message: Message) -> None:
@@ -79,8 +89,12 @@ def check_meta(message: Message) -> None:
     if not isinstance(version, str) or CAPABILITIES_KEY not in message.meta:
         raise RpcError(INVALID_PARAMS, f"params._meta needs {VERSION_KEY} and {CAPABILITIES_KEY}")
     if version != VERSION:
-        data = {"supported": [VERSION, *HANDSHAKE_VERSIONS], "requested": version[:64]}
-        raise RpcError(UNSUPPORTED_VERSION, "unsupported protocol version", data)
+        raise unsupported(version)
+
+
+def unsupported(version: str) -> RpcError:
+    data = {"supported": VERSIONS, "requested": version[:64]}
+    return RpcError(UNSUPPORTED_VERSION, "unsupported protocol version", data)
 
 
 def response(message: Message, result: Json) -> Json:
@@ -97,3 +111,12 @@ def tool_result(value: Json, *, is_error: bool = False) -> Json:
 
 def tool_error(message: str, hint: str) -> Json:
     return tool_result({"error": message, "hint": hint}, is_error=True)
+
+
+def general_hint(error: CronCordError) -> str:
+    """Return the next step for an error that has no hint of its own."""
+    if isinstance(error, Invalid):
+        return "Correct the arguments, as the tool's inputSchema describes them, and call it again."
+    if error.status >= 500:
+        return "Try again later, with the same arguments."
+    return "Do not repeat this call unchanged. Check its arguments, or tell the user the error."

@@ -1,5 +1,6 @@
 """Tool results that fit a model's context: selected fields, within a size limit."""
 
+import re
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -13,12 +14,25 @@ RESULT_BYTES_MAX: Final = 64 * 1024
 _LIMITS: Final = ((4000, 100), (1000, 20), (200, 5))
 """Characters per string and entries per collection, tried in order until a result fits."""
 _DEPTH_MAX: Final = 10
+_NOTE: Final = re.compile(r'… \(\d+ more(?: characters)?\)"|"…":"\d+ more"')
+"""The notes of `_shortened`, in JSON text."""
 
 
 class Page(NamedTuple):
     """Text or rows that a cursor or offset continues. Shortening them would leave a gap."""
 
     content: str | list[Json]
+
+
+class Whole(NamedTuple):
+    """A value that the model may send back. It is shortened only if the result cannot hold it."""
+
+    content: Json
+
+
+def is_shortened(value: object) -> bool:
+    """Whether a value has a note in place of a part that a result omitted."""
+    return _NOTE.search(msgspec.json.encode(value).decode()) is not None
 
 
 def pick(view: object, names: str) -> Json:
@@ -29,14 +43,16 @@ def pick(view: object, names: str) -> Json:
 
 async def bounded(result: Json) -> Json:
     """Shorten long values, with a note in place of the rest. Raises TooLarge."""
+    whole = {name: it.content for name, it in result.items() if isinstance(it, Whole)}
     for characters, entries in _LIMITS:
         short = {
             name: _shortened(it, characters, entries, 0)
-            for name, it in result.items()
+            for name, it in (result | whole).items()
             if it is not None
         }
-        if len(msgspec.json.encode(short)) <= RESULT_BYTES_MAX:
-            return short
+        for candidate in (short | whole, short):
+            if len(msgspec.json.encode(candidate)) <= RESULT_BYTES_MAX:
+                return candidate
         await checkpoint()
     raise TooLarge(
         f"the result exceeds {RESULT_BYTES_MAX} bytes", hint="Ask for less, with a lower `limit`."

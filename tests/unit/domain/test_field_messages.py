@@ -47,7 +47,7 @@ def test_no_field_gets_a_message_without_a_cause():
         (
             RunJob,
             {"job": "a", "key": "k", "parameters": {"A": []}},
-            "must be text, or a whole number, or true or false",
+            "must be text, or a number, or true or false",
         ),
     ],
 )
