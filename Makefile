@@ -31,7 +31,8 @@ ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
-        pages slow linearizability go soaks test-containers chromium browser-tools wheel wheelhouse deb rpm clean help
+        pages slow linearizability go soaks test-containers chromium browser-tools client-tools \
+        wheel wheelhouse deb rpm clean help
 
 help:  ## show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -46,7 +47,7 @@ check: $(VENV)/.tested  ## style, types and the quick tests, for an edit
 test: lint types chromium  ## style, types, unit tests, a real cluster and a browser: five minutes
 	$(PYTEST) -n $$(nproc) $(BY_FILE) -m '$(TEST)'
 
-test-integration: $(VENV)/.fuzzing browser-tools  ## all other deterministic tests
+test-integration: $(VENV)/.fuzzing browser-tools client-tools  ## all other deterministic tests
 	$(PYTEST) $(PARALLEL) -m '$(INTEGRATION)' $(addprefix --ignore ,$(ALONE))
 	$(PYTEST) -m '$(INTEGRATION)' $(ALONE)
 
@@ -116,6 +117,18 @@ go:
 
 browser-tools:  # the pages are tested in Chromium, Firefox and WebKit, which needs a screen: Xvfb
 	@$(call need,chromium chromedriver firefox-esr WebKitWebDriver Xvfb,$(BROWSERS))
+
+# The OpenAPI generators and MCP clients of tests/clients. They have their own lock files.
+CLIENTS := $(VENV)/clients
+client-tools: $(CLIENTS)/.installed
+
+$(CLIENTS)/.installed: $(addprefix tests/clients/,package.json package-lock.json requirements.txt)
+	@$(call need,node npm,nodejs npm)
+	$(PYTHON) -m venv --clear $(CLIENTS)/python
+	$(CLIENTS)/python/bin/pip install --quiet --disable-pip-version-check --no-compile -r tests/clients/requirements.txt
+	cp tests/clients/package.json tests/clients/package-lock.json $(CLIENTS)
+	cd $(CLIENTS) && npm ci --ignore-scripts --no-audit --no-fund
+	@touch $@
 
 # The lock file. `make LOCK= ...` installs the newest libraries that pyproject.toml allows into a new $(VENV).
 LOCK = constraints.txt

@@ -21,6 +21,7 @@ _DEBIAN_PACKAGES = {
     "libnss_wrapper.so": "libnss-wrapper",
     "musl-gcc": "musl-tools",
     "nginx": "nginx-light",
+    "node": "nodejs npm",
     "podman": "podman netavark",
     "rpmbuild": "rpm",
     "ssh-keygen": "openssh-client",
