@@ -90,6 +90,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
     paths: Json = {}
     for operation in operations:
         paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation)
+    _allow_any_fields([paths, components])
     return {
         "openapi": "3.1.0",
         "info": {"title": "CronCord", "version": __version__},
@@ -100,6 +101,17 @@ def describe(operations: Collection[AnyOperation]) -> Json:
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
+
+
+def _allow_any_fields(value: object) -> None:
+    """State that each plain object can have any field. Otherwise openapi-typescript allows none."""
+    if isinstance(value, list):
+        for item in value:
+            _allow_any_fields(item)
+    elif isinstance(value, dict):
+        if value.get("type") == "object" and "properties" not in value:
+            value.setdefault("additionalProperties", True)
+        _allow_any_fields(list(value.values()))
 
 
 def _job_or_object(name: str) -> Json:
@@ -237,5 +249,5 @@ def _schema(kind: Any) -> Json:
     if typing.get_origin(kind) is list:
         return {"type": "array", "items": _schema(typing.get_args(kind)[0])}
     if typing.get_origin(kind) is dict:
-        return {"type": "object", "additionalProperties": True}
+        return {"type": "object"}
     return {"$ref": _REF.format(name=kind.__name__)}
