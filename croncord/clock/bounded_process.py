@@ -56,19 +56,20 @@ async def run_bounded(
     from prompting on the terminal. Raises LimitReached, and OSError if the command cannot start.
     """
     child = _Child({1: stdout_bytes_max, 2: stderr_bytes_max}, process_group)
-    transport, _ = await asyncio.get_running_loop().subprocess_exec(
-        lambda: child,
-        *command,
-        stdin=PIPE if stdin and isinstance(stdin, bytes) else stdin or DEVNULL,
-        stdout=PIPE if stdout_bytes_max else DEVNULL,
-        stderr=PIPE if stderr_bytes_max else stderr_file or DEVNULL,
-        env=env,
-        cwd="/",
-        pass_fds=pass_fds,
-        process_group=None if new_session else process_group,
-        start_new_session=new_session,
-    )
+    kills_group = True
     try:
+        transport, _ = await asyncio.get_running_loop().subprocess_exec(
+            lambda: child,
+            *command,
+            stdin=PIPE if stdin and isinstance(stdin, bytes) else stdin or DEVNULL,
+            stdout=PIPE if stdout_bytes_max else DEVNULL,
+            stderr=PIPE if stderr_bytes_max else stderr_file or DEVNULL,
+            env=env,
+            cwd="/",
+            pass_fds=pass_fds,
+            process_group=None if new_session else process_group,
+            start_new_session=new_session,
+        )
         if isinstance(pipe := transport.get_pipe_transport(0), asyncio.WriteTransport):
             assert isinstance(stdin, bytes)
             pipe.write(stdin)
@@ -78,11 +79,11 @@ async def run_bounded(
             raise TimedOut(*child.output())
         if (status := child.result.result()) is None:
             raise TooMuchOutput(*child.output())
+        kills_group = kill_leftovers
         return Finished(status, *child.output())
     finally:
-        if kill_leftovers or not child.has_finished:
-            child.kill_group()
-        await child.close()
+        if child.has_started:
+            await child.close(kills_group=kills_group)
 
 
 class _Child(asyncio.SubprocessProtocol):
@@ -96,21 +97,18 @@ class _Child(asyncio.SubprocessProtocol):
         self._output = {it: bytearray() for it in limits}
         self._open_pipes = {it for it, limit in limits.items() if limit}
         self._exited = asyncio.Future[None]()
+        self.has_started = False
         self.result = asyncio.Future[int | None]()
         """The exit status; None if the output is too long."""
-
-    @property
-    def has_finished(self) -> bool:
-        return self.result.done() and self.result.result() is not None
 
     def output(self) -> tuple[bytes, bytes]:
         return bytes(self._output[1]), bytes(self._output[2])
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.SubprocessTransport)
-        self._transport = transport
+        self._transport, self.has_started = transport, True
         if transport.is_closing():  # cancelled during the start: asyncio kills only the process
-            self.kill_group()
+            self._kill_group()
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         if self.result.done():
@@ -131,12 +129,14 @@ class _Child(asyncio.SubprocessProtocol):
         if self._exited.done() and not self._open_pipes and not self.result.done():
             self.result.set_result(self._transport.get_returncode())
 
-    def kill_group(self) -> None:
+    def _kill_group(self) -> None:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process_group or self._transport.get_pid(), signal.SIGKILL)
 
-    async def close(self) -> None:
+    async def close(self, *, kills_group: bool) -> None:
         """Wait only briefly: a setuid program, or one that hangs in the kernel, survives SIGKILL."""
+        if kills_group:
+            self._kill_group()
         try:
             if not self._exited.done():
                 await asyncio.wait([self._exited], timeout=_REAP_SECONDS)

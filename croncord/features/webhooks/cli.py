@@ -145,7 +145,7 @@ async def list_webhooks(client: Transport, args: argparse.Namespace) -> None:
 
 def _warn(webhook: ops.JobAddressView) -> None:
     for warning in webhook.warnings:
-        note(fmt.cell(f"warning: {webhook.name}: {warning}"))
+        note(fmt.cell(f"Warning: {webhook.name}: {warning}"))
 
 
 def _throttling(webhook: ops.JobAddressView, now: datetime) -> str:

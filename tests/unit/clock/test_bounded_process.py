@@ -69,8 +69,9 @@ async def test_timeout_is_an_error_and_kills_the_group(shell, child_has_ended, t
     await eventually(child_has_ended)
 
 
-@pytest.mark.parametrize("loop_turns", [1, 20], ids=["during the start", "later"])
+@pytest.mark.parametrize("loop_turns", range(1, 9))
 async def test_cancellation_kills_the_group(shell, child_has_ended, tmp_path, loop_turns):
+    """The start takes several turns of the event loop, and each can be the last one."""
     task = shell(f"{LEAVE_CHILD}; wait", stdout_bytes_max=1)
     for _ in range(loop_turns):
         await asyncio.sleep(0)

@@ -58,7 +58,7 @@ def test_warning_about_a_filter_is_printed_at_creation_and_in_the_list(croncord,
     for arguments in (create, ("list", "deploy")):
         status, _, errors = croncord("webhook", *arguments)
         assert status == 0
-        assert "warning: ci: 'pipeline' starts the job even if CI fails" in errors
+        assert "Warning: ci: 'pipeline' starts the job even if CI fails" in errors
 
 
 def test_a_sender_of_a_newer_release_is_listed_as_a_webhook():
