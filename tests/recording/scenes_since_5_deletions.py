@@ -51,22 +51,22 @@ def a_deleted_job_is_purged_on_request_or_when_it_expires() -> Scene:
 
 
 @scene
-def another_source_adopts_only_an_orphaned_job() -> Scene:
-    """Deleted and restored by a user, it is an orphan of its new source."""
+def another_source_adopts_a_job_only_by_naming_its_source() -> Scene:
+    """Pruned and then restored by a user, it is an orphan of its new source."""
     cluster = Scene()
     job = cluster.job("a")
     for name in ("east", "west"):
         cluster.do(PutSource, name=name, new_id=name, spec=SourceSpec(repository="file:///jobs"))
-    for name, is_orphaned in (("east", False), ("west", False), ("east", True), ("west", True)):
-        record = ManagedJob(source=name, file="a.toml", commit="c", is_orphaned=is_orphaned)
+    for name, taken_from in (("east", ""), ("west", ""), ("west", "east")):
+        record = ManagedJob(source=name, file="a.toml", commit="c")
         cluster.do(
             ApplySource,
             by=f"source:{name}",
             name=name,
             seen=SOURCES.of(cluster.state)[name].stamp,
             commit="c",
-            records=(RecordChange.of(job.id, job, record),),
+            records=(replace(RecordChange.of(job.id, job, record), taken_from=taken_from),),
         )
-    cluster.do(DeleteJob, job_id=job.id)
+    cluster.do(DeleteJob, by="source:west", job_id=job.id)
     restore(cluster, job)
     return cluster

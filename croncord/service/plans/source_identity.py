@@ -90,12 +90,18 @@ class Definition:
     def names(self) -> set[str]:
         return {self.name, self.renamed_from} - {""}
 
+    @property
+    def is_in_place(self) -> bool:
+        """Whether the last applied commit has its job under the same name."""
+        return self.known is not None and self.known.is_defined and self.known.name == self.name
+
 
 class Doubt(NamedTuple):
     """A definition that may be another job than the one that it was matched with, or than a new one."""
 
     definition: Definition
-    other: KnownJob
+    other: KnownJob | None
+    """None if its `renamed_from` is unknown, and nothing points to a particular job."""
 
 
 class JobIdentities:
@@ -183,13 +189,18 @@ class JobIdentities:
         suspects = _Suspects(given_up)
         async for known in paced(given_up):
             suspects.add(known, is_leaving=self._is_leaving(known))
-            if known.job_id in self._unmatched and self.shares_repository(known):
-                suspects.in_repository.append(known)
+        has_candidates = any(map(self.shares_repository, self._unmatched.values()))
         found = []
         async for definition in paced(changed):
             others = (it for it in self._rivals(definition, suspects) if it is not definition.known)
             if other := next(others, None):
                 found.append(Doubt(definition, other))
+            elif (
+                has_candidates
+                and not definition.is_in_place
+                and self._has_unknown_former_name(definition)
+            ):
+                found.append(Doubt(definition, None))
         return found
 
     async def _load(self) -> None:
@@ -271,13 +282,10 @@ class JobIdentities:
             is_near = self.shares_repository(it) or it.name in definition.names
             if self._is_leaving(it) or (known is None and is_near):
                 yield it
-        is_in_place = known is not None and known.is_defined and known.name == definition.name
-        if not is_in_place and (outline := _outline(spec)):
+        if not definition.is_in_place and (outline := _outline(spec)):
             yield from suspects.leaving_by_outline.get(outline, ())
         if self._has_unknown_former_name(definition):
             yield from suspects.leaving
-            if not is_in_place:
-                yield from suspects.in_repository
 
 
 class _Suspects:
@@ -286,8 +294,6 @@ class _Suspects:
     def __init__(self, jobs: Sequence[KnownJob]) -> None:
         self.jobs = set(jobs)
         self.leaving: list[KnownJob] = []
-        self.in_repository: list[KnownJob] = []
-        """Unmatched, of this source or another one for the same repository."""
         self.by_work: dict[bytes, list[KnownJob]] = defaultdict(list)
         self.leaving_by_outline: dict[Hashable, list[KnownJob]] = defaultdict(list)
 

@@ -28,6 +28,7 @@ from croncord.service.auth.visibility import sees
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.source_identity import (
     Definition,
+    Doubt,
     JobIdentities,
     KnownJob,
     belongs_to_same_team,
@@ -183,7 +184,8 @@ class SourceRules:
         """Make the step an edit, an adoption or a restore of the job."""
         step.warnings = []
         if not self._identities.is_own(known):
-            if known.is_defined or not self._state.has(Rule.JOB_IDENTITY):
+            is_released = self._options.take_over or not known.is_defined
+            if not (is_released and self._state.has(Rule.JOB_IDENTITY)):
                 raise self._managed_elsewhere(known)
             self.caller.require_define(spec)  # the planner does not check an unchanged job
             step.warnings.append(f"The job moves here from source {known.record.source}.")
@@ -209,12 +211,16 @@ class SourceRules:
 
     def _managed_elsewhere(self, known: KnownJob) -> Conflict:
         record = known.record
-        if known.is_defined:
-            step = f"To move it here, remove it from source {record.source}."
-        elif self._state.has(Rule.JOB_IDENTITY):
-            step = f"To replace it, an admin can run {self._sync_command('--take-over')}."
-        else:
+        take_over = f"an admin can run {self._sync_command('--take-over')}"
+        if not self._state.has(Rule.JOB_IDENTITY):
             step = "To move it here, upgrade all nodes."
+        elif known.is_defined:
+            step = (
+                f"To move it here, remove it from source {record.source}. If that source cannot "
+                f"apply its commit, {take_over}."
+            )
+        else:
+            step = f"To replace it, {take_over}."
         name = known.job.name if known.job else known.name
         return Conflict(
             managed_message(name, record.source, record.file),
@@ -273,9 +279,12 @@ class SourceRules:
         if before and step.change == "unchanged" and before.definition == record.definition:
             record = replace(record, commit=before.commit)
         if record != before or step.change != "unchanged":
-            change = RecordChange.of(step.job_id, old, record)
-            restored_version = deleted.job.version if deleted else 0
-            self.records.append(replace(change, restored_version=restored_version))
+            change = replace(
+                RecordChange.of(step.job_id, old, record),
+                restored_version=deleted.job.version if deleted else 0,
+                taken_from=before.source if before and before.source != record.source else "",
+            )
+            self.records.append(change)
 
     def _remove(self, owned: KnownJob) -> Step | None:
         """Delete or orphan a job that the repository no longer defines."""
@@ -296,31 +305,35 @@ class SourceRules:
             it for it, step in steps.items() if not step.errors and (it.known or not step.old)
         ]
         doubts = await self._identities.doubts(unsure)
-        for definition, other in doubts:
-            steps[definition].warnings.append(
-                f"This may be {self._described(other)}. If so, {self._remedy(definition, other)}"
-            )
+        for doubt in doubts:
+            warning = f"This job {self._suspicion(doubt)}. {self._remedy(doubt)}"
+            steps[doubt.definition].warnings.append(warning)
         if not doubts:
             return ""
-        definition, other = doubts[0]
         more = f" ({len(doubts):,} jobs are ambiguous)" if doubts[1:] else ""
-        return f"job {definition.name!r} may be {self._described(other)}{more}"
+        return f"job {doubts[0].definition.name!r} {self._suspicion(doubts[0])}{more}"
 
-    def _described(self, known: KnownJob) -> str:
-        job = "the deleted job" if known.job is None else "job"
-        if self._identities.is_own(known):
-            return f"{job} {known.name!r} under another name"
-        return f"{job} {known.name!r} of source {known.record.source}"
+    def _suspicion(self, doubt: Doubt) -> str:
+        definition, other = doubt
+        if other is None:
+            return f"is renamed from {definition.renamed_from[:128]!r}, a name that no job has had"
+        job = "the deleted job" if other.job is None else "job"
+        if self._identities.is_own(other):
+            return f"may be {job} {other.name!r} under another name"
+        return f"may be {job} {other.name!r} of source {other.record.source}"
 
-    def _remedy(self, definition: Definition, other: KnownJob) -> str:
+    def _remedy(self, doubt: Doubt) -> str:
+        definition, other = doubt
+        if other is None:
+            return "Set renamed_from to the job's name in the cluster, or remove it for a new job."
         if definition.known is not None and definition.known.job is not None:
             return (
-                "apply the changes in separate commits: first rename or remove the job that has "
-                "this name now, and then rename the other one with renamed_from."
+                "If so, use two commits: first rename or remove the job that has this name now, "
+                "and then rename the other one with renamed_from."
             )
         if other.name in definition.names:
-            return f"an admin can continue it with {self._sync_command('--take-over')}."
-        return f"set renamed_from to {other.name!r} to keep its ID, run history and pause."
+            return f"If so, an admin can continue it with {self._sync_command('--take-over')}."
+        return f"If so, set renamed_from to {other.name!r} to keep its ID, run history and pause."
 
     def _deletion_hold(self, removals: Sequence[Step], *, is_empty: bool) -> str:
         if not removals:

@@ -42,6 +42,8 @@ class RecordChange(Part, frozen=True, kw_only=True):
     record: ManagedJob | None
     restored_version: Annotated[int, since(5)] = 0
     """The last version of a deleted job that the sync restores."""
+    taken_from: Annotated[str, since(5)] = ""
+    """The source that has managed the job so far."""
 
     @classmethod
     def of(cls, job_id: str, job: Job | None, record: ManagedJob | None) -> "RecordChange":
@@ -60,16 +62,11 @@ def check_records(
     """Reject records that were planned from an earlier state. Call before the jobs change."""
     for change in changes:
         job, record = state.jobs.get(change.job_id), MANAGED_JOBS.of(state).get(change.job_id)
-        is_taken = record is not None and not _may_change(state, record, source)
+        is_taken = record is not None and record.source not in (source, change.taken_from)
         now = RecordChange.of(change.job_id, job, change.record)
-        if is_taken or now != replace(change, restored_version=0):
+        if is_taken or now != replace(change, restored_version=0, taken_from=""):
             return refuse("version", "a job was changed during the sync")
     return None
-
-
-def _may_change(state: ClusterState, record: ManagedJob, source: str) -> bool:
-    """Whether that source manages the job, or can adopt it."""
-    return record.source == source or (record.is_orphaned and state.has(Rule.JOB_IDENTITY))
 
 
 def write_records(state: ClusterState, commit: str, changes: Iterable[RecordChange]) -> None:
@@ -103,7 +100,10 @@ def refuse_managed(
     record = MANAGED_JOBS.of(state).get(job.id) if job else None
     if job is None or record is None or override:
         return None
-    if by.startswith(SOURCE_ACTOR) and _may_change(state, record, by.removeprefix(SOURCE_ACTOR)):
+    # A sync that takes the job from another source says so in its `RecordChange`.
+    if by == SOURCE_ACTOR + record.source or (
+        by.startswith(SOURCE_ACTOR) and state.has(Rule.JOB_IDENTITY)
+    ):
         return None
     if record.is_orphaned if spec is None else is_same_definition(job.spec, spec):
         return None

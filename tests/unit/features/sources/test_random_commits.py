@@ -49,10 +49,10 @@ class PlannedSources:
     def commit(self, tree):
         self.trees.append(tree)
 
-    async def sync(self, name, index):
+    async def sync(self, name, index, **options):
         source = self.sources[name]
         files = [it.fields for it in self.trees[index].values() if it.source == name]
-        planned = await source.plan(*files, manual=index != -1)
+        planned = await source.plan(*files, manual=index != -1, **options)
         if planned.plan.errors or planned.held:
             return False
         await source.apply(planned)
@@ -75,12 +75,12 @@ class GitSources:
         self.commits.append(self.repository.commit(dict.fromkeys(self.files) | files))
         self.files = files
 
-    async def sync(self, name, index):
+    async def sync(self, name, index, **options):
         source = self.sources[name]
-        if index == -1:
+        if index == -1 and not options:
             return (await source.poll()).state == "synced"
         with suppress(Conflict, Invalid):
-            await source.sync(commit=self.commits[index])
+            await source.sync(commit=self.commits[index], **options)
             return True
         return False
 
@@ -93,7 +93,6 @@ class Scenario:
         self.job_ids, self.run_ids, self.paused = {}, {}, set()
         self.seen = set()
         """The names and scripts that the cluster has had."""
-        self.syncs = Counter()
 
     def commit(self, tree):
         self.trees.append(tree)
@@ -139,15 +138,16 @@ class Scenario:
             tree |= self.new_file(rng.choice(SOURCES))
         self.commit(tree)
 
-    async def sync(self, name, index=-1):
+    async def sync(self, name, index=-1, **options):
         """Skip a commit in which nothing at all links a definition to its job."""
         for key, file in self.trees[index].items():
             is_linked = file.renamed_from or {file.name, file.script} & self.seen
             if file.source == name and key in self.job_ids and not is_linked:
                 return False
-        is_applied = await self.sources.sync(name, index)
-        self.syncs[is_applied] += 1
-        await self.check()
+        before = self.backend.state.definitions_digest
+        is_applied = await self.sources.sync(name, index, **options)
+        if self.backend.state.definitions_digest != before:
+            await self.check()
         return is_applied
 
     async def toggle_pause(self):
@@ -188,8 +188,8 @@ class Scenario:
             await self.sync(rng.choice(SOURCES), rng.randrange(len(self.trees)))
         for name in rng.sample(SOURCES, rng.choice([1, 2, 2])):
             await self.sync(name)
-        if rng.random() < 0.5:
-            self.declare_renames()
+        if rng.random() < 0.4:
+            await self.catch_up()
 
     def declare_renames(self):
         """Do what the warning of a held commit advises."""
@@ -200,11 +200,12 @@ class Scenario:
                 tree[key] = tree[key]._replace(renamed_from=job.name)
         self.commit(tree)
 
-    async def finish(self):
-        """Without any confirmation, the sources arrive at the head of the branch."""
+    async def catch_up(self):
+        """With all renames declared, what still looks ambiguous is new, so it can be confirmed."""
         self.declare_renames()
-        for name in SOURCES * 2:
-            await self.sync(name)
+        for name in SOURCES:
+            if not await self.sync(name):
+                assert await self.sync(name, allow_deletes=True, take_over=True)
         tree = self.trees[-1]
         for key, file in tree.items():
             job = await self.backend.services.jobs.get(ADMIN, self.job_ids[key])
@@ -218,22 +219,23 @@ async def play(sources, seed, steps):
         await scenario.start()
         for _ in range(steps):
             await scenario.step()
-        await scenario.finish()
+        await scenario.catch_up()
+        await scenario.check()
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(12))
 async def test_one_job_stays_one_job(seed):
     await play(PlannedSources(), seed, steps=15)
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [12])
 async def test_one_job_stays_one_job_in_a_real_repository(seed):
     await play(GitSources(), seed, steps=10)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20, 300))
+@pytest.mark.parametrize("seed", range(12, 300))
 async def test_one_job_stays_one_job_with_more_seeds(seed):
     await play(PlannedSources(), seed, steps=25)

@@ -122,7 +122,7 @@ async def test_swapped_names_are_held(shop):
 @pytest.mark.parametrize("moved", [A, A | EDITED, B], ids=["as it is", "edited", "renamed"])
 async def test_job_moves_once_its_source_has_dropped_it(backend, shop, moved):
     other = await SampleSource.add(backend, "other")
-    assert await other.errors(moved, manual=True, take_over=True) == [
+    assert await other.errors(moved, manual=True) == [
         "job 'a' is managed by source shop, in file jobs/shop.toml"
     ]
     await shop.sync(KEEP)
@@ -130,6 +130,17 @@ async def test_job_moves_once_its_source_has_dropped_it(backend, shop, moved):
     assert paused_jobs(backend) == {moved["name"]: shop.job_id}
     assert await shop.sync(KEEP) == {}
     assert (await backend.services.jobs.get(ADMIN, moved["name"])).managed_by.source == "other"
+
+
+async def test_sources_that_swap_jobs_need_one_takeover(backend, shop):
+    other = await SampleSource.add(backend, "other")
+    await other.sync(job("c"))
+    assert await shop.errors(job("c"), KEEP)
+    assert "--take-over" in (await other.plan(A)).plan.errors[0].hint
+    await other.sync(A, manual=True, take_over=True)
+    await shop.sync(job("c"), KEEP)
+    assert paused_jobs(backend) == {"a": shop.job_id, "c": False}
+    assert set((await shop.states()).values()) == {"synced"}
 
 
 async def test_other_teams_removed_job_continues_only_on_request(backend, shop):
