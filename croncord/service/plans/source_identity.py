@@ -65,6 +65,10 @@ class KnownJob:
             *map(composed, (*FORMER_NAMES.of(self.state).get(self.job_id, ()), *older)),
         }
 
+    def works(self, *, from_versions: bool) -> set[bytes]:
+        older = self._versions if from_versions else ()
+        return {self.work, *(work_of(it.spec) for it in older)}
+
     def has_done(self, spec: JobSpec) -> bool:
         """Whether one of its versions does the same work."""
         if spec.script == self.spec.script and work_of(spec) == self.work:
@@ -187,8 +191,11 @@ class JobIdentities:
             return []
         given_up = [*self._unmatched.values(), *(it.known for it in changed if it.known)]
         suspects = _Suspects(given_up)
+        has_new = not all(it.is_in_place for it in changed)
         async for known in paced(given_up):
-            suspects.add(known, is_leaving=self._is_leaving(known))
+            # After a rollback, a job's work in the next commit is that of an older version.
+            works = known.works(from_versions=has_new and self.shares_repository(known))
+            suspects.add(known, works, is_leaving=self._is_leaving(known))
         has_candidates = any(map(self.shares_repository, self._unmatched.values()))
         found = []
         async for definition in paced(changed):
@@ -297,8 +304,9 @@ class _Suspects:
         self.by_work: dict[bytes, list[KnownJob]] = defaultdict(list)
         self.leaving_by_outline: dict[Hashable, list[KnownJob]] = defaultdict(list)
 
-    def add(self, known: KnownJob, *, is_leaving: bool) -> None:
-        self.by_work[known.work].append(known)
+    def add(self, known: KnownJob, works: set[bytes], *, is_leaving: bool) -> None:
+        for work in works:
+            self.by_work[work].append(known)
         if is_leaving:
             self.leaving.append(known)
             self.leaving_by_outline[_outline(known.spec)].append(known)

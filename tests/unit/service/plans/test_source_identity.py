@@ -132,6 +132,21 @@ async def test_job_moves_once_its_source_has_dropped_it(backend, shop, moved):
     assert (await backend.services.jobs.get(ADMIN, moved["name"])).managed_by.source == "other"
 
 
+async def test_copy_of_a_rolled_back_version_in_another_source_is_held(backend, shop):
+    for definition in (A | EDITED, A):
+        await shop.sync(definition, KEEP)
+    other = await SampleSource.add(backend, "other")
+    planned = await other.plan(A | EDITED | {"name": "c"})
+    assert planned.held == "job 'c' may be job 'a' of source shop"
+
+
+async def test_unknown_former_name_is_held_while_the_repository_has_other_jobs(backend, shop):
+    other = await SampleSource.add(backend, "other")
+    await other.sync(job("c", renamed_from="left-over"))
+    planned = await other.plan(job("c"), job("e", renamed_from="d"))
+    assert planned.held == "job 'e' is renamed from 'd', a name that no job has had"
+
+
 async def test_sources_that_swap_jobs_need_one_takeover(backend, shop):
     other = await SampleSource.add(backend, "other")
     await other.sync(job("c"))
