@@ -400,8 +400,8 @@ class WhyAnswer(View, frozen=True, kw_only=True):
     tick: Time | None
     """The nearest scheduled time in the run history or the schedule."""
     kind: str
-    """`row`, `future`, `undecided`, `clock_change`, `before_creation`, `before_edit`, `forgotten`
-    or `none`."""
+    """`row`, `future`, `undecided`, `clock_change`, `before_creation`, `before_edit`, `deleted`,
+    `forgotten` or `none`."""
     reason: str | None
     summary: str
     sentences: list[Sentence]

@@ -4,6 +4,7 @@
 import hashlib
 from collections.abc import Iterable
 from datetime import datetime
+from typing import Final
 
 from croncord.domain.deleted_job import DeletedJob, LinkedJob
 from croncord.domain.model import Job
@@ -13,8 +14,12 @@ from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
 from croncord.state.notifications.alerts import restart_watch
 from croncord.state.runs.after_end import start_delay
 from croncord.state.sources.managed_jobs import FORMER_NAMES, MANAGED_JOBS, VERSION_COMMITS
-from croncord.state.state import ClusterState, Outcome, StepReport
+from croncord.state.state import ClusterState, FeatureTable, Outcome, StepReport
 from croncord.state.waiting.used_files import prune_used_files
+
+ABSENCES = FeatureTable("absences", tuple[tuple[datetime, datetime], ...])
+"""By job ID, the times of its last deletions and restores, which explain why it has no runs then."""
+_ABSENCES_KEPT: Final = 5
 
 
 def keep_deleted(
@@ -46,6 +51,8 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
     """Give a job that was just stored again its webhooks, results and open failures."""
     deleted = state.deleted_jobs.pop(job.id)
     state.unlist_deleted(deleted.job)
+    absences = ABSENCES.of(state)
+    absences[job.id] = (*absences.get(job.id, ()), (deleted.at, at))[-_ABSENCES_KEPT:]
     if deleted.addresses:
         state.addresses[job.id] = deleted.addresses
     summary = state.run_summaries.pop(job.id, None)
@@ -71,7 +78,7 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
 
 def forget_job(state: ClusterState, job_id: str) -> None:
     """Drop all that is kept of a job that no longer exists. Call `prune_used_files` afterward."""
-    tables = (VERSION_COMMITS, FORMER_NAMES, COUNTED_TRIGGERS)
+    tables = (VERSION_COMMITS, FORMER_NAMES, COUNTED_TRIGGERS, ABSENCES)
     for table in (state.deleted_jobs, state.run_summaries, *(it.of(state) for it in tables)):
         table.pop(job_id, None)
     state.prune_versions(job_id)

@@ -30,6 +30,7 @@ from croncord.service.jobs.next_run import explain_job_status, next_view, node_o
 from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
+from croncord.state.deleted_jobs import ABSENCES
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none, iso_utc
 
@@ -257,6 +258,13 @@ class _Explainer:
         if tick < job.created_at:
             text = f"The job was created at {when(job.created_at)}, after this scheduled time."
             return "before_creation", [*explanation, _step(text, job.created_at)]
+        for deleted_at, restored_at in ABSENCES.of(self._state).get(job.id, ()):
+            if deleted_at < tick <= restored_at:
+                text = (
+                    f"The job was deleted at {when(deleted_at)} and restored at "
+                    f"{when(restored_at)}. Scheduled times in between are not caught up."
+                )
+                return "deleted", [*explanation, _step(text, deleted_at)]
         if job.next_due is not None and job.next_due <= tick:
             text = (
                 "This run is due, but no leader has processed it yet. When a leader is available, "

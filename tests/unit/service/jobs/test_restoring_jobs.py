@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from croncord.domain import deleted_job
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Forbidden, Invalid, VersionChanged
+from croncord.operations.jobs import WhyQuery
 from croncord.service import Caller
 from croncord.service.jobs.saving import restorable_spec
 from croncord.service.plans.commit import Save, commit_changes
@@ -67,6 +68,8 @@ async def test_nothing_is_caught_up_and_the_rhythm_stays(backend, schedule):
     assert (await restore(backend, deleted)).next_due == due + timedelta(minutes=50)
     await backend.schedule()
     assert backend.runs("a") == []
+    why = await backend.services.why.explain(ADMIN, WhyQuery(job="a", at=due.isoformat()))
+    assert why.kind == "deleted"
 
 
 async def test_time_that_was_decided_early_is_not_due_again(backend):
