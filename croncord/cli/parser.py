@@ -40,6 +40,14 @@ class Parser(argparse.ArgumentParser):
         kwargs.setdefault("allow_abbrev", False)
         super().__init__(*args, **kwargs)
 
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        found, rest = super().parse_known_args(args, namespace)
+        # In Python 3.11, argparse takes no optional arguments that follow an option.
+        if any(action.dest == "trailing" for action in self._actions):
+            found.trailing = [*found.trailing, *(it for it in rest if not it.startswith("-"))]
+            rest = [it for it in rest if it.startswith("-")]
+        return found, rest
+
     def error(self, message: str) -> NoReturn:
         """Print the error and the closest valid name, and exit with status 2."""
         hint = self._nearest(message) or f"Run `{self.prog} --help` for usage."
@@ -149,6 +157,11 @@ def add_verb(
     if prints_data:
         verb.add_argument("--json", action="store_true", help="print the result as JSON")
     return verb
+
+
+def add_trailing_arguments(parser: argparse.ArgumentParser, metavar: str, about: str) -> None:
+    """Accept any number of further arguments in `args.trailing`, also between options."""
+    parser.add_argument("trailing", nargs="*", default=[], metavar=metavar, help=about)
 
 
 def add_connection_options(parser: argparse.ArgumentParser, default: Any = None) -> None:

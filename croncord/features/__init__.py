@@ -9,6 +9,7 @@ from types import ModuleType
 from typing import Final
 
 FEATURES: Final = (
+    "deleted_jobs",
     "workflows",
     "artifacts",
     "search",

@@ -6,13 +6,16 @@ outside the caller's grants is reported as not found.
 
 import difflib
 import re
+import shlex
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator
+from functools import cached_property
 from typing import Literal, overload
 
 import msgspec
 
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope, Secret
+from croncord.domain.deleted_job import KEPT_FOR, DeletedJob
 from croncord.domain.jobs.misread_values import misread_errors
 from croncord.domain.jobs.validation import composed, look_alike_errors
 from croncord.domain.model import Job, JobSpec
@@ -71,6 +74,48 @@ def find_job(
     if act != "read":
         caller.require_job(act, job.spec.tags)
     return job
+
+
+class DeletedJobs:
+    """Lookup of the deleted jobs that a caller can see."""
+
+    def __init__(self, state: ClusterState, caller: Caller) -> None:
+        self._state = state
+        self._caller = caller
+
+    def all(self, ref: str) -> list[DeletedJob]:
+        """Return the job with this ID, or else those with this name in the order of deletion."""
+        deleted = self._state.deleted_jobs.get(ref)
+        if deleted is not None and sees(self._caller, deleted.job):
+            return [deleted]
+        return self._by_name.get(ref) or self._by_name.get(composed(ref), [])
+
+    def newest(self, ref: str) -> DeletedJob | None:
+        return next(reversed(self.all(ref)), None)
+
+    def find(self, ref: str) -> DeletedJob:
+        """Like `newest`, but raises NotFound."""
+        if deleted := self.newest(ref):
+            return deleted
+        if find_job(self._state, self._caller, ref, missing_ok=True):
+            raise NotFound(
+                f"job {ref!r} is not deleted",
+                hint="Roll it back with `croncord job restore NAME VERSION`, or delete it with "
+                "`croncord job delete NAME`.",
+            )
+        raise NotFound(
+            f"deleted job {ref[:128]!r} not found",
+            hint=f"Deleted jobs are purged after {KEPT_FOR.days} days. List the remaining ones "
+            "with `croncord job deleted`.",
+        )
+
+    @cached_property
+    def _by_name(self) -> dict[str, list[DeletedJob]]:
+        found: dict[str, list[DeletedJob]] = {}
+        for deleted in self._state.deleted_jobs.values():
+            if sees(self._caller, deleted.job):
+                found.setdefault(deleted.job.name, []).append(deleted)
+        return found
 
 
 def normalize_names(spec: JobSpec, old: Job | None) -> JobSpec:
@@ -175,6 +220,9 @@ def external_secrets(state: ClusterState, names: Iterable[str]) -> set[str]:
 
 
 def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:
+    deleted = DeletedJobs(state, caller).newest(ref)
+    if deleted is not None and caller.may_job("edit", deleted.job.spec.tags):
+        return f"The job was deleted. To undo that, run `croncord job restore {shlex.quote(ref)}`."
     names = [job.name for job in seen_jobs(state, caller)]
     part = search_key(ref)
     close = difflib.get_close_matches(ref[:64], names[:1000], n=3)

@@ -93,8 +93,7 @@ class Services:
         self.state_client = state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
         self.name = name
-        self.clock = clock
-        self.ages = ages or clock
+        self.clock, self.ages = clock, ages or clock
         self.replica = replica
         self.ledger = ledger
         self.logs = logs

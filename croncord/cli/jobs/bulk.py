@@ -14,6 +14,8 @@ from croncord.cli.jobs.selection import Job, add_selection
 from croncord.cli.output import Column, ask, can_ask, note, print_json, print_table, state_colour
 from croncord.errors import CronCordError, Forbidden
 
+Confirm = Literal["never", "on a terminal", "always"]
+
 
 @dataclass
 class Item:
@@ -61,7 +63,7 @@ async def run_bulk(
     items: Sequence[Item],
     perform: Callable[[Item], Awaitable[str]],
     *,
-    confirm: Literal["never", "on a terminal", "always"],
+    confirm: Confirm,
     at_once: Callable[[Sequence[Item]], Awaitable[None]] | None = None,
     afterward: Callable[[], Awaitable[None]] | None = None,
 ) -> int:
@@ -70,9 +72,15 @@ async def run_bulk(
     `perform` returns the result of an item, such as `paused`. `at_once` replaces it, and sets the
     results of all planned items.
     """
-    planned = {item.name: item for item in items if item.result == "planned"}
+    status = confirm_bulk(args, items, confirm)
+    return await perform_each(args, items, perform, afterward) if status is None else status
+
+
+def confirm_bulk(args: argparse.Namespace, items: Sequence[Item], confirm: Confirm) -> int | None:
+    """Return None if the action may proceed. Otherwise print why not, and return the exit status."""
+    planned = [item for item in items if item.result == "planned"]
     if args.dry_run or not planned or any(item.exit_code for item in items):
-        _print_results(items, as_json=args.json)
+        print_results(items, as_json=args.json)
         note("Nothing was changed.")
         return max(item.exit_code for item in items)
     if not args.yes and (confirm == "always" or (confirm != "never" and can_ask())):
@@ -82,6 +90,17 @@ async def run_bulk(
         if not (can_ask() and ask(f"{action.capitalize()}?")):
             note(f"Nothing was changed. To {action} without confirmation, add --yes.")
             return 1
+    return None
+
+
+async def perform_each(
+    args: argparse.Namespace,
+    items: Sequence[Item],
+    perform: Callable[[Item], Awaitable[str]],
+    afterward: Callable[[], Awaitable[None]] | None = None,
+) -> int:
+    """Act on the planned items one by one, print the results, and return the exit status."""
+    planned = {item.name: item for item in items if item.result == "planned"}
     batch = BatchSave(
         [(name, partial(_step, perform, it)) for name, it in planned.items()],
         continue_if_forbidden=True,
@@ -95,7 +114,7 @@ async def run_bulk(
             planned[name].reject(_explained(error), is_forbidden=isinstance(error, Forbidden))
         for name in batch.uncertain:
             planned[name].result = "unknown"
-        _print_results(items, as_json=args.json)
+        print_results(items, as_json=args.json)
     return max(item.exit_code for item in items)
 
 
@@ -107,7 +126,7 @@ def _explained(error: CronCordError) -> str:
     return f"{error.message}. {error.hint}" if error.hint else error.message
 
 
-def _print_results(items: Sequence[Item], *, as_json: bool) -> None:
+def print_results(items: Sequence[Item], *, as_json: bool) -> None:
     if as_json:
         print_json(
             [

@@ -114,7 +114,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     job_run.add_verb_run(verbs)
     job_run.add_verb_try(verbs)
     job_run.add_verb_why(verbs)
-    versions.add_verbs_versions_and_restore(verbs)
+    versions.add_versions_verb(verbs)
     history = add_verb(
         verbs,
         "history",

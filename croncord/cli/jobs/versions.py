@@ -1,4 +1,4 @@
-"""`croncord job versions` and `restore`: a job's version history and rollback."""
+"""`croncord job versions`, and the rollback to one of them."""
 
 import argparse
 from datetime import UTC, datetime
@@ -8,7 +8,6 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.edit import print_saved
-from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Transport
@@ -17,7 +16,7 @@ from croncord.errors import NotFound
 from croncord.operations import jobs as ops
 
 
-def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
+def add_versions_verb(verbs: Verbs[Any]) -> None:
     versions = add_verb(
         verbs,
         "versions",
@@ -33,16 +32,6 @@ def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
         metavar="VERSION",
         help="show the changes in this version",
     )
-    restore = add_verb(
-        verbs,
-        "restore",
-        connected(restore_version),
-        "roll back a job by saving an earlier version as a new version",
-        example="croncord job restore backup 3",
-    )
-    restore.add_argument("job", metavar="NAME", help="job name")
-    restore.add_argument("version", type=at_least_one, metavar="VERSION", help="version to restore")
-    add_override_option(restore)
 
 
 async def show_versions(client: Transport, args: argparse.Namespace) -> None:
@@ -95,12 +84,12 @@ def print_diff(diff: list[ops.FieldChange]) -> None:
             echo(f"  + {fmt.cell(change.after)}")
 
 
-async def restore_version(client: Transport, args: argparse.Namespace) -> None:
+async def restore_version(client: Transport, args: argparse.Namespace, version: int) -> None:
     before = await get_job(client, args.job)
     job = await client.call(
         ops.RESTORE_VERSION,
-        ops.VersionRef(job=args.job, version=str(args.version), override=args.override),
+        ops.VersionRef(job=args.job, version=str(version), override=args.override),
     )
     is_saved = job.value.version != before.value.version
-    done = f"Restored version {args.version} of" if is_saved else "No changes to"
+    done = f"Restored version {version} of" if is_saved else "No changes to"
     await print_saved(client, job, done, as_json=args.json)

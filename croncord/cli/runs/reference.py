@@ -5,7 +5,7 @@ import re
 import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import Call, connected
@@ -16,7 +16,7 @@ from croncord.client.waiting import outcome_of
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Conflict, NotFound
-from croncord.operations.jobs import GET_JOB, JobAnswer, JobQuery
+from croncord.operations.jobs import GET_JOB, JobQuery, LastRun
 from croncord.operations.runs import GET_RUN, LIST_RUNS, RunQuery, RunsQuery, RunView
 
 Which = Literal["newest", "newest started", "newest finished"]
@@ -24,6 +24,15 @@ Which = Literal["newest", "newest started", "newest finished"]
 _RUN_ID: Final = re.compile(r"0[0-9a-v]{23}")
 _EXECUTED: Final = (RunState.SUCCEEDED, RunState.KILLED, *BROKEN_STATES)
 _LISTED_MAX: Final = 10
+
+
+class _Job(NamedTuple):
+    """An existing or a deleted job."""
+
+    id: str
+    name: str
+    last_run: LastRun | RunView | None
+    running: int
 
 
 def add_run_argument(parser: argparse.ArgumentParser, which: str = "newest") -> None:
@@ -66,7 +75,7 @@ async def find_active_runs(client: Transport, ref: str, *, several: bool) -> lis
     if _RUN_ID.fullmatch(ref):
         return [ref]
     job = await _job(client, ref)
-    runs = await _runs(client, job, OPEN_STATES)
+    runs = await _runs(client, job.id, OPEN_STATES)
     if not runs:
         raise _no_run(job, "active run")
     if len(runs) > 1 and not several:
@@ -83,7 +92,7 @@ async def find_active_group(client: Transport, ref: str) -> str:
     if _RUN_ID.fullmatch(ref):
         return ref
     job = await _job(client, ref)
-    groups = {it.group: it for it in await _runs(client, job, OPEN_STATES) if it.group}
+    groups = {it.group: it for it in await _runs(client, job.id, OPEN_STATES) if it.group}
     if not groups:
         raise _no_run(job, "active group")
     if len(groups) > 1:
@@ -94,19 +103,21 @@ async def find_active_group(client: Transport, ref: str) -> str:
     return groups.popitem()[1].id
 
 
-async def _choose(client: Transport, job: JobAnswer, which: Which) -> str | None:
+async def _choose(client: Transport, job: _Job, which: Which) -> str | None:
     """Prefer a running run, then a queued one, then the worst node of the last result."""
     last = job.last_run
     if which == "newest finished":
         return last.id if last else None
-    active = await _runs(client, job, OPEN_STATES) if job.running else []
+    active = await _runs(client, job.id, OPEN_STATES) if job.running else []
     running = [run for run in active if run.started_at or run.attempt > 1]
     queued = [run for run in active if which == "newest" and not run.is_later]
     if current := running or queued:
         return current[0].id
     if which == "newest":
         return last.id if last else next((run.id for run in reversed(active)), None)
-    executed = [run for run in await _runs(client, job, _EXECUTED, at_most=100) if run.started_at]
+    executed = [
+        run for run in await _runs(client, job.id, _EXECUTED, at_most=100) if run.started_at
+    ]
     if not executed:
         return None
     newest = (await client.call(GET_RUN, RunQuery(run=executed[0].id))).value
@@ -115,22 +126,37 @@ async def _choose(client: Transport, job: JobAnswer, which: Which) -> str | None
     return worst if started else newest.id
 
 
-async def _job(client: Transport, ref: str) -> JobAnswer:
+async def _job(client: Transport, ref: str) -> _Job:
     try:
-        return (await client.call(GET_JOB, JobQuery(job=ref))).value
+        job = (await client.call(GET_JOB, JobQuery(job=ref))).value
     except NotFound as error:
+        if deleted := await _deleted_job(client, ref):
+            return deleted
         raise NotFound(
             f"run or job {ref!r} not found", hint=f"A run ID has 24 characters. {error.hint}"
         ) from None
+    return _Job(job.id, job.name, job.last_run, job.running)
+
+
+async def _deleted_job(client: Transport, ref: str) -> _Job | None:
+    """Find a deleted job by its runs. Of several with this name, prefer one that still runs."""
+    active = await _runs(client, ref, OPEN_STATES)
+    executed = await _runs(client, active[0].job_id if active else ref, _EXECUTED, at_most=1)
+    newest = next(iter(active or executed), None)
+    if newest is None:
+        return None
+    note(f"note: job {fmt.cell(newest.job)} is deleted")
+    running = sum(run.job_id == newest.job_id for run in active)
+    return _Job(newest.job_id, newest.job, next(iter(executed), None), running)
 
 
 async def _runs(
-    client: Transport, job: JobAnswer, states: Iterable[RunState], *, at_most: int | None = None
+    client: Transport, job: str, states: Iterable[RunState], *, at_most: int | None = None
 ) -> list[RunView]:
     """Return the runs, newest first. Nodes before 0.4 accept only one state per request."""
     found: dict[str, RunView] = {}
     for state in sorted(states):  # pending before running, to see a run that starts meanwhile
-        query = RunsQuery(job=job.id, state=(state.value,))
+        query = RunsQuery(job=job, state=(state.value,))
         reply = await client.call_all(LIST_RUNS, query, at_most=at_most)
         found |= {run.id: run for run in reply.value}
     return sorted(found.values(), key=lambda run: run.id, reverse=True)[:at_most]
@@ -142,9 +168,9 @@ def _describe(run: RunView) -> str:
     return f"{run.id} ({run.state.replace('_', ' ')}{where}, {when})"
 
 
-def _no_run(job: JobAnswer, kind: str) -> NotFound:
+def _no_run(job: _Job, kind: str) -> NotFound:
     return NotFound(f"job {job.name!r} has no {kind}", hint=_history_hint(job))
 
 
-def _history_hint(job: JobAnswer) -> str:
+def _history_hint(job: _Job) -> str:
     return f"List all runs with `croncord job history {fmt.printable(shlex.quote(job.name))}`."

@@ -27,16 +27,24 @@ def sees_all(caller: Caller) -> bool:
 
 
 def sees(caller: Caller, job: Job | None) -> bool:
-    """Whether the job is visible. A deleted job, None, counts as one without tags."""
+    """Whether the job is visible. A missing job, None, counts as one without tags."""
     return sees_tags(caller, () if job is None else job.spec.tags)
+
+
+def tags_of(state: ClusterState, job_id: str) -> Collection[str]:
+    """Return the tags that decide access to a job's runs. A deleted job has them until it is purged."""
+    if job := state.jobs.get(job_id):
+        return job.spec.tags
+    deleted = state.deleted_jobs.get(job_id)
+    return deleted.job.spec.tags if deleted else ()
 
 
 def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
     # The first test saves a lookup for each row of a list.
-    return caller.granted_tags is None or sees(caller, state.jobs.get(job_id))
+    return caller.granted_tags is None or sees_tags(caller, tags_of(state, job_id))
 
 
 def visible_job_ids(state: ClusterState, caller: Caller) -> frozenset[str] | None:
-    """Return the IDs of the visible jobs, from the tag index; None for all jobs."""
+    """Return the IDs of the visible existing jobs, from the tag index; None for all jobs."""
     granted = caller.granted_tags
     return None if granted is None else state.tagged.with_any(granted)

@@ -108,11 +108,11 @@ class JobFilter(NamedTuple):
             and paused in (None, job.spec.paused)
             and without_tags.isdisjoint(job.spec.tags)
             and (not owners or job.spec.owner.lower() in owners)
-            and (not words or _has_words(job.spec, words))
+            and (not words or has_words(job.spec, words))
         ]
 
 
-def _has_words(spec: JobSpec, words: Sequence[str]) -> bool:
+def has_words(spec: JobSpec, words: Sequence[str]) -> bool:
     script = (spec.script or " ".join(spec.container.command))[:SEARCHED_SCRIPT_CHARACTERS]
     facts = (spec.name, spec.description, spec.owner, *spec.tags, *spec.schedule, spec.timezone)
     text = "\n".join((*facts, spec.container.image, script)).lower()

@@ -33,7 +33,7 @@ from croncord.protocol.ports import Absence, LogKey, LogStatus, RunFilter, RunHi
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
-from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
+from croncord.service.auth.visibility import sees_all, sees_job_id, tags_of, visible_job_ids
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import (
@@ -279,8 +279,7 @@ class RunService:
         run = state.open_runs.get(run_id)
         if run is None or is_own_test_run(caller, run):
             return run is not None and caller.may_some_job("run")
-        job = state.jobs.get(run.job_id)
-        return caller.may_job("run", job.spec.tags if job else ())
+        return caller.may_job("run", tags_of(state, run.job_id))
 
     def may_resolve(self, caller: Caller, run_id: str) -> bool:
         """Whether the run is lost and the caller can still set its result. Reads the local state."""
@@ -288,8 +287,7 @@ class RunService:
         run = state.lost.get(run_id)
         if run is None or run.node is None:
             return False
-        job = state.jobs.get(run.job_id)
-        return caller.may_job("run", job.spec.tags if job else ())
+        return caller.may_job("run", tags_of(state, run.job_id))
 
     def has_ended(self, run_id: str) -> bool:
         """Whether the run has finished. Reads the local state."""
@@ -403,9 +401,12 @@ class RunService:
 
         `job` is an ID or a name. A name that no job has selects the deleted jobs that had it.
         """
-        where = within(where, visible_job_ids(state, caller))
+        if job:
+            job_ids = [it for it in job_ids_of(state, job) if sees_job_id(state, caller, it)]
+        else:
+            job_ids, where = [""], within(where, visible_job_ids(state, caller))
         found: list[Run] = []
-        for job_id in job_ids_of(state, job) if job else ("",):
+        for job_id in job_ids:
             of_job = msgspec.structs.replace(where, job_id=job_id)
             found += await run_page(state, self._ledger, of_job, limit=limit, before=before)
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
@@ -425,8 +426,7 @@ class RunService:
         if run is None or not sees_job_id(state, caller, run.job_id):
             raise _no_run(wanted)
         if caller.grants and act != "read":
-            job = state.jobs.get(run.job_id)
-            caller.require_job(act, job.spec.tags if job else ())
+            caller.require_job(act, tags_of(state, run.job_id))
         return redact_run(state, self._ledger, caller, run)
 
     def _holders(self, run_id: str, replicas: Sequence[str]) -> Holders:

@@ -41,7 +41,7 @@ from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
 
 THEME, TIMES, KEYS = "croncord_theme", "croncord_times", "croncord_keys"
-ZONE, NOTE = "croncord_zone", "croncord_note"
+ZONE, NOTE, UNDO = "croncord_zone", "croncord_note", "croncord_undo"
 _YEAR_SECONDS = 365 * 86400
 _NOTE_SECONDS = 60
 _OTHERS = 8
@@ -194,8 +194,9 @@ class Frame:
         """Render a full page. The flash message of the last action is shown once."""
         text = await self._render(request, template, context)
         response = web.Response(text=text, content_type="text/html", status=status)
-        if NOTE in request.cookies and not is_refresh(request):
-            response.del_cookie(NOTE, path="/")
+        for name in (NOTE, UNDO):
+            if name in request.cookies and not is_refresh(request):
+                response.del_cookie(name, path="/")
         return response
 
     async def slot(self, request: web.Request, slot: Slot[S], subject: S) -> Markup:
@@ -258,6 +259,7 @@ class Frame:
             "path": request.path,
             "query": request.query,
             "note": "" if is_refresh(request) else unquote(request.cookies.get(NOTE, ""))[:3000],
+            "undoable_deletion": request.cookies.get(UNDO, "")[:64],
             "croncord_version": croncord.__version__,
             "fmt": format,
             "job_fields": field_table,
@@ -329,13 +331,17 @@ def signed_in(request: web.Request) -> Caller | None:
         return None
 
 
-def see_other(location: str, note: str = "") -> web.Response:
-    """Return a 303 redirect. The target page shows `note` once, as a flash message."""
+def see_other(location: str, note: str = "", *, undo: str = "") -> web.Response:
+    """Return a 303 redirect. The target page shows `note` once, as a flash message.
+
+    `undo` is the ID of a deletion, for which the message then has an Undo button.
+    """
     response = web.Response(status=303, headers={"Location": location})
-    if note:
-        response.set_cookie(
-            NOTE, quote(note), max_age=_NOTE_SECONDS, path="/", httponly=True, samesite="Lax"
-        )
+    for name, value in ((NOTE, quote(note)), (UNDO, undo)):
+        if value:
+            response.set_cookie(
+                name, value, max_age=_NOTE_SECONDS, path="/", httponly=True, samesite="Lax"
+            )
     return response
 
 

@@ -4,12 +4,15 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.domain.model import Job
+from croncord.errors import NotFound
+from croncord.service.lookup import DeletedJobs
 from croncord.web.app_keys import is_refresh
 from croncord.web.errors import Problem
 from croncord.web.forms import form_of, starts_run
 from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.auth.sign_in_form import show_sign_in
-from croncord.web.pages.frame import FRAME, see_other
+from croncord.web.pages.frame import FRAME, Frame, see_other, signed_in
 
 _KEPT_BYTES_MAX = 64 * 1024
 
@@ -32,10 +35,21 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
     context = {
         "problem": problem,
         "again": again,
+        "deleted": _deleted_job(frame, request) if problem.status == NotFound.status else None,
         "is_form": request.method == "POST",
         "is_refresh": is_refresh(request),
     }
     return await frame.page(request, "problem.html", context, status=problem.status)
+
+
+def _deleted_job(frame: Frame, request: web.Request) -> Job | None:
+    """Return the deleted job that the URL names, if the user can see it."""
+    caller, state = signed_in(request), frame.services.replica.state
+    ref = request.match_info.get("job")
+    if caller is None or ref is None or state.job_named(ref):
+        return None
+    deleted = DeletedJobs(state, caller).newest(ref)
+    return deleted.job if deleted else None
 
 
 def _may_be_signed_in(request: web.Request) -> bool:

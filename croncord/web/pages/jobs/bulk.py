@@ -21,7 +21,7 @@ from croncord.web.query import spread
 
 JOBS_MAX: Final = 5000
 _CONCURRENCY: Final = 32
-_NAMED: Final = 10
+NAMED: Final = 10
 
 
 class Action(NamedTuple):
@@ -33,7 +33,6 @@ class Action(NamedTuple):
     warning: str
     do: Callable[[JobService, Caller, JobAnswer], Awaitable[object]] | None = None
     """For an action that is done job by job."""
-    is_danger: bool = False
     is_edit: bool = False
 
 
@@ -55,15 +54,6 @@ ACTIONS: Final[Mapping[str, Action]] = {
         "resumed",
         "The jobs will run on their schedules again.",
         lambda jobs, caller, job: jobs.resume(caller, job.id),
-    ),
-    "delete": Action(
-        "Delete",
-        "deleted",
-        "The jobs will not run again. Their run history and logs are kept."
-        " Runs in progress continue.",
-        lambda jobs, caller, job: jobs.delete(caller, job.id),
-        is_danger=True,
-        is_edit=True,
     ),
     "spread": Action(
         "Spread",
@@ -93,7 +83,7 @@ class BulkPages:
         names = "|".join(ACTIONS)
         return [
             web.post(f"/jobs/bulk/{{action:{names}}}", self.show),
-            web.get(f"/jobs/bulk/{{action:{names}|edit|export}}", self.begin),
+            web.get(f"/jobs/bulk/{{action:{names}|delete|edit|export}}", self.begin),
         ]
 
     async def begin(self, _request: web.Request) -> web.Response:
@@ -111,30 +101,22 @@ class BulkPages:
         jobs, total = await selection.jobs(self._frame.services.jobs, caller, limit=JOBS_MAX)
         if not jobs:
             return await self._frame.page(request, "bulk_reselect.html", {"back": selection.back})
-        confirmed = str(post.get("confirmed", "")).replace(",", "").strip()
         override = str(post.get("override", ""))
-        is_confirmed = confirmed == (str(len(jobs)) if action.is_danger else "yes")
         context = {
             "action": action,
             "path": f"/jobs/bulk/{name}",
             "jobs": jobs,
-            "named": jobs[:_NAMED],
+            "named": jobs[:NAMED],
             "total": total,
             "override": override,
             "selection": selection,
             "back": selection.back,
             "limit": JOBS_MAX,
-            "wrong": bool(confirmed) and not is_confirmed,
-            "after": {job.id: _after(name, job) for job in jobs[:_NAMED]},
+            "after": {job.id: _after(name, job) for job in jobs[:NAMED]},
         }
-        if not is_confirmed:
-            status = 422 if context["wrong"] else 200
-            return await self._frame.page(request, "bulk.html", context, status=status)
-        caller, notes = caller.overriding(override), list[str]()
-        if name == "spread":
-            outcomes, notes = await self._spread(caller, jobs)
-        else:
-            outcomes = await self._do(caller, action, jobs)
+        if post.get("confirmed") != "yes":
+            return await self._frame.page(request, "bulk.html", context)
+        outcomes = await self._do(caller, action, jobs)
         self._frame.services.timeline.forget_plan()
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused, "notes": notes}

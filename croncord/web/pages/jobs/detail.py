@@ -47,6 +47,8 @@ JOB_CARDS = Slot[ShownJob]()
 """Cards between the job's definition and its versions."""
 JOB_LINKS = Slot[JobAnswer]()
 """Links above the job's actions."""
+DELETION_NOTE = Slot[str]()
+"""In the dialog that deletes the job with this ID."""
 
 
 class JobPage:
@@ -60,7 +62,6 @@ class JobPage:
             web.get("/jobs/{job}", self.show),
             web.post("/jobs/{job}/pause", self.pause),
             web.post("/jobs/{job}/resume", self.resume),
-            web.post("/jobs/{job}/delete", self.delete),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -92,6 +93,7 @@ class JobPage:
             if job.target.every_node
             else None,
             "links": await self._frame.slot(request, JOB_LINKS, job),
+            "deletion_note": await self._frame.slot(request, DELETION_NOTE, job.id),
             "definition": msgspec.to_builtins(job),
             "job_zone": zone,
             "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
@@ -168,14 +170,6 @@ class JobPage:
             auth.caller(request), request.match_info["job"]
         )
         return await _back(request, job, f"Job {job.name} resumed.")
-
-    async def delete(self, request: web.Request) -> web.Response:
-        """Delete the job, and kill its running runs if the form asks for that."""
-        post = await form_of(request)
-        ref = request.match_info["job"]
-        caller = auth.caller(request).overriding(str(post.get("override", "")))
-        await self._frame.services.jobs.delete(caller, ref, kill=bool(post.get("kill")))
-        return see_other("/jobs", f"Job {ref} deleted. Its run history is kept.")
 
 
 def _cell(row: charts.Row, title: str, place: int, page: str) -> charts.Cell:

@@ -1,0 +1,175 @@
+"""`croncord job delete`, for one job or many."""
+
+import argparse
+import shlex
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from croncord.cli import format as fmt
+from croncord.cli.calling import connected, print_done
+from croncord.cli.jobs.bulk import (
+    Item,
+    add_bulk_options,
+    confirm_bulk,
+    is_bulk,
+    perform_each,
+    print_results,
+    take_verdicts,
+)
+from croncord.cli.jobs.checks import check_changes, note_warnings
+from croncord.cli.jobs.managed import add_override_option
+from croncord.cli.jobs.selection import listed_jobs, selected_jobs
+from croncord.cli.output import ask, can_ask, note
+from croncord.cli.parser import Verbs, add_verb
+from croncord.client.http import Transport
+from croncord.errors import CronCordError, OutcomeUnknown, Unsupported
+from croncord.features.deleted_jobs import operations as ops
+from croncord.jobfiles.plan import JobChange, in_saving_order
+from croncord.operations.jobs import DELETE_JOB, JobDeletion
+
+_OLD_NODE: Final = "The deletion cannot be undone, because the node runs an older release."
+_PURGED: Final = "The deletion cannot be undone, because of --purge."
+
+
+def add_delete_verb(verbs: Verbs[Any]) -> None:
+    delete = add_verb(
+        verbs,
+        "delete",
+        connected(delete_jobs),
+        "delete jobs; their run history is retained, and `job restore` undoes it",
+        example="croncord job delete backup --kill\ncroncord job delete --with-tag old --dry-run",
+    )
+    add_bulk_options(delete)
+    add_override_option(delete)
+    delete.add_argument("--kill", action="store_true", help="also kill the jobs' active runs")
+    delete.add_argument(
+        "--purge",
+        action="store_true",
+        help="also discard the jobs, so that they cannot be restored",
+    )
+
+
+async def delete_jobs(client: Transport, args: argparse.Namespace) -> int:
+    return await (_delete_many if is_bulk(args) else _delete_one)(client, args)
+
+
+async def _delete_one(client: Transport, args: argparse.Namespace) -> int:
+    name = args.jobs[0]
+    body = ops.DeletionBody(jobs=(name,), kill=args.kill)
+    if not args.yes and can_ask():
+        preview = await _call(client, args, replace(body, dry_run=True))
+        note_warnings(preview.items[0].warnings if preview else (), name)
+        note(_undo_text(args, preview))
+        if not ask(f"Delete {fmt.cell(name)}?"):
+            note("Nothing was changed.")
+            return 1
+    result = await _call(client, args, body)
+    if result is None:
+        await client.call(DELETE_JOB, JobDeletion(job=name, kill=args.kill, override=args.override))
+    print_done(args, f"Deleted {fmt.cell(name)}.", job=name, state="deleted")
+    quoted = fmt.printable(shlex.quote(name))
+    for job in result.items if result else ():
+        note_warnings(f"{it} To kill: croncord run kill {quoted} --all" for it in job.warnings)
+    await _finish(client, args, result, quoted)
+    return 0
+
+
+async def _delete_many(client: Transport, args: argparse.Namespace) -> int:
+    items = await _checked_items(client, args)
+    versions = {it.job["id"]: it.job["version"] for it in items}
+    body = ops.DeletionBody(jobs=tuple(versions), versions=versions, kill=args.kill)
+    if (args.dry_run or not args.yes) and not any(it.exit_code for it in items):
+        note(_undo_text(args, await _call(client, args, replace(body, dry_run=True))))
+    if (status := confirm_bulk(args, items, "always")) is not None:
+        return status
+    try:
+        result = await _call(client, args, body)
+    except CronCordError as error:
+        await _find_results(client, items, error)
+        print_results(items, as_json=args.json)
+        raise
+    if result is None:
+        return await _delete_each(client, args, items)
+    for item in items:
+        item.result = "deleted"
+    print_results(items, as_json=args.json)
+    await _finish(client, args, result, f"--deletion {result.deletion}")
+    return 0
+
+
+async def _checked_items(client: Transport, args: argparse.Namespace) -> list[Item]:
+    """Return the selected jobs, downstream jobs first, with the node's verdicts."""
+    jobs = {job["name"]: job for job in await selected_jobs(client, args)}
+    ordered = in_saving_order([JobChange("delete", name) for name in reversed(jobs)], jobs)
+    items = [Item(jobs[change.name]) for change in ordered]
+    for item in items:
+        if active := item.job["running"]:
+            item.detail = f"{'kills' if args.kill else 'has'} {fmt.plural(active, 'active run')}"
+    names = [item.name for item in items]
+    take_verdicts(items, await check_changes(client, (), delete=names, override=args.override))
+    return items
+
+
+async def _call(
+    client: Transport, args: argparse.Namespace, body: ops.DeletionBody
+) -> ops.DeletionResult | None:
+    """Return None if the node runs a release without this operation."""
+    request = ops.DeletionRequest(body=body, override=args.override)
+    try:
+        return (await client.call(ops.DELETE_JOBS, request)).value
+    except Unsupported:
+        return None
+
+
+async def _delete_each(client: Transport, args: argparse.Namespace, items: Sequence[Item]) -> int:
+    async def perform(item: Item) -> str:
+        deletion = JobDeletion(job=item.job["id"], kill=args.kill, override=args.override)
+        await client.call(DELETE_JOB, deletion, if_match=item.job["version"])
+        return "deleted"
+
+    status = await perform_each(args, items, perform)
+    note(_OLD_NODE)
+    return status
+
+
+async def _find_results(client: Transport, items: Sequence[Item], error: CronCordError) -> None:
+    """Find out what a failed request has deleted: a very large deletion has several steps."""
+    for item in items:
+        item.result = "unknown"
+    if isinstance(error, OutcomeUnknown):
+        return
+    with suppress(CronCordError):
+        remaining = {job["id"] for job in await listed_jobs(client)}
+        for item in items:
+            item.result = "unchanged" if item.job["id"] in remaining else "deleted"
+
+
+async def _finish(
+    client: Transport, args: argparse.Namespace, result: ops.DeletionResult | None, selector: str
+) -> None:
+    """Purge the deleted jobs, or print how to restore them."""
+    if result is None or result.deletion is None:
+        note(_undo_text(args, result))
+    elif args.purge:
+        await _purge(client, result)
+    else:
+        note(f"{result.undo} To restore: croncord job restore {selector}")
+
+
+async def _purge(client: Transport, result: ops.DeletionResult) -> None:
+    kept = tuple(job.id for job in result.items[-result.restorable :])
+    try:
+        await client.call(ops.PURGE_JOBS, ops.PurgeRequest(body=ops.PurgeBody(jobs=kept)))
+    except CronCordError:
+        note(f"Purging failed. To repeat it: croncord job purge --deletion {result.deletion}")
+        raise
+    note(f"Purged {fmt.plural(len(kept), 'job')}.")
+
+
+def _undo_text(args: argparse.Namespace, result: ops.DeletionResult | None) -> str:
+    if result is None:
+        return _OLD_NODE
+    return _PURGED if args.purge else result.undo
