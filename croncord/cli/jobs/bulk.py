@@ -73,7 +73,9 @@ async def run_bulk(
     results of all planned items.
     """
     status = confirm_bulk(args, items, confirm)
-    return await perform_each(args, items, perform, afterward) if status is None else status
+    if status is not None:
+        return status
+    return await perform_bulk(args, items, perform, at_once, afterward)
 
 
 def confirm_bulk(args: argparse.Namespace, items: Sequence[Item], confirm: Confirm) -> int | None:
@@ -93,13 +95,14 @@ def confirm_bulk(args: argparse.Namespace, items: Sequence[Item], confirm: Confi
     return None
 
 
-async def perform_each(
+async def perform_bulk(
     args: argparse.Namespace,
     items: Sequence[Item],
     perform: Callable[[Item], Awaitable[str]],
+    at_once: Callable[[Sequence[Item]], Awaitable[None]] | None = None,
     afterward: Callable[[], Awaitable[None]] | None = None,
 ) -> int:
-    """Act on the planned items one by one, print the results, and return the exit status."""
+    """Act on the planned items, print the results, and return the exit status."""
     planned = {item.name: item for item in items if item.result == "planned"}
     batch = BatchSave(
         [(name, partial(_step, perform, it)) for name, it in planned.items()],

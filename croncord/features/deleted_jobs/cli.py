@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, print_done
 from croncord.cli.jobs.checks import note_warnings
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.versions import restore_version
@@ -22,7 +22,6 @@ from croncord.cli.output import (
 )
 from croncord.cli.parser import Verbs, add_trailing_arguments, add_verb, at_least_one
 from croncord.client.http import Transport
-from croncord.client.typed import Reply
 from croncord.errors import ConfigError, NotFound
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.cli_delete import add_delete_verb
@@ -139,7 +138,13 @@ async def restore_jobs(client: Transport, args: argparse.Namespace) -> None:
         return
     refs = await _selected(client, args, [] if args.job is None else [args.job, *args.trailing])
     body = ops.RestoreBody(jobs=refs, name=args.name)
-    _print_affected(args, await client.call(ops.RESTORE_JOBS, ops.RestoreRequest(body=body)))
+    reply = await client.call(ops.RESTORE_JOBS, ops.RestoreRequest(body=body))
+    if args.json:
+        print_json(reply.json["items"])
+        return
+    for job in reply.value.items:
+        echo(f"Restored {fmt.cell(job.name)}.")
+        note_warnings(job.warnings, job.name)
 
 
 def _version(args: argparse.Namespace) -> int | None:
@@ -161,7 +166,8 @@ async def purge_jobs(client: Transport, args: argparse.Namespace) -> int:
         note("Nothing was changed.")
         return 1
     request = ops.PurgeRequest(body=ops.PurgeBody(jobs=refs))
-    _print_affected(args, await client.call(ops.PURGE_JOBS, request))
+    await client.call(ops.PURGE_JOBS, request)
+    print_done(args, f"Purged {fmt.plural(len(refs), 'job')}.", jobs=refs, state="purged")
     return 0
 
 
@@ -174,7 +180,7 @@ async def _selected(
             hint="List deleted jobs with `croncord job deleted`.",
         )
     if names:
-        return tuple(names)
+        return tuple(dict.fromkeys(names))
     query = ops.DeletedJobsQuery(deletion=args.deletion)
     if jobs := (await client.call_all(ops.LIST_DELETED_JOBS, query)).value:
         return tuple(job.id for job in jobs)
@@ -183,12 +189,3 @@ async def _selected(
         hint="Its jobs may have been restored or purged. List deleted jobs with "
         "`croncord job deleted`.",
     )
-
-
-def _print_affected(args: argparse.Namespace, reply: Reply[ops.AffectedJobs]) -> None:
-    if args.json:
-        print_json(reply.json["items"])
-        return
-    for job in reply.value.items:
-        echo(f"{args.verb.capitalize()}d {fmt.cell(job.name)}.")
-        note_warnings(job.warnings, job.name)

@@ -15,7 +15,7 @@ from croncord.cli.jobs.bulk import (
     add_bulk_options,
     confirm_bulk,
     is_bulk,
-    perform_each,
+    perform_bulk,
     print_results,
     take_verdicts,
 )
@@ -130,7 +130,7 @@ async def _delete_each(client: Transport, args: argparse.Namespace, items: Seque
         await client.call(DELETE_JOB, deletion, if_match=item.job["version"])
         return "deleted"
 
-    status = await perform_each(args, items, perform)
+    status = await perform_bulk(args, items, perform)
     note(_OLD_NODE)
     return status
 

@@ -5,7 +5,7 @@ from typing import Annotated, Final
 import msgspec
 
 from croncord.domain.model import Value
-from croncord.operations import Input, Operation, ReadInput, Time, View
+from croncord.operations import NO_CONTENT, Input, Operation, ReadInput, Time, View
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.job_plans import CHANGES_MAX
 from croncord.operations.jobs import OverrideReason
@@ -105,7 +105,7 @@ class DeletedJobPage(View, frozen=True, kw_only=True):
 
 
 class AffectedJob(View, frozen=True, kw_only=True):
-    """A job that was deleted, restored or purged."""
+    """A job that was deleted or restored."""
 
     id: str
     name: str
@@ -113,7 +113,7 @@ class AffectedJob(View, frozen=True, kw_only=True):
 
 
 class AffectedJobs(View, frozen=True, kw_only=True):
-    """The jobs that were restored or purged."""
+    """The jobs that were restored."""
 
     items: list[AffectedJob]
 
@@ -163,9 +163,10 @@ RESTORE_JOBS = Operation(
 PURGE_JOBS = Operation(
     "POST /api/v1/deleted-jobs:purge",
     PurgeRequest,
-    AffectedJobs,
+    NO_CONTENT,
     f"Discard the definitions of deleted jobs, so that they cannot be restored. {_ATOMIC}",
     role="operator",
+    status=204,
     is_idempotent=True,
     work_seconds=_WORK_SECONDS,
 )

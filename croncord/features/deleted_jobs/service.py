@@ -69,12 +69,12 @@ class DeletedJobService:
         return ops.DeletedJobDetails.of(deleted_view(state, deleted), definition=definition)
 
     @implements(ops.PURGE_JOBS)
-    async def purge(self, caller: Caller, request: ops.PurgeRequest) -> ops.AffectedJobs:
+    async def purge(self, caller: Caller, request: ops.PurgeRequest) -> None:
         caller.require_some_job("edit")
         cluster, refs = self._cluster, request.body.jobs
         state = await cluster.read()
         if cluster.original_outcome(PurgeJobs) is not None:
-            return ops.AffectedJobs(items=[])  # not even their names are left
+            return
         known = DeletedJobs(state, caller)
         jobs = {it.job.id: it.job for it in [_only(known, ref) async for ref in paced(refs)]}
         rejections = []
@@ -95,7 +95,6 @@ class DeletedJobService:
                 raise Conflict(f"job {name!r} was not purged, because it has just been restored")
 
         await commit_parts(in_parts(jobs), purge_all, "purged")
-        return ops.AffectedJobs(items=[ops.AffectedJob.of(it, warnings=[]) for it in jobs.values()])
 
 
 def _only(known: DeletedJobs, ref: str) -> DeletedJob:

@@ -49,6 +49,7 @@ ROWS = (
         GET /api/v1/nodes
         GET /api/v1/nodes/{name}
         GET /api/v1/jobs
+        GET /api/v1/deleted-jobs
         GET /api/v1/tags
         POST /api/v1/jobs:validate
         POST /api/v1/jobs:check
@@ -75,10 +76,11 @@ ROWS = (
         """,
     ),
     Row(
-        "View a job and its versions, runs and logs",
+        "View a job or a deleted job, and its versions, runs and logs",
         "✓ ✓ ✓ ✓/404 ✓/404 ✓ ✓ ✓ ✓/404 ✓",
         """
         GET /api/v1/jobs/{job}
+        GET /api/v1/deleted-jobs/{deleted_job}
         GET /api/v1/jobs/{job}/versions
         GET /api/v1/jobs/{job}/backfill
         GET /api/v1/jobs/{job}/why
@@ -128,12 +130,15 @@ ROWS = (
         "POST /api/v1/runs/{run}/approve",
     ),
     Row(
-        "Edit and delete a job",
+        "Edit, delete, restore and purge a job",
         "– ✓ ✓ – ✓/404 ✓/– – – ✓/404 ✓",
         """
         PUT /api/v1/jobs/{job}
         PATCH /api/v1/jobs/{job}
         DELETE /api/v1/jobs/{job}
+        POST /api/v1/jobs:delete
+        POST /api/v1/deleted-jobs:restore
+        POST /api/v1/deleted-jobs:purge
         PUT /api/v1/jobs/{job}/script
         POST /api/v1/jobs/{job}/versions/{version}/restore
         """,

@@ -41,6 +41,7 @@ STATES = {
         "/jobs?q=nothing",
         "/jobs?state=failed",
         "/jobs | as eve",
+        "/jobs/new | fill Name: mistake | press Save | press Delete | press Delete | see Undo",
     ],
     "GET /tags": ["/tags"],
     "GET /jobs/new": [
@@ -72,6 +73,7 @@ STATES = {
         f"{JOB} | press Delete",
         "/jobs/stock | press Delete | see Other jobs depend on stock",
         "/jobs/missing",
+        "/ | deleted gone | go /jobs/gone | see Job gone was deleted",
         "/ | source held | go /jobs/held-drifted | see Differences from the repository",
     ],
     "GET /jobs/{job}/edit": [
@@ -121,10 +123,24 @@ STATES = {
         "/jobs?q=crm-sync | tick Select all | press Edit… | fill Retries: 7 | press Preview changes | others save crm-sync | press Change * | see edited after the preview",
     ],
     "POST /jobs/bulk/export": ["/jobs | press Export | see No jobs selected"],
-    "POST /jobs/bulk/{action}": [
+    "POST /jobs/bulk/delete": [
         "/jobs | press Delete…",
         "/jobs | tick Select all | press Delete…",
         "/jobs | tick Select all | press Delete… | fill Type: 1 | press Delete *",
+        "/jobs?q=stock | tick stock | press Delete… | see No job was deleted",
+    ],
+    "GET /deleted-jobs": [
+        "/deleted-jobs",
+        "/ | deleted one two | go /deleted-jobs | press Purge all: 2 jobs",
+    ],
+    "GET /deleted-jobs/{deleted_job}": [
+        "/ | deleted single | go /deleted-jobs/single",
+        "/ | deleted reused | fail reused | go /deleted-jobs/reused | see New name",
+    ],
+    "POST /deleted-jobs/restore": [
+        "/ | deleted free taken three | fail taken | go /deleted-jobs | press Restore all: 3 jobs | see Restore 2 other jobs"
+    ],
+    "POST /jobs/bulk/{action}": [
         "/day | press Spread *",
         "/jobs?tag=team-a | tick Select all | press Pause… | press Pause 3 jobs",
     ],

@@ -3,6 +3,8 @@
 import re
 from contextlib import asynccontextmanager
 
+from croncord.features.deleted_jobs.deleting import Deleter
+from croncord.features.deleted_jobs.operations import DeletionBody
 from croncord.operations.auth import UserRef
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.sources.table import SOURCES
@@ -129,6 +131,12 @@ class Player:
                 run = await self.backend.run(name)
                 await self.backend.launch(run.id)
                 await self.backend.finish(run.id, "failed", excerpt="no route to db")
+
+    async def _deleted(self, names):
+        """Create jobs, and delete them together."""
+        for name in names.split():
+            await self.backend.job(name)
+        await self.backend.services.get(Deleter).delete(ADMIN, DeletionBody(jobs=(*names.split(),)))
 
     async def _worker(self, name):
         """Have a worker with a reusable join token, whose changed labels wait for acceptance."""

@@ -108,7 +108,7 @@ def requests(run_id):
     """Yield name, method, path, role, body and expected status of each request."""
     parts = {"name": "n1", "job": "job-0", "run": run_id, "flow": run_id, "calendar": "never"}
     parts |= {"job_id": "a", "run_id": "b", "proof": "c", "path": "d", "key": "e", "event": "start"}
-    parts["source"] = "shop"
+    parts |= {"source": "shop", "deleted_job": "old"}
     for endpoint in ENDPOINTS:
         if endpoint.method == "GET" and endpoint.path not in ENDLESS:
             status = 404 if endpoint.path.startswith(NOT_FOUND) else 200
@@ -126,6 +126,8 @@ def requests(run_id):
 @pytest.mark.usefixtures("no_garbage_collection")
 async def test_no_request_stalls_the_loop_on_a_large_state(backend, api):
     run_id = await fill(backend)
+    await backend.job("old", tags=["team"])
+    await backend.services.jobs.delete(ADMIN, "old")
     team = {"name": "team", "grants": [{"role": "viewer", "tags": ["team"]}]}
     api.tokens["team"] = (await backend.services.users.create_token(ADMIN, team)).token
     await api.get("/api/v1/openapi.json")  # built once per process

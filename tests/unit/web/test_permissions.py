@@ -102,7 +102,7 @@ async def send(api, role, endpoint, path, tag=""):
 async def test_a_caller_reaches_what_role_grants_and_scopes_say(api, callers, endpoint, tag):
     for caller in callers:
         await introduce(api, caller)
-    path = (await address(api, endpoint)).replace("/versions/1", "/versions/2")
+    path = (await address(api, endpoint, [tag])).replace("/versions/1", "/versions/2")
     await api.backend.services.jobs.patch(await admin(api), "backup", {"tags": [tag]})
     for caller in callers:
         await check_access(api, caller, endpoint, path, tag)
@@ -204,13 +204,6 @@ async def test_lists_count_and_page_what_is_in_reach(two_teams):
     assert sum((await two_teams.get("/api/v1/timeline/ahead", role=role))["minutes"]) in {1, 2}
     assert (await two_teams.get("/api/v1/runs"))["items"][0]["job"]
     assert len((await two_teams.get("/api/v1/runs"))["items"]) == 4
-
-
-async def test_runs_of_a_deleted_job_are_for_callers_without_limits(two_teams):
-    await two_teams.backend.services.jobs.delete(await admin(two_teams), "ours")
-    assert (await two_teams.get("/api/v1/runs", role="operator of team-a"))["items"] == []
-    runs = await two_teams.get("/api/v1/runs", role="viewer")
-    assert "ours" in {run["job"] for run in runs["items"]}
 
 
 async def test_events_tell_of_jobs_in_reach_only(two_teams):

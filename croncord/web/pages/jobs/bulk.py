@@ -116,7 +116,11 @@ class BulkPages:
         }
         if post.get("confirmed") != "yes":
             return await self._frame.page(request, "bulk.html", context)
-        outcomes = await self._do(caller, action, jobs)
+        caller, notes = caller.overriding(override), list[str]()
+        if name == "spread":
+            outcomes, notes = await self._spread(caller, jobs)
+        else:
+            outcomes = await self._do(caller, action, jobs)
         self._frame.services.timeline.forget_plan()
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused, "notes": notes}

@@ -54,6 +54,9 @@ WORKS = {
         {"json": {"jobs": [{"job": "backup"}], "changes": {"retries": 1}}},
         200,
     ),
+    ("POST", "/api/v1/jobs:delete"): ({"json": {"jobs": ["backup"]}}, 200),
+    ("POST", "/api/v1/deleted-jobs:restore"): ({"json": {"jobs": ["old"]}}, 200),
+    ("POST", "/api/v1/deleted-jobs:purge"): ({"json": {"jobs": ["old"]}}, 204),
     ("POST", "/api/v1/jobs:try"): ({"json": JOB}, 202),
     ("POST", "/api/v1/jobs:import"): ({"json": {"text": "5 4 * * * true"}}, 200),
     ("PUT", "/api/v1/jobs/{job}"): ({"json": {"script": "true\n"}}, 200),
@@ -108,7 +111,7 @@ STREAMS = {"/api/v1/events"}
 by_name = pytest.mark.parametrize("endpoint", ENDPOINTS, ids=lambda e: f"{e.method} {e.path}")
 
 
-async def address(api, endpoint):
+async def address(api, endpoint, deleted_tags=()):
     """Make what the endpoint is about; returns its path with everything filled in."""
     await api.backend.job(schedule="@daily")
     await api.backend.add_user("zed")
@@ -128,6 +131,9 @@ async def address(api, endpoint):
     await services.get(NotificationService).put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=mail)
     )
+    if "/deleted-jobs" in endpoint.path:
+        await api.backend.job("old", tags=list(deleted_tags))
+        await services.jobs.delete(ADMIN, "old")
     if "{source}" in endpoint.path:
         await GitSource(api.backend).create()
     backfill = ""
@@ -170,6 +176,7 @@ async def address(api, endpoint):
         await introduce(api.backend, "w1", team="b")
     return endpoint.path.format(
         job="backup",
+        deleted_job="old",
         run=run,
         path="sub/report",
         flow=run,

@@ -66,8 +66,8 @@ async def test_deleting_wants_the_number_typed(page_client):
     status, page = await post(page_client, "delete", fields | {"confirmed": "yes"})
     assert status == 422
     assert len(await states(page_client)) == 3
-    _, page = await post(page_client, "delete", fields | {"confirmed": "3"})
-    assert "3 jobs were deleted" in page
+    await page_client.post("/jobs/bulk/delete", fields | {"confirmed": "3"})
+    assert "3 jobs were deleted" in await page_client.text("/jobs")
     assert await states(page_client) == {}
 
 
