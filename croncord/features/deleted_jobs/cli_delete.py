@@ -144,7 +144,7 @@ async def _find_results(client: Transport, items: Sequence[Item], error: CronCor
     with suppress(CronCordError):
         remaining = {job["id"] for job in await listed_jobs(client)}
         for item in items:
-            item.result = "unchanged" if item.job["id"] in remaining else "deleted"
+            item.result = "planned" if item.job["id"] in remaining else "deleted"
 
 
 async def _finish(

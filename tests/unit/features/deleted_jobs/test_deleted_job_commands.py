@@ -135,4 +135,4 @@ def test_an_interrupted_deletion_reports_each_job(croncord, node, monkeypatch):
     monkeypatch.setattr(deleting, "commit_changes", commit_once)
     status, out, _ = croncord("job", "delete", "--with-tag", "old", "--yes", "--json")
     results = {it["result"]: it["job"] for it in json.loads(out)}
-    assert (status, len(results), names(node)) == (6, 2, [results["unchanged"]])
+    assert (status, len(results), names(node)) == (6, 2, [results["planned"]])

@@ -131,9 +131,8 @@ async def address(api, endpoint, deleted_tags=()):
     await services.get(NotificationService).put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=mail)
     )
-    if "/deleted-jobs" in endpoint.path:
-        await api.backend.job("old", tags=list(deleted_tags))
-        await services.jobs.delete(ADMIN, "old")
+    await api.backend.job("old", tags=list(deleted_tags))
+    await services.jobs.delete(ADMIN, "old")
     if "{source}" in endpoint.path:
         await GitSource(api.backend).create()
     backfill = ""
