@@ -109,7 +109,7 @@ async def _choose(client: Transport, job: _Job, which: Which) -> str | None:
     if which == "newest finished":
         return last.id if last else None
     active = await _runs(client, job.id, OPEN_STATES) if job.running else []
-    running = [run for run in active if run.started_at or run.attempt > 1]
+    running = [run for run in active if run.state == RunState.RUNNING or run.attempt > 1]
     queued = [run for run in active if which == "newest" and not run.is_later]
     if current := running or queued:
         return current[0].id

@@ -35,6 +35,14 @@ def test_each_command_picks_the_newest_run_that_it_can_use(croncord, node):
     assert croncord("run", "kill", "backup")[1] == f"Kill requested for run {queued} of backup.\n"
 
 
+def test_logs_prefers_a_running_run_to_a_finished_one(croncord, node):
+    node.do(execute(node.backend, b"old\n", "succeeded"))
+    running = node.do(node.backend.run()).id
+    node.do(node.backend.launch(running))
+    node.do(node.backend.write(running, b"working\n"))
+    assert croncord("run", "logs", "backup")[:2] == (0, "working\n")
+
+
 def test_rerun_repeats_the_newest_finished_run(croncord, node):
     failed = node.do(execute(node.backend, b"x\n", "failed"))
     assert json.loads(croncord("run", "rerun", "backup", "--json")[1])["rerun_of"] == failed
