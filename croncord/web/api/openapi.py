@@ -64,7 +64,11 @@ def describe(operations: Collection[AnyOperation]) -> Json:
     del fields["paused"]["default"]
     # `JobSpec` documents the definition in responses too, with its constraints and defaults.
     components = {k: v for k, v in components.items() if k not in vars(job_definition)}
-    components["JobVersion"]["properties"]["definition"] = _schema(JobSpec)
+    for component in components.values():
+        if component.get("properties", {}).get("definition") == _schema(
+            job_definition.JobDefinition
+        ):
+            component["properties"]["definition"] = _schema(JobSpec)
     facts = {k: v for k, v in components["JobAnswer"]["properties"].items() if k not in fields}
     components["JobAnswer"] = {
         "title": "Job",
