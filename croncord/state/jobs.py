@@ -254,7 +254,10 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if outcome.value.version == 1 or not kept:
             detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
-        changes = _describe_changes(kept[-1].spec, outcome.value.spec)
+        before, after = kept[-1].spec, outcome.value.spec
+        if self.keeps_paused and state.has(Rule.UNCHANGED_SAVES):
+            before = msgspec.structs.replace(before, paused=after.paused)
+        changes = _describe_changes(before, after)
         if not changes:  # the pause action and suspensions create no version to compare with
             changes = "pause or permissions" if state.has(Rule.UNCHANGED_SAVES) else "nothing"
         detail = f"version {outcome.value.version}: {changes}"

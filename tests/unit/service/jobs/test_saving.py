@@ -178,6 +178,13 @@ async def test_an_unchanged_put_is_no_creation_also_when_it_is_repeated(api):
     assert [it["action"] for it in entries if it["action"].startswith("job.")] == ["job.create"]
 
 
+async def test_the_audit_log_does_not_attribute_a_kept_pause_to_the_edit(api):
+    await api.backend.job("a")
+    await api.backend.services.jobs.pause(OPERATOR, "a")
+    await api.ask("PUT", "/api/v1/jobs/a", json=JOB | {"owner": "x"}, role="operator")
+    assert (await api.get("/api/v1/audit"))["items"][0]["detail"] == "version 2: owner (none) → x"
+
+
 async def test_saving_the_same_definition_with_other_rights_takes_effect(backend):
     grant = Grant(role="operator", tags=("shop",))
     fields = JOB | {"tags": ["shop"], "user": "www-data"}
