@@ -69,8 +69,9 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
             recording.withdraw_loss(state, run.id)
             recording.record_run(state, run, at)
             start_delay(state, run, at)
-    for run in state.runs_of_job(job.id):  # it was lost, and its node has returned
-        if run.reconnected is not None:
+    ended = {run.id for run in (*summary.recent, *summary.ended_since)}
+    for run in state.runs_of_job(job.id):
+        if run.id in ended or run.reconnected is not None:  # it was lost, and its node has returned
             state.reopen_run(run)
             recording.withdraw_loss(state, run.id)
     state.waits.mark(job.id)

@@ -70,7 +70,8 @@ async def save_job(
         earlier = deleted.job if deleted else old
         require_change(caller, earlier, spec)
         dependencies = DependencyRights(store.state, cluster.state, caller)
-        timetable = timetable_after_save(store.state, job_id, spec, at)
+        restores = deleted is not None and expect_version == 0
+        timetable = timetable_after_save(store.state, job_id, spec, at, restores=restores)
         move = JobMove.of(store.state, old, timetable.job) if old and can_move(old.spec) else None
         return PutJob(
             at=at,
@@ -87,7 +88,7 @@ async def save_job(
             move=move,
             expect_version=expect_version,
             must_exist=expect_version != 0,
-            restores=deleted is not None and expect_version == 0,
+            restores=restores,
             needs_own_user=rights.needs_own_user,
             foreign_tags=rights.foreign_tags,
             resumes=dependencies.resumed(spec, earlier),
@@ -101,10 +102,10 @@ async def save_job(
 
 
 def timetable_after_save(
-    state: ClusterState, job_id: str, spec: JobSpec, at: datetime
+    state: ClusterState, job_id: str, spec: JobSpec, at: datetime, *, restores: bool
 ) -> Timetable:
     """Return the timetable of a job that is created, restored or given another timing then."""
-    if deleted := state.deleted_jobs.get(job_id):
+    if restores and (deleted := state.deleted_jobs.get(job_id)):
         return Timetable.restored(spec, deleted.job_at(at), state.calendars, at)
     return Timetable.rescheduled(spec, state.jobs.get(job_id), state.calendars, at, job_id)
 

@@ -20,7 +20,7 @@ VALID_FOR: Final = timedelta(seconds=20)
 def new_times(state: ClusterState, step: PutJob, at: datetime) -> NewTimes:
     """Return the times of a job whose timing is set at `at`."""
     old = state.jobs.get(step.job_id)
-    timetable = timetable_after_save(state, step.job_id, step.spec, at)
+    timetable = timetable_after_save(state, step.job_id, step.spec, at, restores=step.restores)
     times = NewTimes(
         job_id=step.job_id,
         upcoming=(timetable.job.next_due,),

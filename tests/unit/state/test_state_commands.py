@@ -12,6 +12,7 @@ from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser, Remove
 from croncord.state.cluster.nodes import DrainNode, MarkNodes, PutNode, RemoveNode, SetLogLevel
 from croncord.state.cluster.settings import InitCluster, PauseCluster
 from croncord.state.commands import decode_command, encode_command
+from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.kills import RequestKill
@@ -154,6 +155,7 @@ def test_deleting_a_job_skips_what_waits_and_kills_what_runs_if_asked():
     assert cluster.state.open_runs[running.id].kill.reason is Reason.DELETED
     cluster.finish(running, RunState.KILLED)
     assert cluster.rows[-1].reason is Reason.DELETED
+    cluster.do(PurgeJobs(at=NOON, job_ids=(job.id,)))
     assert not cluster.state.versions
 
 

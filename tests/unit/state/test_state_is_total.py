@@ -29,6 +29,8 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import COMMAND_TYPES, decode_command, encode_command
+from croncord.state.deleted_jobs import ABSENCES
+from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.runs.backfills import Backfill
 from tests.support.builders import NOON, Cluster, at, node
 from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
@@ -171,6 +173,24 @@ def test_no_command_breaks_run_groups_or_waits(commands):
     apply_all(snapshot_of(BATCH.state), commands)
 
 
+@settings(
+    max_examples=40,
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+)
+@given(commands=st.lists(BATCH_COMMANDS, min_size=4, max_size=12))
+def test_jobs_can_be_restored_whatever_became_of_their_runs(commands):
+    jobs = BATCH.state.jobs.values()
+    deletions = [DeleteJob(at=at(61), job_id=it.id, suspends=("id-b",)) for it in jobs]
+    restores = [
+        PutJob(at=at(62), job_id=it.id, spec=it.spec, next_due=None, restores=True) for it in jobs
+    ]
+    half = len(commands) // 2
+    state = apply_all(
+        snapshot_of(BATCH.state), [*deletions, *commands[:half], *restores, *commands[half:]]
+    )
+    assert ABSENCES.of(state).keys() == BATCH.state.jobs.keys()
+
+
 def apply_all(start, commands):
     """Apply commands to two replicas, one of which restarts from a snapshot after each."""
     state, copy = load_snapshot(start), load_snapshot(start)
@@ -188,6 +208,7 @@ def apply_all(start, commands):
         assert state.digest() == copy.digest()
         copy = through_snapshot(copy)
     assert copy.digest() == state.digest()
+    return state
 
 
 def test_an_instant_without_an_offset_cannot_be_agreed_on():

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from croncord.domain.model import BusinessDays, Dependency, WaitCondition
 from croncord.raft.applier import Applier
+from croncord.service.jobs.saving import timetable_after_save
 from croncord.state.apply import apply
 from croncord.state.commands import COMMAND_TYPES, encode_command
 from croncord.state.envelope import seal
@@ -41,6 +42,9 @@ def random_step(rng, cluster, job_id):
         paused=rng.random() < 0.2,
         tags=(rng.choice("xy"),),
     )
+    if job_id in cluster.state.deleted_jobs and rng.random() < 0.7:
+        times = timetable_after_save(cluster.state, job_id, new, cluster.now, restores=True)
+        return replace(cluster.put_job(new, job_id), next_due=times.job.next_due, restores=True)
     leaves_team = old and old.spec.tags != new.tags and rng.random() < 0.5
     return replace(cluster.put_job(new, job_id), keeps_downstream=some_ids if leaves_team else None)
 
