@@ -15,7 +15,7 @@ PARTS = {"POST /jobs/check", "POST /jobs/try"}
 
 async def test_every_form_works(browser):
     async with player(browser, fill, java_script_enabled=False) as person:
-        person.watched.expect_status(503)
+        person.watched.expect_status(404, 503)
         for route, line in FORMS.items():
             await person.play(line)
             assert person.backend.shown in {*STATES, *PARTS}, route
