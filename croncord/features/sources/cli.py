@@ -263,8 +263,11 @@ def _print_source(source: ops.SourceView, *, brief: bool = False) -> None:
         echo()
         print_table(columns, jobs, "")
     sys.stdout.flush()
+    items = source.plan.items if source.plan else []
+    in_plan = {(item.job, text) for item in items for text in item.warnings}
     for warning in source.warnings:
-        note_warnings([warning.text], warning.job)
+        if (warning.job, warning.text) not in in_plan:
+            note_warnings([warning.text], warning.job)
     if source.plan:
         echo()
         _print_plan(source.plan, brief=brief)

@@ -168,6 +168,13 @@ def test_a_file_that_cannot_be_read_says_why(tmp_path, name, text, said):
         read_jobs(written(tmp_path, text, name))
 
 
+def test_commented_out_file_is_skipped_only_in_a_directory(tmp_path):
+    file = written(tmp_path, "# name: a\n", "a.yaml")
+    assert read_jobs(tmp_path).jobs == []
+    with pytest.raises(Invalid, match="defines no jobs"):
+        read_jobs(file)
+
+
 JOB = 'name = "a"\nscript = "true"\n'
 AS_JSON = '{"name": "a", "script": "true"}'
 BOMB = "a: &a [x, x, x, x, x, x, x, x, x, x]\n" + "".join(

@@ -97,10 +97,21 @@ def test_show_prints_warnings_and_jobs_name_a_failed_source(croncord, node, shop
     shop.push(report='after = ["extrcat"]')
     node.do(shop.poll())
     assert "report: Upstream job 'extrcat'" in croncord("source", "show", "shop")[2]
-    shop.push(broken='schedule = "soon"')
+    shop.push(broken='secrets = ["GONE"]')
     node.do(shop.poll())
+    assert croncord("source", "show", "shop")[2].count("extrcat") == 1
     assert "shop (source failed)" in croncord("job", "list")[1]
     assert "jobs/broken.toml:3" in croncord("job", "show", "report")[1]
+
+
+def test_plan_warns_of_a_change_that_needs_an_admins_sync(croncord, node, shop):
+    node.do(shop.create())
+    shop.push(report='approver = "admin"')
+    node.do(shop.poll())
+    shop.push(report='approver = "admin"\nnice = 1')
+    path = str(shop.repository.directory / "jobs")
+    status, _, err = croncord("job", "plan", "-f", path, "--source", "shop")
+    assert (status, "only an admin's `croncord source sync shop`" in err) == (0, True)
 
 
 def test_password_file_from_powershell(croncord, shop, set_shop, tmp_path, monkeypatch):
