@@ -145,7 +145,7 @@ class SourceRules:
             steps += removals
         if self.held:
             comparison.notes.append(
-                f"The commit is held because {self.held}. To apply it as planned, run "
+                f"The commit is held because {self.held}. To apply it as planned, an admin can run "
                 f"{self._sync_command('--allow-deletes')}."
             )
 
@@ -159,7 +159,9 @@ class SourceRules:
             self._overridden_names[step.name] = step.old.name
             step.name = step.old.name
         what = "has drifted from the repository" if owned.job else "was deleted with an override"
-        step.warnings = [f"The job {what}. To restore it, run {self._sync_command('--reset')}."]
+        step.warnings = [
+            f"The job {what}. To restore it, an admin can run {self._sync_command('--reset')}."
+        ]
         self._update(owned, replace(owned.record, file=step.location.file, is_orphaned=False))
 
     def _claim(self, step: Step, definition: Definition, spec: JobSpec) -> KnownJob | None:
@@ -242,7 +244,7 @@ class SourceRules:
         if not is_allowed:
             raise Conflict(
                 f"job {job.name!r} already exists, and no source manages it{detail}",
-                hint=f"To take it over, run {command}. Otherwise, choose another name.",
+                hint=f"To take it over, an admin can run {command}. Otherwise, choose another name.",
             )
         step.warnings.append(
             f"The source takes over the existing job {job.name!r}. Only {command} does this."
