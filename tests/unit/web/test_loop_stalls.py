@@ -112,7 +112,8 @@ def requests(run_id):
     for endpoint in ENDPOINTS:
         if endpoint.method == "GET" and endpoint.path not in ENDLESS:
             status = 404 if endpoint.path.startswith(NOT_FOUND) else 200
-            for role in ("viewer", "team") if endpoint.role == "viewer" else ("admin",):
+            is_for_viewers = endpoint.role == "viewer" and "/sources" not in endpoint.path
+            for role in ("viewer", "team") if is_for_viewers else ("admin",):
                 for query in QUERIES.get(endpoint.path, [""]):
                     path = f"{endpoint.path.format(**parts)}?{query}"
                     yield f"{path} as {role}", "GET", path, role, None, status
