@@ -41,7 +41,7 @@ def a_deleted_job_is_purged_on_request_or_when_it_expires() -> Scene:
     cluster = Scene()
     jobs = [cluster.job(name) for name in "abc"]
     for job in jobs:
-        cluster.do(DeleteJob, job_id=job.id)
+        cluster.do(DeleteJob, job_id=job.id, deletion="bulk")
     restore(cluster, jobs[0], name="renamed", paused=True)
     cluster.do(PurgeJobs, job_ids=(jobs[0].id, jobs[1].id))
     for _ in range(2):
