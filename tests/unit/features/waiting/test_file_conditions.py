@@ -15,6 +15,7 @@ from croncord.scheduler import file_watches
 from croncord.scheduler.file_watches import follow_watches, watches_of
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.service.runs.file_status import file_status
+from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.waiting import used_files
 from croncord.state.waiting.file_conditions import Finding, ReportFiles
@@ -152,6 +153,8 @@ async def test_each_new_file_goes_to_one_run(backend):
         await report(backend, node, path, ctime=ctime)
     assert started(backend) == [("n1", B), ("n2", A), ("n3", C)]
     await backend.services.jobs.delete(ADMIN, "load", kill=True)
+    assert USED_FILES.of(backend.state), "a restored job must not process the files again"
+    await backend.do(PurgeJobs(at=backend.clock.now(), job_ids=tuple(backend.state.deleted_jobs)))
     assert not USED_FILES.of(backend.state)
 
 
