@@ -123,6 +123,7 @@ class Rule(Enum):
     NOTHING_REPAIRS_NOTHING = 5, "A retry or rerun that finds no work after a failure is a warning"
     CI_RESULT_FILTERS = 5, "Webhook filters can select the result of a CI run"
     SOURCE_CONTENT = 5, "A source records the content of its commits, and its warnings"
+    PAUSES_OUTLAST_FILES = 5, "The pause action takes over a pause that a definition has set"
     UNCHANGED_SAVES = 5, "A save that changes nothing creates no version"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
     MCP_KEYS_PER_TOKEN = 5, "Each token has its own idempotency keys for the MCP tool run_job"

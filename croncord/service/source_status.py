@@ -77,7 +77,7 @@ def confirmation_hint(name: str, commit: str, *, is_head: bool = True) -> str:
             f"To confirm it, run `croncord source sync {name} --commit {commit} --allow-deletes`."
         )
     return (
-        f"Review the changes with `croncord source show {name}`, then confirm them with "
+        f"Review the changes with `croncord source show {name}`. If they are intended, confirm them with "
         f"`croncord source sync {name} --expect-commit {commit} --allow-deletes`."
     )
 

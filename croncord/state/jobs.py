@@ -21,7 +21,7 @@ from croncord.domain.model import (
 )
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill, Run
-from croncord.domain.source_model import is_same_definition
+from croncord.domain.source_model import SOURCE_ACTOR, is_same_definition
 from croncord.state.audit import code_text, container_changes, job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
@@ -445,6 +445,14 @@ def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()
     return f"{noun}{join_names(names)} {verb} {job.name!r}"
 
 
+def was_saved_paused(state: ClusterState, job: Job) -> bool:
+    """Whether the pause began with a saved definition, rather than with the pause action."""
+    return job.paused_by.startswith(SOURCE_ACTOR) or any(
+        it.spec.paused and (it.updated_at, it.updated_by) == (job.paused_at, job.paused_by)
+        for it in state.versions.get(job.id, ())
+    )
+
+
 class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
     """Pause or resume a job. A pause holds pending runs and skips new scheduled ones."""
 
@@ -460,6 +468,10 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
             state.put_job(job)
             job = update_next_due(state, job, self.at)
             reset_alerts(state, job, was, self.at)
+        elif self.paused and state.has(Rule.PAUSES_OUTLAST_FILES) and was_saved_paused(state, job):
+            # Otherwise the next definition could end a pause that this caller relies on.
+            job = msgspec.structs.replace(job, paused_at=self.at, paused_by=self.by)
+            state.put_job(job)
         return Outcome(job, rows=tuple(apply_job_pause(state, job, self)))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

@@ -7,7 +7,7 @@ from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.source_model import ManagedJob, SourceSpec
 from croncord.state.deleted_jobs import PurgeJobs
-from croncord.state.jobs import DeleteJob, PutJob
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.sources.apply import ApplySource
 from croncord.state.sources.commands import PutSource
 from croncord.state.sources.managed_jobs import RecordChange
@@ -47,6 +47,16 @@ def a_deleted_job_is_purged_on_request_or_when_it_expires() -> Scene:
     for _ in range(2):
         cluster.do(PurgeJobs, job_ids=(jobs[2].id,), only_expired=True)
         cluster.wait(KEPT_FOR.total_seconds())
+    return cluster
+
+
+@scene
+def the_pause_action_takes_over_only_a_saved_pause() -> Scene:
+    cluster = Scene()
+    job = cluster.job("a", paused=True)
+    for by in ("user:first", "user:second"):
+        cluster.wait(1)
+        cluster.do(PauseJob, by=by, job_id=job.id, paused=True)
     return cluster
 
 

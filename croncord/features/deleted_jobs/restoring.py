@@ -11,7 +11,7 @@ from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.validation import composed, read_job_fields
 from croncord.domain.model import Job, JobSpec
-from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.changes import Rejection, commit_parts, in_parts, require_none
 from croncord.service import Caller, Services
@@ -83,7 +83,12 @@ class Restorer:
                 _require_upstream(state, caller, deleted, accepted)
                 await draft.save(spec, None, deleted.job.id)
             except REJECTIONS as error:
-                plan.rejections.append(Rejection(deleted.job, _explained(caller, deleted, error)))
+                job = state.jobs.get(deleted.job.id)
+                if isinstance(error, Conflict) and job is not None and job.name == spec.name:
+                    plan.existing.append(job)  # a double click's other request came first
+                else:
+                    explained = _explained(caller, deleted, error)
+                    plan.rejections.append(Rejection(deleted.job, explained))
             else:
                 accepted.add(deleted.job.id)
                 plan.saves.append(Save(deleted.job.id, spec, 0))
@@ -106,11 +111,23 @@ class Restorer:
                 if any(_stored_name(cluster.state, it.job_id) != it.spec.name for it in saves):
                     raise
 
+        replaced = {it.job_id: _replaced_upstream(cluster.state, it.job_id) for it in plan.saves}
         sizes = [len(msgspec.msgpack.encode(it.spec)) async for it in paced(plan.saves)]
         await commit_parts(in_parts(plan.saves, sizes), restore_all, "restored")
         state = cluster.state
         restored = filter(None, (state.jobs.get(it.job_id) for it in plan.saves))
-        return [_affected(state, job) async for job in paced([*restored, *plan.existing])]
+        return [
+            _affected(state, job, replaced.get(job.id, ()))
+            async for job in paced([*restored, *plan.existing])
+        ]
+
+
+def _replaced_upstream(state: ClusterState, job_id: str) -> list[str]:
+    """Return the names of a deleted job's purged upstream jobs that other jobs have taken."""
+    deleted = state.deleted_jobs.get(job_id)
+    links = deleted.upstream if deleted else ()
+    purged = (it for it in links if it.id not in state.jobs and it.id not in state.deleted_jobs)
+    return [it.name for it in purged if state.job_named(it.name) is not None]
 
 
 def _stored_name(state: ClusterState, job_id: str) -> str:
@@ -140,16 +157,19 @@ def _named(spec: JobSpec, name: str) -> JobSpec:
 def _require_upstream(
     state: ClusterState, caller: Caller, deleted: DeletedJob, accepted: Collection[str]
 ) -> None:
-    """Raise Conflict if an upstream job stays deleted: the job would never run after it."""
+    """Raise Conflict if an upstream job stays deleted: the job would run after another, or never."""
     for link in deleted.upstream:
         upstream = state.deleted_jobs.get(link.id)
         if upstream is None or link.id in accepted or link.name in deleted.job.rights.suspended:
             continue
-        if state.job_named(link.name) is None and sees(caller, upstream.job):
-            raise Conflict(
-                f"the upstream job {upstream.job.name!r} is also deleted",
-                hint="Restore the upstream job first, or both together.",
-            )
+        if sees(caller, upstream.job):
+            hint = "Restore the upstream job first, or both together."
+            if state.job_named(link.name) is not None:
+                hint = (
+                    f"Another job has its name. First run `croncord job restore {link.id} --as "
+                    f"NAME`, or `croncord job purge {link.id}` to depend on the other job."
+                )
+            raise Conflict(f"the upstream job {upstream.job.name!r} is also deleted", hint=hint)
 
 
 def _explained(caller: Caller, deleted: DeletedJob, error: CronCordError) -> CronCordError:
@@ -160,6 +180,8 @@ def _explained(caller: Caller, deleted: DeletedJob, error: CronCordError) -> Cro
             hint="Rename that job, or restore this one under another name: on its page, or with "
             f"`croncord job restore {deleted.job.id} --as NAME`.",
         )
+    if isinstance(error, Forbidden):
+        return Forbidden(error.message, hint="Ask an admin to restore the job.")
     if not isinstance(error, Invalid) or error.errors[0].field == "name":
         return error
     field = error.errors[0].field
@@ -177,8 +199,13 @@ def _sees_upstream(caller: Caller, deleted: DeletedJob) -> bool:
     return all(sees_tags(caller, it.tags) for it in deleted.upstream)
 
 
-def _affected(state: ClusterState, job: Job) -> ops.AffectedJob:
-    return ops.AffectedJob(id=job.id, name=job.name, warnings=[*_warnings(state, job)])
+def _affected(state: ClusterState, job: Job, replaced: Sequence[str] = ()) -> ops.AffectedJob:
+    others = (
+        f"The upstream job {name!r} is now another job of that name."
+        for name in replaced
+        if name in job.spec.upstream_jobs and name not in job.rights.suspended
+    )
+    return ops.AffectedJob(id=job.id, name=job.name, warnings=[*others, *_warnings(state, job)])
 
 
 def _warnings(state: ClusterState, job: Job) -> Iterator[str]:

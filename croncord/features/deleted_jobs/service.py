@@ -81,9 +81,11 @@ class DeletedJobService:
         for job in jobs.values():
             try:
                 caller.require_job("edit", job.spec.tags)
+                caller.require_define(job.spec)  # otherwise someone else's only copy would be lost
                 require_deletion(caller, job)
             except Forbidden as error:
-                rejections.append(Rejection(job, error))
+                refusal = Forbidden(error.message, hint="Ask an admin to purge the job.")
+                rejections.append(Rejection(job, refusal))
         require_none(rejections, is_single=len(refs) == 1)
 
         async def purge_all(job_ids: Sequence[str]) -> None:

@@ -15,6 +15,7 @@ from croncord.errors import Forbidden
 from croncord.operations import Json
 from croncord.operations.job_plans import STAYS_PAUSED
 from croncord.service.auth.rbac import Caller
+from croncord.state.jobs import was_saved_paused
 from croncord.state.runs.endings import CLUSTER
 from croncord.state.state import ClusterState
 
@@ -62,21 +63,13 @@ def _asks_to_resume(
     ):
         return True
     # What `paused: true` in a definition began, the next definition from the same place can end.
-    return (is_own or _is_activated_by_import(spec, job)) and _was_saved_paused(state, job)
+    return (is_own or _is_activated_by_import(spec, job)) and was_saved_paused(state, job)
 
 
 def _is_activated_by_import(spec: JobSpec, job: Job) -> bool:
     """Whether an import changes its record of `paused`, as it does when run without `--paused`."""
     before = job.spec.origin.imported.get("paused")
     return bool(before and spec.origin.line) and spec.origin.imported.get("paused") != before
-
-
-def _was_saved_paused(state: ClusterState, job: Job) -> bool:
-    """Whether the pause began with a saved definition, rather than with the pause action."""
-    return any(
-        it.spec.paused and (it.updated_at, it.updated_by) == (job.paused_at, job.paused_by)
-        for it in state.versions.get(job.id, ())
-    )
 
 
 def _resuming(caller: Caller, spec: JobSpec, job: Job) -> Definition:

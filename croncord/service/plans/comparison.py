@@ -77,6 +77,7 @@ class Comparison:
         self.steps: list[Step] = []
         """One for each definition, in their order, and then the deletions."""
         self.notes: list[str] = []
+        self.is_commit = False
         self.errors: list[PlanError] = []
         """Those that concern no single job."""
         self._error_count = 0
@@ -87,6 +88,7 @@ class Comparison:
 
     async def add(self, desired: DesiredJobs, *, is_commit: bool = False) -> None:
         """Add the steps. The definitions of a source's commit keep `paused` as in their files."""
+        self.is_commit = is_commit
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
             self.steps.append(self._match(fields.get("name"), location))

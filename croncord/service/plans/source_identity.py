@@ -5,13 +5,10 @@ the cluster knows about a job: its current and former names, and the work of its
 """
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain
-from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.deleted_job import DeletedJob
@@ -100,16 +97,8 @@ class Definition:
         return self.known is not None and self.known.is_defined and self.known.name == self.name
 
 
-class Doubt(NamedTuple):
-    """A definition that may be another job than the one that it was matched with, or than a new one."""
-
-    definition: Definition
-    other: KnownJob | None
-    """None if its `renamed_from` is unknown, and nothing points to a particular job."""
-
-
 class JobIdentities:
-    """Call `match_names`, then `recognize` once the definitions are parsed, and then `doubts`."""
+    """Call `match_names`, and then `recognize` once the definitions are parsed."""
 
     def __init__(
         self, state: ClusterState, source: Source, caller: Caller, definitions: Sequence[Definition]
@@ -137,6 +126,9 @@ class JobIdentities:
     def unmatched(self, job_id: str) -> KnownJob | None:
         return self._unmatched.get(job_id)
 
+    def all_unmatched(self) -> list[KnownJob]:
+        return list(self._unmatched.values())
+
     def match(self, definition: Definition, known: KnownJob | None) -> None:
         definition.known = known
         if known is not None:
@@ -149,7 +141,7 @@ class JobIdentities:
         same_name = [named.pop(it.name, None) async for it in paced(self.definitions)]
         # Only an unmatched definition can be an older job, or be left over from an older rename.
         has_new = None in same_name
-        async for known in paced(list(self._unmatched.values())):
+        async for known in paced(self.all_unmatched()):
             from_versions = has_new and named.get(known.name) is known
             for name in known.names(from_versions=from_versions):
                 self._by_name[name].append(known)
@@ -171,44 +163,18 @@ class JobIdentities:
         async for definition in paced(new):
             self.match(definition, self._by_name_and_work(definition))
         absent: dict[bytes, list[KnownJob]] = defaultdict(list)
-        if any(map(self._has_unknown_former_name, new)):
-            async for known in paced(list(self._unmatched.values())):
+        if any(map(self.has_unknown_former_name, new)):
+            async for known in paced(self.all_unmatched()):
                 if self.is_own(known) or not known.is_defined:
                     absent[known.work].append(known)
         async for definition in paced(new):
             if definition.known is None and definition.spec is not None:
                 alike = absent.get(work_of(definition.spec), [])
                 is_only = len(alike) == 1 and alike[0].job_id in self._unmatched
-                if is_only and self._has_unknown_former_name(definition):
+                if is_only and self.has_unknown_former_name(definition):
                     self.match(definition, alike[0])  # renamed twice between two polls
                 else:
                     self.match(definition, self._by_name_alone(definition, take_over=take_over))
-
-    async def doubts(self, definitions: Sequence[Definition]) -> list[Doubt]:
-        """Return the new and changed definitions for which another job is a plausible match."""
-        changed = [it async for it in paced(definitions) if _has_new_work(it)]
-        if not changed:
-            return []
-        given_up = [*self._unmatched.values(), *(it.known for it in changed if it.known)]
-        suspects = _Suspects(given_up)
-        has_new = not all(it.is_in_place for it in changed)
-        async for known in paced(given_up):
-            # After a rollback, a job's work in the next commit is that of an older version.
-            works = known.works(from_versions=has_new and self.shares_repository(known))
-            suspects.add(known, works, is_leaving=self._is_leaving(known))
-        has_candidates = any(map(self.shares_repository, self._unmatched.values()))
-        found = []
-        async for definition in paced(changed):
-            others = (it for it in self._rivals(definition, suspects) if it is not definition.known)
-            if other := next(others, None):
-                found.append(Doubt(definition, other))
-            elif (
-                has_candidates
-                and not definition.is_in_place
-                and self._has_unknown_former_name(definition)
-            ):
-                found.append(Doubt(definition, None))
-        return found
 
     async def _load(self) -> None:
         state, records = self._state, MANAGED_JOBS.of(self._state)
@@ -225,35 +191,38 @@ class JobIdentities:
                 known = KnownJob(state, job_id, record, is_recorded, spec, job, restorable)
                 self._unmatched[job_id] = known
 
-    def _named(self, definition: Definition) -> list[KnownJob]:
-        """Return the unmatched jobs that have or had the definition's name or former name."""
+    def bearers(self, definition: Definition) -> list[KnownJob]:
+        """Return the jobs that have or had the definition's name or former name."""
         found = chain.from_iterable(self._by_name.get(it, ()) for it in sorted(definition.names))
-        return [it for it in dict.fromkeys(found) if it.job_id in self._unmatched]
+        return list(dict.fromkeys(found))
 
-    def _is_leaving(self, known: KnownJob) -> bool:
+    def unmatched_bearers(self, definition: Definition) -> list[KnownJob]:
+        return [it for it in self.bearers(definition) if it.job_id in self._unmatched]
+
+    def is_leaving(self, known: KnownJob) -> bool:
         """Whether this commit removes the job from the source."""
         return self.is_own(known) and known.is_defined and known.job_id in self._unmatched
 
-    def _has_unknown_former_name(self, definition: Definition) -> bool:
+    def has_unknown_former_name(self, definition: Definition) -> bool:
         """Whether it was renamed from a name in a commit that the source has skipped."""
         name = definition.renamed_from
         return bool(name) and name not in self._by_name and self._source.applied is not None
 
     def _by_name_and_work(self, definition: Definition) -> KnownJob | None:
         spec = definition.spec
-        found = [it for it in self._named(definition) if spec and it.has_done(spec)]
+        found = [it for it in self.unmatched_bearers(definition) if spec and it.has_done(spec)]
         if existing := [it for it in found if it.job]:
             return existing[0] if len(existing) == 1 else None
         return found[-1] if found else None  # the one that was deleted last
 
     def _by_name_alone(self, definition: Definition, *, take_over: bool) -> KnownJob | None:
         """Return the job that was edited while it was renamed back, restored or moved."""
-        named = self._named(definition)
+        named = self.unmatched_bearers(definition)
         for name in (definition.renamed_from, definition.name):
             for known in reversed(named):
                 if known.name == name and self.may_continue(known, definition, take_over=take_over):
                     return known
-        leaving = [it for it in named if self._is_leaving(it)]
+        leaving = [it for it in named if self.is_leaving(it)]
         return leaving[0] if len(leaving) == 1 else None
 
     def may_continue(self, known: KnownJob, definition: Definition, *, take_over: bool) -> bool:
@@ -264,53 +233,6 @@ class JobIdentities:
         is_same_team = spec is not None and belongs_to_same_team(self._source, known.spec, spec)
         return is_same_team and self.shares_repository(known)
 
-    def _rivals(self, definition: Definition, suspects: "_Suspects") -> Iterator[KnownJob]:
-        spec, known = definition.spec, definition.known
-        assert spec is not None
-        is_skipped = self._has_unknown_former_name(definition)
-        for it in suspects.by_work.get(work_of(spec), ()):
-            if it.is_defined and not self.is_own(it):  # its source may not have polled yet
-                is_twin = self.shares_repository(it) and it.spec.schedule == spec.schedule
-                if known is None and (is_twin or is_skipped):
-                    yield it
-            elif it.job or known is None or known.job is None:
-                yield it
-        for name in sorted(definition.names):
-            bearers = (it for it in self._by_name.get(name, ()) if it in suspects.jobs)
-            yield from (it for it in bearers if it.has_done(spec))
-        if known is None or known.name != definition.renamed_from:
-            yield from self._weak_rivals(definition, suspects)
-
-    def _weak_rivals(self, definition: Definition, suspects: "_Suspects") -> Iterator[KnownJob]:
-        """Yield the jobs that a rename together with an edit may have turned into the definition."""
-        spec, known = definition.spec, definition.known
-        assert spec is not None
-        for it in self._named(definition):
-            is_near = self.shares_repository(it) or it.name in definition.names
-            if self._is_leaving(it) or (known is None and is_near):
-                yield it
-        if not definition.is_in_place and (outline := _outline(spec)):
-            yield from suspects.leaving_by_outline.get(outline, ())
-        if self._has_unknown_former_name(definition):
-            yield from suspects.leaving
-
-
-class _Suspects:
-    """Indexes the jobs whose work the commit does not keep."""
-
-    def __init__(self, jobs: Sequence[KnownJob]) -> None:
-        self.jobs = set(jobs)
-        self.leaving: list[KnownJob] = []
-        self.by_work: dict[bytes, list[KnownJob]] = defaultdict(list)
-        self.leaving_by_outline: dict[Hashable, list[KnownJob]] = defaultdict(list)
-
-    def add(self, known: KnownJob, works: set[bytes], *, is_leaving: bool) -> None:
-        for work in works:
-            self.by_work[work].append(known)
-        if is_leaving:
-            self.leaving.append(known)
-            self.leaving_by_outline[_outline(known.spec)].append(known)
-
 
 def belongs_to_same_team(source: Source, old: JobSpec, new: JobSpec) -> bool:
     """Whether replacing a job with a definition of the source takes nothing from another team."""
@@ -318,15 +240,3 @@ def belongs_to_same_team(source: Source, old: JobSpec, new: JobSpec) -> bool:
         return False
     is_same_holder = old.user == new.user and old.owner in ("", new.owner)
     return bool(source.spec.tags) or is_same_holder or old.script == new.script
-
-
-def _has_new_work(definition: Definition) -> bool:
-    spec, known = definition.spec, definition.known
-    return spec is not None and not (known is not None and known.has_done(spec))
-
-
-def _outline(spec: JobSpec) -> Hashable:
-    """Return when, where and how a job runs, without its script; None if it runs only on request."""
-    if spec.schedule == ("@manual",) and not spec.after:
-        return None
-    return spec.schedule, spec.after, work_of(replace(spec, script=""))

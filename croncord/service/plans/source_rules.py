@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -25,10 +25,11 @@ from croncord.operations.job_plans import DesiredJobs, Location, Plan
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import with_hidden_upstream
 from croncord.service.auth.visibility import sees
+from croncord.service.lookup import seen_jobs
 from croncord.service.plans.comparison import Comparison, Step
+from croncord.service.plans.source_doubts import Doubt, DoubtFinder
 from croncord.service.plans.source_identity import (
     Definition,
-    Doubt,
     JobIdentities,
     KnownJob,
     belongs_to_same_team,
@@ -36,6 +37,11 @@ from croncord.service.plans.source_identity import (
 from croncord.state.sources.managed_jobs import MANAGED_JOBS, RecordChange
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
+
+_NO_UNDO: Final = (
+    "The deletion cannot be undone until the cluster's upgrade is finished. If the job's file "
+    "returns, it is a new job that is not paused."
+)
 
 
 class SyncOptions(NamedTuple):
@@ -136,12 +142,13 @@ class SourceRules:
         if all(step.name for step in steps):  # a definition without a name could be any job's
             removed = [self._remove(it) async for it in paced(identities.removed())]
             removals = sorted(filter(None, removed), key=lambda step: step.name)
-            if not self._options.allow_deletes:
-                reasons = (
-                    self._deletion_hold(removals, is_empty=not steps),
-                    await self._doubt(valid),
-                )
+            doubts = await self._doubts(valid, comparison)
+            if self._options.allow_deletes:
+                _warn_of_twins(doubts, valid, steps + removals)
+            else:
+                reasons = self._deletion_hold(removals, is_empty=not steps), _ambiguity(doubts)
                 self.held = ", and ".join(filter(None, reasons))
+                _warn_of_doubts(doubts, valid)
             steps += removals
         if self.held:
             comparison.notes.append(
@@ -294,48 +301,29 @@ class SourceRules:
         is_pruned = self._source.spec.prune and not owned.record.is_restored
         if owned.job is None or (job and is_pruned):
             self._update(owned, None)
-            return Step(job.name, "delete", job, location=location) if job else None
+            if job is None:
+                return None
+            warnings = [] if self._state.has(Rule.JOB_IDENTITY) else [_NO_UNDO]
+            return Step(job.name, "delete", job, location=location, warnings=warnings)
         if owned.record.is_orphaned:
             return None
         self._update(owned, replace(owned.record, is_orphaned=True))
         return Step(job.name if job else owned.spec.name, "orphan", job, location=location)
 
-    async def _doubt(self, steps: Mapping[Definition, Step]) -> str:
-        """Warn of each definition that may be another job, and return the reason for the hold."""
+    async def _doubts(
+        self, steps: Mapping[Definition, Step], comparison: Comparison
+    ) -> list[Doubt]:
         # A takeover names its job.
         unsure = [
             it for it, step in steps.items() if not step.errors and (it.known or not step.old)
         ]
-        doubts = await self._identities.doubts(unsure)
-        for doubt in doubts:
-            warning = f"This job {self._suspicion(doubt)}. {self._remedy(doubt)}"
-            steps[doubt.definition].warnings.append(warning)
-        if not doubts:
-            return ""
-        more = f" ({len(doubts):,} jobs are ambiguous)" if doubts[1:] else ""
-        return f"job {doubts[0].definition.name!r} {self._suspicion(doubts[0])}{more}"
-
-    def _suspicion(self, doubt: Doubt) -> str:
-        definition, other = doubt
-        if other is None:
-            return f"is renamed from {definition.renamed_from[:128]!r}, a name that no job has had"
-        job = "the deleted job" if other.job is None else "job"
-        if self._identities.is_own(other):
-            return f"may be {job} {other.name!r} under another name"
-        return f"may be {job} {other.name!r} of source {other.record.source}"
-
-    def _remedy(self, doubt: Doubt) -> str:
-        definition, other = doubt
-        if other is None:
-            return "Set renamed_from to the job's name in the cluster, or remove it for a new job."
-        if definition.known is not None and definition.known.job is not None:
-            return (
-                "If so, use two commits: first rename or remove the job that has this name now, "
-                "and then rename the other one with renamed_from."
-            )
-        if other.name in definition.names:
-            return f"If so, an admin can continue it with {self._sync_command('--take-over')}."
-        return f"If so, set renamed_from to {other.name!r} to keep its ID, run history and pause."
+        unmanaged = (
+            job
+            for job in seen_jobs(self._state, self.caller)
+            if job.id not in MANAGED_JOBS.of(self._state) and not comparison.mentions(job)
+        )
+        finder = DoubtFinder(self._identities, self._sync_command("--take-over"))
+        return await finder.find(unsure, unmanaged)
 
     def _deletion_hold(self, removals: Sequence[Step], *, is_empty: bool) -> str:
         if not removals:
@@ -357,6 +345,34 @@ class SourceRules:
 
     def _sync_command(self, *options: str) -> str:
         return f"`croncord source sync {' '.join((self._source.name, *options))}`"
+
+
+def _ambiguity(doubts: Sequence[Doubt]) -> str:
+    if not doubts:
+        return ""
+    first = doubts[0]
+    more = f" ({len(doubts):,} jobs are ambiguous)" if doubts[1:] else ""
+    return f"job {first.definition.name!r} {first.suspicion}{more}. {first.remedy}"
+
+
+def _warn_of_doubts(doubts: Sequence[Doubt], steps: Mapping[Definition, Step]) -> None:
+    for it in doubts:
+        steps[it.definition].warnings.append(
+            f"This job {it.suspicion}. {it.remedy}. If you confirm the commit instead, it does "
+            "not get the other job's pause, and both run unless the other one is deleted."
+        )
+
+
+def _warn_of_twins(
+    doubts: Sequence[Doubt], steps: Mapping[Definition, Step], all_steps: Sequence[Step]
+) -> None:
+    """After a confirmation, say which jobs now do the same work."""
+    replaced = {it.job_id for it in all_steps if it.change in ("delete", "update")}
+    for it in doubts:
+        if it.twin is not None and it.twin.id not in replaced:
+            steps[it.definition].warnings.append(
+                f"Job {it.twin.name!r} does the same work. Delete it if only one should run."
+            )
 
 
 def _is_paused(step: Step, job: Job, in_file: JobSpec, before: ManagedJob | None) -> bool:

@@ -124,6 +124,21 @@ async def test_repeated_requests_do_not_undo_later_changes(do, state, chain):
     assert len(state.jobs) == 0
 
 
+async def test_restore_succeeds_if_another_one_ends_during_its_checks(
+    do, state, chain, monkeypatch
+):
+    ids, save = list(state.jobs), restoring.JobDraft.save
+    await do("delete", *chain)
+
+    async def overtaken(draft, *arguments):
+        monkeypatch.undo()
+        await do("restore", *ids)
+        await save(draft, *arguments)
+
+    monkeypatch.setattr(restoring.JobDraft, "save", overtaken)
+    assert len((await do("restore", *ids))["items"]) == len(ids)
+
+
 async def test_concurrent_restores_both_succeed(do, state, chain):
     ids = list(state.jobs)
     await do("delete", *chain)
@@ -228,3 +243,21 @@ async def test_expiry_follows_the_retention_clock(backend, do, monkeypatch, days
     monkeypatch.setattr(backend.clock, "now", lambda: now + timedelta(days=days))
     await ExpiredJobPurger(backend.services).run_once()
     assert len(backend.replica.state.deleted_jobs) == left
+
+
+async def test_job_is_not_silently_attached_to_a_new_job_with_its_upstream_name(backend, do, chain):
+    await do("delete", *chain)
+    await backend.job("e", tags=["team-b"])
+    assert "--as NAME" in str(await do("restore", "d", status=409))
+    await do("purge", "e", status=204)
+    (restored,) = (await do("restore", "d"))["items"]
+    assert restored["warnings"] == ["The upstream job 'e' is now another job of that name."]
+
+
+async def test_team_cannot_purge_a_job_that_it_cannot_restore(api, backend, do):
+    team, fields = "team", {"name": "team", "grants": [{"role": "operator", "tags": ["team-a"]}]}
+    api.tokens[team] = (await backend.services.users.create_token(ADMIN, fields)).token
+    await backend.job("root", tags=["team-a"], user="root")
+    await do("delete", "root", role=team)
+    for action in ("restore", "purge"):
+        assert f"Ask an admin to {action}" in str(await do(action, "root", role=team, status=403))

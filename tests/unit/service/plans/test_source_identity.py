@@ -85,8 +85,8 @@ async def test_revert_renames_the_dependencies_of_other_jobs(backend, shop):
 )
 async def test_possible_rename_is_held_until_it_is_declared_or_confirmed(backend, shop, definition):
     planned = await shop.plan(definition, KEEP, manual=True)
-    assert planned.held == "job 'c' may be job 'a' under another name"
-    assert any("set renamed_from to 'a'" in it for it in planned.plan.items[0].warnings)
+    assert planned.held.startswith("job 'c' may be job 'a' under another name. If so, set renamed_")
+    assert "set renamed_from to 'a'" in planned.plan.items[0].warnings[-1]
     assert not (await shop.plan(definition, KEEP, allow_deletes=True)).held
     await shop.sync(definition | {"renamed_from": "a"}, KEEP)
     assert paused_jobs(backend) == {"c": shop.job_id}
@@ -105,7 +105,7 @@ async def test_reused_name_is_a_new_job_and_its_rollback_is_held(backend, shop):
     await shop.sync(B, KEEP)
     await shop.sync(B, job("a", **EDITED), KEEP)
     assert paused_jobs(backend) == {"a": False, "b": shop.job_id}
-    assert (await shop.plan(A, KEEP)).held == "job 'a' may be job 'b' under another name"
+    assert (await shop.plan(A, KEEP)).held.startswith("job 'a' may be job 'b' under another name")
 
 
 async def test_left_over_renamed_from_never_takes_the_new_job_of_that_name(backend, shop):
@@ -113,6 +113,36 @@ async def test_left_over_renamed_from_never_takes_the_new_job_of_that_name(backe
     for commit in ([B], [B, other], [other], [B]):
         await shop.sync(*commit, KEEP)
     assert paused_jobs(backend)["b"] == shop.job_id
+
+
+async def test_new_job_may_have_an_old_script_of_a_job_that_stays(shop):
+    await shop.sync(A | EDITED, KEEP)
+    await shop.sync(A | {"script": "echo again\n"}, A | {"name": "c"}, KEEP)
+
+
+async def test_copy_of_a_hand_made_job_is_held_and_a_confirmation_warns(backend):
+    created = await backend.job(**A)
+    shop, copy = await SampleSource.add(backend), A | {"name": "b"}
+    assert (await shop.plan(copy)).held.startswith("job 'b' may be job 'a', which no source")
+    (item,) = (await shop.plan(copy, allow_deletes=True)).plan.items
+    assert item.warnings == ["Job 'a' does the same work. Delete it if only one should run."]
+    await shop.sync(B, manual=True)
+    assert [(it.id, it.name) for it in backend.replica.state.jobs.values()] == [(created.id, "b")]
+
+
+async def test_pruning_during_an_upgrade_warns_that_it_is_final(backend):
+    shop = await SampleSource.add(backend, prune=True)
+    await shop.sync(A, KEEP)
+    backend.replica.state.level = 4
+    assert "cannot be undone" in (await shop.plan(KEEP)).plan.items[-1].warnings[0]
+
+
+async def test_pause_action_outlasts_the_pause_in_the_file(backend):
+    shop = await SampleSource.add(backend)
+    await shop.sync(A | {"paused": True})
+    paused = await backend.services.jobs.pause(ADMIN, "a")
+    await shop.sync(A)
+    assert paused_jobs(backend) == {"a": paused.id}
 
 
 async def test_swapped_names_are_held(shop):
@@ -137,14 +167,14 @@ async def test_copy_of_a_rolled_back_version_in_another_source_is_held(backend, 
         await shop.sync(definition, KEEP)
     other = await SampleSource.add(backend, "other")
     planned = await other.plan(A | EDITED | {"name": "c"})
-    assert planned.held == "job 'c' may be job 'a' of source shop"
+    assert planned.held.startswith("job 'c' may be job 'a' of source shop")
 
 
 async def test_unknown_former_name_is_held_while_the_repository_has_other_jobs(backend, shop):
     other = await SampleSource.add(backend, "other")
     await other.sync(job("c", renamed_from="left-over"))
     planned = await other.plan(job("c"), job("e", renamed_from="d"))
-    assert planned.held == "job 'e' is renamed from 'd', a name that no job has had"
+    assert planned.held.startswith("job 'e' is renamed from 'd', a name that no job has had")
 
 
 async def test_sources_that_swap_jobs_need_one_takeover(backend, shop):
