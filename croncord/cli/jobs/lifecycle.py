@@ -7,7 +7,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk
 from croncord.cli.jobs.edit import print_saved
-from croncord.cli.jobs.selection import selected_jobs
+from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
@@ -44,8 +44,15 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
         return done
 
     jobs = await selected_jobs(client, args)
-    items = [Item(job, "unchanged") if job["paused"] == pauses else Item(job) for job in jobs]
+    items = [
+        Item(job) if _needs_request(job, pauses=pauses) else Item(job, "unchanged") for job in jobs
+    ]
     for item in items:
         if active := item.job["running"]:
             item.detail = f"has {fmt.plural(active, 'running or held run')}"
     return await run_bulk(args, items, perform, confirm="never")
+
+
+def _needs_request(job: Job, *, pauses: bool) -> bool:
+    # A source may have paused the job, and would end that pause with its next commit.
+    return bool(job["paused"] != pauses or (pauses and job.get("managed_by")))

@@ -48,3 +48,11 @@ def test_source_and_drift_are_shown_but_not_exported(croncord):
     assert "source:shop, commit c2" in croncord("job", "versions", "a")[1]
     status, exported, _ = croncord("job", "export")
     assert (status, "shop" in exported) == (0, False)
+
+
+def test_bulk_pause_outlasts_the_pause_in_a_file(croncord, node):
+    source = node.do(SampleSource.add(node.backend, "held"))
+    node.do(source.sync(job("frozen", paused=True, tags=["x"])))
+    croncord("job", "pause", "--with-tag", "x")
+    node.do(source.sync(job("frozen", tags=["x"])))
+    assert node.backend.replica.state.job_named("frozen").spec.paused
