@@ -1,11 +1,10 @@
 """What deleting, restoring and purging share: rejections by job, and committing in parts."""
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from croncord.domain.model import Job
 from croncord.errors import Conflict, CronCordError, Forbidden, VersionChanged
-from croncord.operations.job_plans import CHANGE_BYTES_MAX, CHANGES_MAX
 from croncord.service.idempotency import handling_repetition
 
 T = TypeVar("T")
@@ -33,20 +32,6 @@ def require_none(rejections: Sequence[Rejection], *, is_single: bool) -> None:
         if all(isinstance(it.error, kind) for it in rejections):
             raise kind("; ".join(messages), hint=hint)
     raise Conflict("; ".join(messages), hint=hint)
-
-
-def in_parts(items: Iterable[T], sizes: Iterable[int] | None = None) -> list[list[T]]:
-    """Split the items, which have these sizes in bytes, into parts that fit one atomic change."""
-    parts: list[list[T]] = []
-    remaining, used = iter(sizes or ()), 0
-    for item in items:
-        size = next(remaining, 0)
-        if not parts or len(parts[-1]) == CHANGES_MAX or used + size > CHANGE_BYTES_MAX:
-            parts.append([])
-            used = 0
-        parts[-1].append(item)
-        used += size
-    return parts
 
 
 async def commit_parts(

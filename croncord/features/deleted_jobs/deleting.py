@@ -12,13 +12,13 @@ from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.model import Job
 from croncord.errors import VersionChanged
 from croncord.features.deleted_jobs import operations as ops
-from croncord.features.deleted_jobs.changes import Rejection, commit_parts, in_parts, require_none
+from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
 from croncord.service import Caller, Services
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.saving import delete_job
 from croncord.service.lookup import DeletedJobs, find_job
-from croncord.service.plans.commit import Delete, commit_changes
+from croncord.service.plans.commit import Delete, commit_changes, in_parts
 from croncord.state.jobs import DeleteJob
 from croncord.state.plans.batch import ApplyJobs
 from croncord.state.state import ClusterState

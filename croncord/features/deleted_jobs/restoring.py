@@ -13,14 +13,14 @@ from croncord.domain.jobs.validation import composed, read_job_fields
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.features.deleted_jobs import operations as ops
-from croncord.features.deleted_jobs.changes import Rejection, commit_parts, in_parts, require_none
+from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
 from croncord.service import Caller, Services
 from croncord.service.auth.visibility import sees, sees_tags
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.saving import restorable_spec
 from croncord.service.lookup import DeletedJobs, find_job
-from croncord.service.plans.commit import Save, commit_changes
+from croncord.service.plans.commit import Save, commit_changes, definition_bytes, in_parts
 from croncord.service.state_client import NameTaken
 from croncord.state.plans.batch import ApplyJobs, JobBatch
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
@@ -112,7 +112,7 @@ class Restorer:
                     raise
 
         replaced = {it.job_id: _replaced_upstream(cluster.state, it.job_id) for it in plan.saves}
-        sizes = [len(msgspec.msgpack.encode(it.spec)) async for it in paced(plan.saves)]
+        sizes = [definition_bytes(it.spec) async for it in paced(plan.saves)]
         await commit_parts(in_parts(plan.saves, sizes), restore_all, "restored")
         state = cluster.state
         restored = filter(None, (state.jobs.get(it.job_id) for it in plan.saves))

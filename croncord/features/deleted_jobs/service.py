@@ -6,7 +6,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.deleted_job import DeletedJob
 from croncord.errors import Conflict, Forbidden
 from croncord.features.deleted_jobs import operations as ops
-from croncord.features.deleted_jobs.changes import Rejection, commit_parts, in_parts, require_none
+from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
 from croncord.features.deleted_jobs.deleting import Deleter
 from croncord.features.deleted_jobs.restoring import Restorer
 from croncord.service import Caller, Services
@@ -18,6 +18,7 @@ from croncord.service.jobs.service import has_words
 from croncord.service.jobs.views import job_definition
 from croncord.service.lookup import DeletedJobs
 from croncord.service.paging import page
+from croncord.service.plans.commit import in_parts
 from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc

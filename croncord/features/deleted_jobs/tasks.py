@@ -5,8 +5,8 @@ import logging
 from croncord.clock import to_milliseconds
 from croncord.config.settings import Settings
 from croncord.errors import CronCordError
-from croncord.features.deleted_jobs.changes import in_parts
 from croncord.service import Services
+from croncord.service.plans.commit import in_parts
 from croncord.service.supervisor import Tasks
 from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.leader_task import LeaderTask

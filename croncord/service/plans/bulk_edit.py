@@ -1,6 +1,6 @@
 """Bulk edit: changes to the fields of many jobs, planned and committed like any other plan."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -35,7 +35,7 @@ from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job
 from croncord.service.patterns import PatternChecker
 from croncord.service.plans.bulk_patch import check_request, edited_fields
-from croncord.service.plans.commit import definition_bytes
+from croncord.service.plans.commit import definition_bytes, in_parts
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.service import PlanService
 from croncord.service.state_client import StateClient
@@ -91,9 +91,7 @@ class BulkEditService:
     async def _split(self, steps: Sequence[Step]) -> tuple[list[list[Step]], list[str]]:
         """Return the steps of each command, and a note if there are several commands."""
         if self._state_client.state.has(Rule.ATOMIC_PLANS):
-            parts = [
-                *_within_limits([(it, definition_bytes(_spec(it))) async for it in paced(steps)])
-            ]
+            parts = in_parts(steps, [definition_bytes(_spec(it)) async for it in paced(steps)])
             how = (
                 f"in {len(parts)} parts, because one change is limited to {CHANGES_MAX:,} jobs and "
                 f"{CHANGE_BYTES_MAX // 2**20} MiB"
@@ -189,19 +187,6 @@ async def _add_steps(body: ops.BulkEditBody, steps: list[Step], comparison: Comp
 def _spec(step: Step) -> JobSpec:
     assert step.spec is not None
     return step.spec
-
-
-def _within_limits(sized: Sequence[tuple[Step, int]]) -> Iterator[list[Step]]:
-    part: list[Step] = []
-    total = 0
-    for step, size in sized:
-        if len(part) == CHANGES_MAX or (part and total + size > CHANGE_BYTES_MAX):
-            yield part
-            part, total = [], 0
-        part.append(step)
-        total += size
-    if part:
-        yield part
 
 
 def _result(step: Step, item: PlannedChange | None) -> ops.EditedJob:

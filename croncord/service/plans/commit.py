@@ -4,11 +4,11 @@ The changes apply in the given order, each under the rules of saving or deleting
 that a `JobDraft` accepts can be committed. Each job can appear once.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ from croncord.state.plans.batch import ApplyJobs, JobBatch
 from croncord.state.plans.draft import Step
 from croncord.state.state import ClusterState
 
+T = TypeVar("T")
 _ATTEMPTS: Final = 3
 _SCHEDULER_WAIT_SECONDS: Final = 15.0
 _POLL_SECONDS: Final = 0.05
@@ -108,6 +109,20 @@ def require_within_limits(changes: Sequence[Change]) -> None:
 
 def definition_bytes(spec: JobSpec) -> int:
     return len(msgspec.msgpack.encode(spec))
+
+
+def in_parts(items: Iterable[T], sizes: Iterable[int] | None = None) -> list[list[T]]:
+    """Split the items, which have these sizes in bytes, into parts that fit one atomic change."""
+    parts: list[list[T]] = []
+    remaining, used = iter(sizes or ()), 0
+    for item in items:
+        size = next(remaining, 0)
+        if not parts or len(parts[-1]) == CHANGES_MAX or used + size > CHANGE_BYTES_MAX:
+            parts.append([])
+            used = 0
+        parts[-1].append(item)
+        used += size
+    return parts
 
 
 class _Attempt:

@@ -9,7 +9,7 @@ import pytest
 
 from croncord.client.http import Transport
 from croncord.errors import Conflict, Unsupported
-from croncord.features.deleted_jobs import changes, deleting
+from croncord.features.deleted_jobs import deleting
 from croncord.features.deleted_jobs.operations import DELETE_JOBS
 from tests.support.backend.services import ADMIN
 
@@ -131,7 +131,7 @@ def test_an_interrupted_deletion_reports_each_job(croncord, node, monkeypatch):
             raise Conflict("a job was edited")
         await commit(*arguments)
 
-    monkeypatch.setattr(changes, "CHANGES_MAX", 1)
+    monkeypatch.setattr("croncord.service.plans.commit.CHANGES_MAX", 1)
     monkeypatch.setattr(deleting, "commit_changes", commit_once)
     status, out, _ = croncord("job", "delete", "--with-tag", "old", "--yes", "--json")
     results = {it["result"]: it["job"] for it in json.loads(out)}

@@ -7,9 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from croncord.errors import NoLeader
-from croncord.features.deleted_jobs import changes, deleting, restoring
+from croncord.features.deleted_jobs import deleting, restoring
 from croncord.features.deleted_jobs.tasks import ExpiredJobPurger
 from croncord.features.secrets.operations import SecretDefinition, SecretDeletion
+from croncord.operations.job_plans import CHANGE_BYTES_MAX
+from croncord.service.plans.commit import in_parts
 from croncord.state.tables import deleted_table
 from tests.support.backend.services import ADMIN
 from tests.support.web.access_table import TEAM_OPERATOR
@@ -61,7 +63,7 @@ def definitions(state):
 async def test_workflow_is_deleted_and_restored_in_any_order(
     api, do, state, chain, team, monkeypatch, limit
 ):
-    monkeypatch.setattr(changes, "CHANGES_MAX", limit)
+    monkeypatch.setattr("croncord.service.plans.commit.CHANGES_MAX", limit)
     before = definitions(state)
     result = await do("delete", *chain, role=team)
     assert (len(state.jobs), result["restorable"]) == (0, 5)
@@ -72,8 +74,8 @@ async def test_workflow_is_deleted_and_restored_in_any_order(
 
 
 def test_parts_respect_the_size_limit():
-    half = changes.CHANGE_BYTES_MAX // 2
-    assert changes.in_parts("abcd", [half, half, 1, half]) == [["a", "b"], ["c", "d"]]
+    half = CHANGE_BYTES_MAX // 2
+    assert in_parts("abcd", [half, half, 1, half]) == [["a", "b"], ["c", "d"]]
 
 
 async def test_one_rejected_job_prevents_the_whole_deletion(do, state, chain):
@@ -97,7 +99,7 @@ async def test_bulk_deletion_kills_runs_only_on_request(backend, do, state):
 
 
 async def test_interrupted_restore_says_so_and_continues(do, state, chain, monkeypatch):
-    monkeypatch.setattr(changes, "CHANGES_MAX", 2)
+    monkeypatch.setattr("croncord.service.plans.commit.CHANGES_MAX", 2)
     before, commit = definitions(state), restoring.commit_changes
     await do("delete", *chain)
 

@@ -174,7 +174,7 @@ async def test_failure_between_parts_reports_what_was_saved(backend, monkeypatch
     async def fail():
         raise OutcomeUnknown("no confirmation")
 
-    monkeypatch.setattr("croncord.service.plans.bulk_edit.CHANGES_MAX", 1)
+    monkeypatch.setattr("croncord.service.plans.commit.CHANGES_MAX", 1)
     intercept(backend, fail, before=2)
     assert results(await edit(backend, patch=OWNER)) == ["updated", "unknown", "planned"]
     assert values(backend, "owner") == ["ops", "", ""]
