@@ -77,7 +77,6 @@ class Comparison:
         self.steps: list[Step] = []
         """One for each definition, in their order, and then the deletions."""
         self.notes: list[str] = []
-        self.is_commit = False
         self.errors: list[PlanError] = []
         """Those that concern no single job."""
         self._error_count = 0
@@ -86,9 +85,8 @@ class Comparison:
         self._renamed: dict[str, Step] = {}
         """By the value of `renamed_from`."""
 
-    async def add(self, desired: DesiredJobs, *, is_commit: bool = False) -> None:
+    async def add(self, desired: DesiredJobs) -> None:
         """Add the steps. The definitions of a source's commit keep `paused` as in their files."""
-        self.is_commit = is_commit
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
             self.steps.append(self._match(fields.get("name"), location))
@@ -96,7 +94,7 @@ class Comparison:
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
             await self._parse(step, fields)
-            if not is_commit:
+            if not self.caller.source_name:
                 self._decide_pause(step, fields, keep_paused=desired.keep_paused)
             if step.spec and step.old and self.is_unchanged(step.spec, step.old):
                 step.change = "unchanged"

@@ -31,7 +31,7 @@ class PlanReport:
 
     async def build(self) -> Plan:
         steps = self._comparison.steps
-        if not self._comparison.is_commit:  # a source holds the commit instead
+        if not self._comparison.caller.source_name:  # a source holds the commit instead
             await self._warn_of_likely_renames()
         errors = [*self._comparison.errors, *(error for step in steps for error in step.errors)]
         # Placeholders of rejected jobs would cause false warnings about workflows.

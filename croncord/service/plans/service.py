@@ -124,7 +124,7 @@ class PlanService:
         _check_counts(desired)
         rules = SourceRules(await self._state_client.read(), source, commit, options)
         planned = await self.prepare(
-            rules.caller, await rules.read(desired), brief=brief, rules=rules.apply, is_commit=True
+            rules.caller, await rules.read(desired), brief=brief, rules=rules.apply
         )
         return SourcePlan(planned.plan, planned.changes, rules.records, rules.held, planned.steps)
 
@@ -135,7 +135,6 @@ class PlanService:
         *,
         brief: bool = False,
         rules: Rules | None = None,
-        is_commit: bool = False,
     ) -> Planned:
         """Plan and check the edits of a caller. `brief` omits script diffs and scheduled runs."""
         caller.require_some_job("edit")
@@ -146,7 +145,7 @@ class PlanService:
             comparison = Comparison(state, self._patterns, caller)
             if client.leader() is None:
                 comparison.notes.append("The cluster has no leader, so this plan may be outdated.")
-            await comparison.add(desired, is_commit=is_commit)
+            await comparison.add(desired)
             if rules is not None:
                 await rules(comparison)
             draft = JobDraft(client, self._patterns, caller)

@@ -186,17 +186,16 @@ class SourceRules:
                 raise self._managed_elsewhere(known)
             identities.match(definition, known)
         if known is not None:
-            self._continue(step, spec, known)
+            self._continue(step, known)
         return known
 
-    def _continue(self, step: Step, spec: JobSpec, known: KnownJob) -> None:
+    def _continue(self, step: Step, known: KnownJob) -> None:
         """Make the step an edit, an adoption or a restore of the job."""
         step.warnings = []
         if not self._identities.is_own(known):
             is_released = self._options.take_over or not known.is_defined
             if not (is_released and self._state.has(Rule.JOB_IDENTITY)):
                 raise self._managed_elsewhere(known)
-            self.caller.require_define(spec)  # the planner does not check an unchanged job
             step.warnings.append(f"The job moves here from source {known.record.source}.")
         if known.deleted is not None:
             step.new_id = known.job_id
@@ -242,7 +241,7 @@ class SourceRules:
                 managed_message(job.name, other.source, other.file),
                 hint="Choose another name, or delete that job first.",
             )
-        self.caller.require_define(spec)  # the planner does not check an unchanged job
+        self.caller.require_define(spec)  # a takeover would not help, so do not suggest it
         if belongs_to_same_team(self._source, job.spec, spec):
             is_allowed, detail, command = self._options.manual, "", self._sync_command()
         else:
