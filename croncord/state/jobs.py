@@ -1,14 +1,14 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Saving, pausing and deleting jobs."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated, Never
 
 import msgspec
 
 from croncord.domain.deleted_job import DeletedJob
-from croncord.domain.feature_level import Rule, reworded, since
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.after_end import after_end_delay, is_replaced_by_edit
 from croncord.domain.model import (
     Instant,
@@ -16,7 +16,6 @@ from croncord.domain.model import (
     JobRights,
     JobSpec,
     ScheduleState,
-    join_names,
     timing,
 )
 from croncord.domain.runs.lifecycle import Reason
@@ -49,6 +48,12 @@ from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import forget_results
 from croncord.state.waiting.used_files import prune_used_files
 from croncord.state.workflows.dependents import circle
+from croncord.state.workflows.downstream_jobs import (
+    downstream_clause,
+    rename_in_downstream,
+    resume_downstream,
+    suspend_downstream,
+)
 
 _AUDITED_VALUES = frozenset(
     {
@@ -171,10 +176,10 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             unassign_refused(state, state.runs_of_job(job.id))
         if old is not None and old.name != job.name:
             track_name(state, old, job)
-            _rename_in_dependents(state, old.name, job.name, self)
+            rename_in_downstream(state, old.name, job.name, self)
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
-            _suspend(state, job, downstream.difference(self.keeps_downstream))
+            suspend_downstream(state, job, downstream.difference(self.keeps_downstream))
         rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
         return Outcome(job, rows=(*rows, *update_held_runs(state, job, was_held, self)))
 
@@ -209,7 +214,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         track_name(state, earlier, job)
         track_restore(state, deleted, job, self)
         bring_back(state, job, self.at)
-        _resume_downstream(state, deleted, job)
+        resume_downstream(state, deleted, job)
         reset_alerts(state, job, None, self.at)
         return update_next_due(state, state.jobs[job.id], self.at)
 
@@ -295,54 +300,6 @@ def _stricter_rights(earlier: Job, command: PutJob) -> JobRights:
     )
 
 
-def _resume_downstream(state: ClusterState, deleted: DeletedJob, job: Job) -> None:
-    """End the suspensions that the deletion caused, where both jobs still belong to the same teams."""
-    if (job.name, job.spec.tags) != (deleted.job.name, deleted.job.spec.tags):
-        return
-    for link in deleted.suspended:
-        downstream = state.jobs.get(link.id)
-        if downstream is not None and link.has_same_access(downstream):
-            state.put_job(_with_suspended(downstream, {*downstream.rights.suspended} - {job.name}))
-
-
-def _suspend(state: ClusterState, upstream: Job, job_ids: Collection[str]) -> list[Job]:
-    """Suspend the dependency of these jobs on the upstream job. Return those that had one."""
-    jobs = [job for job in state.downstream_jobs(upstream.name) if job.id in job_ids]
-    for job in jobs:
-        state.put_job(_with_suspended(job, {*job.rights.suspended, upstream.name}))
-    return jobs
-
-
-def _with_suspended(job: Job, names: Collection[str]) -> Job:
-    rights = msgspec.structs.replace(job.rights, suspended=tuple(sorted(names)))
-    return msgspec.structs.replace(job, rights=rights)
-
-
-def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJob) -> None:
-    """Save a new version of each job that depends on a renamed job."""
-    for job in state.downstream_jobs(old, with_suspended=True):
-        after = tuple(
-            msgspec.structs.replace(entry, job=new) if entry.job == old else entry
-            for entry in job.spec.after
-        )
-        wait_for = tuple(
-            msgspec.structs.replace(it, job=new) if it.job == old else it
-            for it in job.spec.wait_for
-        )
-        changed = msgspec.structs.replace(
-            _with_suspended(job, {new if name == old else name for name in job.rights.suspended}),
-            spec=msgspec.structs.replace(
-                job.spec.with_item_source([old], new), after=after, wait_for=wait_for
-            ),
-            version=job.version + 1,
-            updated_at=command.at,
-            updated_by=command.by,
-        )
-        state.put_job(changed)
-        state.put_version(changed)
-        track_edit(state, job, changed.spec, command, "an upstream job was renamed")
-
-
 def is_due(job: Job, at: datetime) -> bool:
     """Whether the scheduler has yet to process a run that was due by that time."""
     return job.next_due is not None and job.next_due <= at
@@ -398,7 +355,7 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
         old is not None
         and is_renamed
         and not state.has(Rule.RENAME_UPSTREAM_JOBS)
-        and (jobs := _dependents(state, old))
+        and (jobs := downstream_clause(state, old))
     ):
         return refuse("conflict", f"{jobs}; change them before its name")
     return None
@@ -432,17 +389,6 @@ def secret_reference_error(state: ClusterState, spec: JobSpec) -> str:
         if not secret.is_for(spec.tags):
             return f"{name} is only for jobs with the tags {', '.join(secret.tags)}"
     return ""
-
-
-def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()) -> str:
-    """Return a clause that names the job's downstream jobs; empty if it has none."""
-    names = [each.name for each in state.downstream_jobs(job.name) if each.id not in ignored_ids]
-    if not names:
-        return ""
-    s = "s" if len(names) == 1 else ""
-    verb = reworded(state.level, f"depend{s} on", before=f"run{s} after")
-    noun = reworded(state.level, "job " if len(names) == 1 else "jobs ", before="")
-    return f"{noun}{join_names(names)} {verb} {job.name!r}"
 
 
 def was_saved_paused(state: ClusterState, job: Job) -> bool:
@@ -513,7 +459,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
         if refusal := refuse_managed(state, job, None, self.by, self.override):
             return refusal
         suspends = frozenset(self.suspends)
-        if jobs := _dependents(state, job, suspends):
+        if jobs := downstream_clause(state, job, suspends):
             return refuse(
                 "conflict",
                 f"{jobs}; edit or delete the downstream jobs first",
@@ -549,7 +495,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
                 if may_still_run(state, run.id) is not None:
                     rows.append(msgspec.structs.replace(run, kill=kill))
                     state.close_run(rows[-1])
-        suspended = _suspend(state, job, frozenset(self.suspends))
+        suspended = suspend_downstream(state, job, frozenset(self.suspends))
         last = state.jobs[job.id]  # skipping a run can set `next_due`
         if state.has(Rule.JOB_IDENTITY):
             keep_deleted(state, last, suspended, self, self.deletion)
