@@ -329,7 +329,15 @@ class SourceRules:
             return ""
         if is_empty:
             return "no job is left in the source's path"
-        count = sum(step.change == "delete" for step in removals)
+        deleted = [step.old for step in removals if step.change == "delete" and step.old]
+        # Git can bring back the definition, but not these.
+        lost = (it for it in deleted if it.spec.paused or it.id in self._state.addresses)
+        if not self._state.has(Rule.JOB_IDENTITY) and (job := next(lost, None)):
+            return (
+                f"job {job.name!r} would lose its pause or webhooks permanently: the cluster keeps "
+                "deleted jobs only after its upgrade is finished"
+            )
+        count = len(deleted)
         limit, noun = self._source.spec.prune_limit, "job" if count == 1 else "jobs"
         if count <= limit:
             return ""
