@@ -6,6 +6,7 @@ import pytest
 from msgspec import inspect
 
 from croncord.cli.jobs.options import add_field_options
+from croncord.domain.jobs.field_groups import GROUPS
 from croncord.domain.jobs.field_table import FIELDS, Kind, unusual
 from croncord.domain.model import JobSpec
 from croncord.service.jobs.views import spec_json
@@ -48,3 +49,7 @@ def test_every_field_can_be_set_on_the_command_line():
 def test_what_is_not_as_usual_is_told_by_its_title():
     job = spec_json(JobSpec(name="a", script="true", nice=5, umask="077"))
     assert unusual(job, but=("name", "script", "schedule", "umask")) == [("Nice", 5)]
+
+
+def test_every_field_is_in_one_group():
+    assert sorted(field for group in GROUPS for field in group.fields) == sorted(FIELDS)
