@@ -93,7 +93,7 @@ pages: $(VENV)/.tested browser-tools
 bench: $(VENV)/.measured  ## every figure in its short form
 	$(BIN)/python benchmarks/all.py
 
-bench-long: $(VENV)/.measured  ## the figures of docs/performance.md: an hour and a half
+bench-long: $(VENV)/.measured  ## the figures of docs/operate/performance.md: an hour and a half
 	$(BIN)/python benchmarks/all.py --long
 
 lint: $(VENV)/.tested  ## style only

@@ -1,4 +1,4 @@
-"""Every figure of docs/performance.md, one program after another.
+"""Every figure of docs/operate/performance.md, one program after another.
 
     python benchmarks/all.py [--long]
 

@@ -1,4 +1,4 @@
-# A three-node cluster on one host; see docs/containers.md. Build the image from the Containerfile, then run in this directory:
+# A three-node cluster on one host; see docs/operate/container-image.md. Build the image from the Containerfile, then run in this directory:
 #   [ -e cluster.secret ] || (umask 077; head -c 32 /dev/urandom | base64 > cluster.secret)
 #   docker compose up --detach
 #   until docker compose exec n1 croncord setup-link; do sleep 2; done

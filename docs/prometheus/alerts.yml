@@ -1,4 +1,4 @@
-# Example alert rules for CronCord. Copy the rules that you need. See docs/monitoring.md.
+# Example alert rules for CronCord. Copy the rules that you need. See docs/operate/monitoring.md.
 #
 # Every node reports the same cluster-wide metrics, so the expressions either take the maximum per
 # cluster or use only the leader's value. The `job` label is the Prometheus scrape job (one per

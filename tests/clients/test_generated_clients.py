@@ -1,4 +1,4 @@
-"""The generators that docs/api.md names, with the OpenAPI document of a real node."""
+"""The generators that docs/reference/api.md names, with the OpenAPI document of a real node."""
 
 import json
 import os

@@ -87,7 +87,7 @@ def results(ansible, tmp_path):
 
 
 def test_the_playbook_of_the_manual_changes_nothing_on_its_second_run(node, ansible, tmp_path):
-    page = (ROOT / "docs/ansible-jobs.md").read_text()
+    page = (ROOT / "docs/automate/ansible.md").read_text()
     playbook, commands = re.findall(r"```\w*\n(.*?)```", page, re.DOTALL)
     preview, apply = commands.splitlines()
     (tmp_path / "jobs.yml").write_text(playbook)

@@ -1,4 +1,4 @@
-"""The shell recipes of docs/heartbeats.md, run as written against real nodes."""
+"""The shell recipes of docs/automate/heartbeats.md, run as written against real nodes."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 
-GUIDE = (ROOT / "docs/heartbeats.md").read_text()
+GUIDE = (ROOT / "docs/automate/heartbeats.md").read_text()
 (SETUP,) = re.findall(r"^```\n(echo .*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 ONE_LINE, WRAPPER = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 

@@ -66,4 +66,6 @@ def test_the_curl_examples_work_after_each_setup_in_the_readme(fleet, tmp_path, 
         return json.loads(subprocess.check_output(["sh", "-ec", script]))
 
     assert run(blocks("../README.md", "Your first job")[1])["name"] == "hi"
-    assert [job["name"] for job in run(blocks("api.md", "Authentication")[0])["items"]] == ["hi"]
+    assert [
+        job["name"] for job in run(blocks("reference/api.md", "Authentication")[0])["items"]
+    ] == ["hi"]

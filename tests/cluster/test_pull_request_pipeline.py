@@ -1,4 +1,4 @@
-"""The pipeline of docs/jobs-as-code.md, run as written. Only GitHub and its `gh` are replaced."""
+"""The pipeline of docs/automate/job-files.md, run as written. Only GitHub and its `gh` are replaced."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from tests.support.servers.git_servers import Repository
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (ROOT / "docs/jobs-as-code.md").read_text()
+PAGE = (ROOT / "docs/automate/job-files.md").read_text()
 BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 PROGRAMS = {
     "croncord": f'exec "{sys.executable}" -m croncord "$@"',

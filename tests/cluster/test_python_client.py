@@ -21,7 +21,7 @@ from tests.support.waiting import HANG_SECONDS
 pytestmark = pytest.mark.cluster
 
 EXAMPLES = re.findall(
-    r"```python\n(.*?)```", (ROOT / "docs/python-client.md").read_text(), re.DOTALL
+    r"```python\n(.*?)```", (ROOT / "docs/automate/python-client.md").read_text(), re.DOTALL
 )
 WRONG_USES = (
     "Client(token=5)",

@@ -14,10 +14,10 @@ from croncord.tls.trust import CA_VARIABLES
 from tests import ROOT
 
 README = (ROOT / "README.md").read_text()
-JOBS = (ROOT / "docs" / "jobs.md").read_text()
-SETTINGS = (ROOT / "docs" / "configuration.md").read_text()
-SECURITY = (ROOT / "docs" / "security.md").read_text()
-SSO = (ROOT / "docs" / "sso.md").read_text()
+JOBS = (ROOT / "docs/jobs/scripts.md").read_text()
+SETTINGS = (ROOT / "docs/operate/configuration.md").read_text()
+SECURITY = (ROOT / "docs/secure/threat-model.md").read_text()
+SSO = (ROOT / "docs/secure/sso.md").read_text()
 
 
 def toml_blocks(text):

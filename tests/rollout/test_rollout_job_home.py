@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 HOSTS = 1
 DATA = "/var/lib/croncord"
-INSTALL = blocks("install.md", "Debian")[0]
+INSTALL = blocks("operate/install.md", "Debian")[0]
 SCRIPTS = {
     "write": """
         mkdir -p out .ssh; echo 1 >out/a; echo password >.pgpass
@@ -79,10 +79,10 @@ def test_removing_and_installing_again_keeps_them(host):
 
 
 def test_the_manual_brings_them_back_after_a_restore(host):
-    host(blocks("backup.md", "Create a backup")[0])
-    host(blocks("backup.md", "Back up the cluster secret separately")[0])
-    _install, move_away, restore, init = blocks("backup.md", "Restore the first member")
-    for step in (move_away, restore, *blocks("install.md", "Home directory of jobs"), init):
+    host(blocks("operate/backup.md", "Create a backup")[0])
+    host(blocks("operate/backup.md", "Back up the cluster secret separately")[0])
+    _install, move_away, restore, init = blocks("operate/backup.md", "Restore the first member")
+    for step in (move_away, restore, *blocks("operate/install.md", "Home directory of jobs"), init):
         host(step)
     check_files(host)
 

@@ -11,7 +11,7 @@ from tests.support.nodes.fleet import free_ports, wait_for
 from tests.support.prerequisites import require
 
 NAME = "cron.example.com"
-DOCS = ROOT / "docs" / "proxy.md"
+DOCS = ROOT / "docs/operate/proxy.md"
 
 
 @contextlib.contextmanager

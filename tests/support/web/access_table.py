@@ -1,6 +1,6 @@
 """Who may do what over the API: each call stands here with what each kind of caller gets.
 
-`tests/unit/web/test_permissions.py` tries every line, and `docs/access-control.md` shows the table:
+`tests/unit/web/test_permissions.py` tries every line, and `docs/secure/roles.md` shows the table:
 
     python -m tests.support.web.access_table
 """

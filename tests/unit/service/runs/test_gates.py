@@ -16,7 +16,7 @@ from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
-MANUAL = ROOT / "docs" / "concurrency.md"
+MANUAL = ROOT / "docs/jobs/concurrency.md"
 DUE = NOON + timedelta(minutes=10)
 DAILY = f"{DUE.minute} {DUE.hour} * * *"
 

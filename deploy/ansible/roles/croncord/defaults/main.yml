@@ -67,14 +67,14 @@ croncord_vault_secret_id: ""       # encrypt this with ansible-vault
 croncord_vault_secret_id_file: ""  # instead of croncord_vault_secret_id: a file on the host
 croncord_secret_commands: {}       # programs on the host that print secrets, for example {pass: /usr/local/bin/read-pass}
 
-# Outbound proxy and private CAs for notifications, calendars and single sign-on. See docs/configuration.md.
+# Outbound proxy and private CAs for notifications, calendars and single sign-on. See docs/operate/configuration.md.
 croncord_https_proxy: ""      # for example http://proxy.example.com:3128; store it in a vault if it has a password
 croncord_http_proxy: ""       # the proxy for http:// URLs
 croncord_no_proxy: []         # domains, IP addresses and networks to connect to directly
 croncord_ssl_cert_file: ""    # PEM file of trusted CAs on the host, used instead of the system's file
 croncord_ssl_cert_dir: ""     # directory of trusted CAs on the host, used instead of the system's directory
 
-# Security policy of the members. See docs/configuration.md.
+# Security policy of the members. See docs/operate/configuration.md.
 croncord_password_sign_in: true    # false: users sign in only with single sign-on
 croncord_token_max_age_days: 0     # maximum age of API tokens; 0 means no limit
 croncord_webhook_rate_limit: null  # null: CronCord's default
