@@ -1,4 +1,4 @@
-"""Three real nodes whose cluster secret is changed while they work: docs/secure/threat-model.md, step by step."""
+"""Three real nodes whose cluster secret is changed while they work: docs/secure/cluster-secret.md, step by step."""
 
 import time
 

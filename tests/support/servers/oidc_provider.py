@@ -191,7 +191,7 @@ async def company_at_work():
         yield company
 
 
-# Each takes a company and returns the settings that docs/secure/threat-model.md names for such a provider, so that who
+# Each takes a company and returns the settings that docs/secure/sso.md names for such a provider, so that who
 # is in its group `ops` becomes an operator.
 
 
