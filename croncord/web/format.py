@@ -113,8 +113,16 @@ _EXITS = MappingProxyType(
 )
 
 
-_MESSAGE_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
-"""Matches the format of `croncord.domain.runs.explanation.when`."""
+_MESSAGE_TIME = re.compile(
+    r"""
+    \d{4}-\d\d-\d\d\ \d\d:\d\d (?::\d\d)? (?:\.\d{3})? (?:\ UTC | (?=\ to\ [\d: -]{19}\ UTC))
+    # Only after these words: elsewhere it is a user's value, as in the schedule `@at TIME`.
+    | (?:(?<=\ at\ ) | (?<=^at\ ) | (?<=\bon\ ) | (?<=\bto\ ) | (?<=\bfrom\ ) | (?<=\buntil\ ) | (?<=\())
+      \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z
+    """,
+    re.VERBOSE,
+)
+"""Matches the UTC times in messages. Stored messages have several formats, which cannot change."""
 
 _cached = lru_cache(maxsize=4096)
 """An open page formats the same times again every few seconds."""
@@ -203,7 +211,14 @@ def both_clocks(when: str | datetime | None, zone: str = "UTC") -> str:
 
 def on_clock(sentence: str, zone: str) -> str:
     """Convert the UTC times in a generated message to another time zone."""
-    return _MESSAGE_TIME.sub(lambda found: full_stamp(f"{found[1]}Z", zone), sentence)
+
+    def converted(found: re.Match[str]) -> str:
+        try:
+            return full_stamp(found[0].removesuffix(" UTC"), zone)
+        except (ValueError, OverflowError):  # a message can quote any input
+            return found[0]
+
+    return _MESSAGE_TIME.sub(converted, sentence)
 
 
 def clock_time(when: str | datetime | None, zone: str = "UTC") -> str:

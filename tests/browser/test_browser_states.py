@@ -1,4 +1,6 @@
-"""Every page in every state: axe finds nothing in light or dark, nothing is wider than a phone, Tab works."""
+"""Every page in every state: axe finds nothing in light or dark, nothing is wider than a phone, Tab works,
+and all times are in one time zone.
+"""
 
 import pytest
 
@@ -9,6 +11,7 @@ from tests.support.web.browser_window import expect, window
 from tests.support.web.page_accessibility import faults_in, walk
 from tests.support.web.page_states import PAGES, STATES
 from tests.support.web.page_steps import player
+from tests.support.web.page_times import times_in_other_zones
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -60,6 +63,7 @@ async def faults_of(person, lines, **options):
     for line in lines:
         await person.play(line)
         found[line] = await faults_in(person.page, **options)
+        found[line] += times_in_other_zones(await person.page.content())
     return {line: faults for line, faults in found.items() if faults}
 
 

@@ -115,7 +115,6 @@ class BackfillPages:
         invalid = error.errors if isinstance(error, Invalid) else ()
         context = {
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "active": active.items,
             "finished": active.finished,
             "runs": (await services.runs.list(caller, started)).items,

@@ -15,13 +15,14 @@ from croncord.features.notifications.route_page import RoutePage, rule_id
 from croncord.features.notifications.route_syntax import parse_routes
 from croncord.features.notifications.service import NotificationService
 from croncord.operations import ReadInput
+from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
 from croncord.service.alert_routing import reports_failures
 from croncord.text.parsing import parse_list, parse_seconds
 from croncord.web import auth
 from croncord.web.forms import Form
 from croncord.web.pages.frame import Frame, Part, see_other
-from croncord.web.pages.jobs.detail import JOB_CARDS, ShownJob
+from croncord.web.pages.jobs.detail import JOB_CARDS
 from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, settings_form, text_of
 from croncord.web.pages.settings.known_tags import KnownTags
 from croncord.web.pages.settings_nav import SettingsLink
@@ -185,7 +186,7 @@ def _settings_from(post: Form) -> dict[str, Any]:
     }
 
 
-async def _job_history(frame: Frame, request: web.Request, job: ShownJob) -> Part | None:
+async def _job_history(frame: Frame, request: web.Request, job: JobAnswer) -> Part | None:
     query = ops.NotificationQuery(job=job.id, limit=5)
     page = await frame.services.get(NotificationService).list_deliveries(
         auth.caller(request), query

@@ -15,13 +15,13 @@ from croncord.features.workflows.groups import neighbors
 from croncord.features.workflows.operations import WorkflowRun, WorkflowsQuery, WorkflowStep
 from croncord.features.workflows.service import WorkflowCatalog
 from croncord.features.workflows.timeline import main_rows, rows_of, timeline_of
-from croncord.operations.jobs import JobQuery
+from croncord.operations.jobs import JobAnswer, JobQuery
 from croncord.service import Caller
 from croncord.service.lookup import find_job, seen_jobs
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Part, see_other
-from croncord.web.pages.jobs.detail import JOB_CARDS, ShownJob
+from croncord.web.pages.jobs.detail import JOB_CARDS
 from croncord.web.pages.paging import shown
 from croncord.web.pages.runs.start_form import needs_values, retry_message
 from croncord.web.query import address, job_path, local_path
@@ -209,7 +209,7 @@ def _last_steps(steps: Sequence[WorkflowStep]) -> list[str]:
     return [name for name in reached if name not in followed]
 
 
-async def job_card(frame: Frame, request: web.Request, shown_job: ShownJob) -> Part:
+async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> Part:
     caller, state = auth.caller(request), frame.services.replica.state
     job = find_job(state, caller, shown_job.id)
     upstream, downstream = neighbors(state, caller, job)

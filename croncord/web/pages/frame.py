@@ -55,7 +55,7 @@ _ADDRESS = re.compile(
 """Matches a URL attribute in a template that starts with `/` or an expression."""
 _CHOICES = {
     THEME: ("auto", "light", "dark"),
-    TIMES: ("job", "mine", "utc"),
+    TIMES: ("mine", "utc"),
     KEYS: ("on", "off"),
 }
 _REFERENCE: Final = re.compile(r'{%-? *(?:extends|from|import|include) +"([^"]+)"')
@@ -118,7 +118,8 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "look": look,
         "reason": format.reason_words,
         "quoted": quoted,
-        "sentence": format.sentence,
+        "sentence": sentence,
+        "local_times": local_times,
         "notice_kind": format.notice_kind,
         "schedule_words": schedule_words,
         "every": every,
@@ -277,16 +278,8 @@ class Choices:
         self.theme = _one_of(THEME, cookies)
         self.times = _one_of(TIMES, cookies)
         self.keys = _one_of(KEYS, cookies)
-        self.own_zone = _known_zone(unquote(cookies.get(ZONE, "")))
-
-    @property
-    def zone(self) -> str:
-        """The time zone for lists and for pages that are not about one job."""
-        return "UTC" if self.times == "utc" else self.own_zone
-
-    def zone_for(self, job_zone: str | None) -> str:
-        """Return the time zone for a page about one job."""
-        return job_zone if self.times == "job" and job_zone else self.zone
+        self.zone = "UTC" if self.times == "utc" else _known_zone(unquote(cookies.get(ZONE, "")))
+        """The time zone of all pages."""
 
 
 def _one_of(name: str, cookies: Mapping[str, str]) -> str:
@@ -349,6 +342,17 @@ def set_preference(response: web.Response, name: str, value: str) -> None:
     """Store a preference in a cookie, if the value is valid."""
     if value in _CHOICES.get(name, ()):
         response.set_cookie(name, value, max_age=_YEAR_SECONDS, path="/", samesite="Lax")
+
+
+@jinja2.pass_context
+def local_times(context: Context, message: str | None) -> str:
+    """Show the times in a message of CronCord in the page's time zone. Not for users' text."""
+    return format.on_clock(message or "", context["choices"].zone)
+
+
+@jinja2.pass_context
+def sentence(context: Context, message: str) -> str:
+    return format.sentence(local_times(context, message))
 
 
 @jinja2.pass_context

@@ -1,4 +1,4 @@
-"""The time range of a list page: a preset in `range`, or `since` and `until`."""
+"""Times that users type: the range of a list page (`range`, or `since` and `until`), and `at`."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from multidict import MultiDict
 
 from croncord.errors import FieldError, Invalid
-from croncord.schedule import instant_in
+from croncord.schedule import instant_in, zone_info
 from croncord.schedule.relative import past_instant
 from croncord.text.timestamps import iso_utc
 
@@ -61,3 +61,13 @@ def time_range(query: Mapping[str, str], zone: str, now: datetime) -> TimeRange:
     if since and until and since >= until:
         raise Invalid([FieldError("until", "must be later than the start of the range")])
     return TimeRange(since, until, iso_utc(now) if since or until else "")
+
+
+def for_job(text: str, zone: str, job_zone: str) -> str:
+    """Convert the field `at`, typed in `zone`, for a service that assumes the job's time zone.
+
+    In the same zone it stays as typed, so that the service can explain a time that DST skips.
+    """
+    if not text or zone == job_zone:
+        return text
+    return instant_in(text, zone, field="at").astimezone(zone_info(zone)).isoformat()

@@ -3,6 +3,7 @@
 import re
 from contextlib import asynccontextmanager
 from html.parser import HTMLParser
+from urllib.parse import quote
 
 import aiohttp_jinja2
 import jinja2
@@ -11,6 +12,7 @@ from aiohttp.test_utils import TestClient
 from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
+from croncord.web.pages.frame import ZONE
 from tests.support.backend.services import PASSWORD
 from tests.support.web.api_client import NodeServer
 
@@ -38,6 +40,10 @@ class PageClient:
         assert answer.status == 303, await answer.text()
         page = await self.text("/runs")
         self.csrf = re.search(r'name="csrf_token" value="([^"]+)"', page)[1]
+
+    def live_in(self, zone):
+        """Store the browser's time zone, as the pages' script does."""
+        self.client.session.cookie_jar.update_cookies({ZONE: quote(zone, safe="")})
 
     async def get(self, path, **options):
         return await self.client.get(path, allow_redirects=False, **options)

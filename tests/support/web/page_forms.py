@@ -14,7 +14,7 @@ FORMS = {
     "POST /setup": "/setup?token={setup} | fill Username: zoe | fill Password: correct horse battery | press Create account | see Welcome, zoe",
     "POST /logout": "/ | press Account and display settings | press Sign out | see You are signed out",
     "POST /login": "/login | fill Username: ada | fill Password: correct horse battery | press Sign in | see Last and next 12 hours",
-    "POST /preferences": "/jobs | press Account and display settings | press UTC | see Times in UTC on all pages",
+    "POST /preferences": "/jobs | press Account and display settings | press UTC | see Times in UTC",
     # A job and its runs
     "POST /jobs/new": "/jobs | press New job | fill Name: plain | fill Schedule: @manual | upload Or upload: #!/bin/sh / echo from a file | press Save | see 2 Windows line endings (CRLF) in plain.sh were converted to LF.",
     "POST /jobs/import": "/jobs | press Import | fill Content: 5 4 * * * /opt/sweep.sh | press Preview | see Nothing has been imported yet. | press Import selected jobs | see 1 job was imported",

@@ -48,6 +48,26 @@ def test_times_carry_the_letters_of_their_zone():
     assert fmt.stamp(None) == fmt.full_stamp("") == fmt.clock_time(None) == "–"
 
 
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        ("until 2026-11-25 01:30 UTC", "until {}"),
+        ("at 2026-11-25T01:30:00.000Z", "at {}"),
+        ("the backup (2026-11-25T01:30:00.000Z)", "the backup ({})"),
+        ("from 2026-11-25T01:30:00.000Z to 2026-11-25T01:30:00.000Z", "from {0} to {0}"),
+        ("from 2026-11-25 01:30:00 to 2026-11-25 01:30:00 UTC", "from {0} to {0}"),
+        ("schedule @at 2026-11-25T01:30:00.000Z", None),
+        ("with SINCE=2026-11-25T01:30:00.000Z", None),
+        ("(2026-11-25 01:30:00 in Asia/Tokyo)", None),
+        ("2026-13-45 01:30:00 UTC is not a time", None),
+        ("9999-12-31 23:59:59 UTC is too late", None),
+    ],
+)
+def test_each_time_format_of_messages_is_converted_and_values_are_not(message, shown):
+    expected = shown.format("25 Nov 2026 02:30:00 CET") if shown else message
+    assert fmt.on_clock(message, "Europe/Berlin") == expected
+
+
 def test_a_time_without_a_zone_is_read_as_utc():
     assert fmt.instant("2026-11-24") == datetime(2026, 11, 24, tzinfo=UTC)
     assert fmt.instant("") is None

@@ -1,7 +1,6 @@
 """The job page: status, upcoming and past runs, definition, versions and actions."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
 from urllib.parse import unquote
 
 import msgspec
@@ -35,15 +34,7 @@ _STRIP, _PLACES_MIN = 90, 60
 _SHOWN = 25
 
 
-class ShownJob(NamedTuple):
-    """The job of a job page, and the time zone in which the page shows times."""
-
-    id: str
-    name: str
-    zone: str
-
-
-JOB_CARDS = Slot[ShownJob]()
+JOB_CARDS = Slot[JobAnswer]()
 """Cards between the job's definition and its versions."""
 JOB_LINKS = Slot[JobAnswer]()
 """Links above the job's actions."""
@@ -76,7 +67,7 @@ class JobPage:
         newest = await self._frame.services.runs.list(
             caller, RunsQuery(job=job.id, skipped="series", limit=_SHOWN, stale="allow")
         )
-        zone = self._frame.choices(request).zone_for(job.timezone)
+        zone = self._frame.choices(request).zone
 
         def title(row: charts.Row) -> str:
             return format.stamp(row["nominal_time"], zone)
@@ -95,7 +86,6 @@ class JobPage:
             "links": await self._frame.slot(request, JOB_LINKS, job),
             "deletion_note": await self._frame.slot(request, DELETION_NOTE, job.id),
             "definition": msgspec.to_builtins(job),
-            "job_zone": zone,
             "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
             "rows": rows,
             "cells": [
@@ -108,7 +98,7 @@ class JobPage:
             "durations": durations(rows, title=title, places=places),
             "waiting": waiting_runs(state, caller, state.runs_of_job(job.id)),
             "recipients": recipients(state, find_job(state, caller, job.id)),
-            "cards": await self._frame.slot(request, JOB_CARDS, ShownJob(job.id, job.name, zone)),
+            "cards": await self._frame.slot(request, JOB_CARDS, job),
             "warnings": (
                 await jobs.checks.warnings(caller, JobQuery(job=job.id, stale="allow"))
             ).warnings,

@@ -224,7 +224,6 @@ class JobEditor:
             "verdict": verdict,
             "paused": after["paused"],
             "is_after_end": "@after-end" in f"{job.schedule} {after['schedule']}".lower(),
-            "after_zone": self._frame.choices(request).zone_for(str(after["timezone"])),
             "comparison": compare(
                 to_builtins(job), {**after, "script": tidy_script(after["script"])}
             ),

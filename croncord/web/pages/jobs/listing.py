@@ -13,7 +13,7 @@ from croncord.operations.jobs import JobAnswer, JobPage
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
 from croncord.web import auth, charts
-from croncord.web.pages.frame import LIST_FILTERS, Choices, Frame
+from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.jobs.durations import TypicalDuration, usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.paging import SIZE, shown
@@ -40,7 +40,6 @@ class Row(NamedTuple):
 
     job: JobAnswer
     at: str
-    zone: str
     strip: Markup
     takes: TypicalDuration | None
     running_now: list[RunSummary]
@@ -80,10 +79,9 @@ class JobList:
             job_id: await history(self._frame.services, caller, job_id, runs, _STRIP)
             for job_id, runs in recent.items()
         }
-        choices = self._frame.choices(request)
         context = {
             "jobs": [
-                _row(job, recent.get(job.id, ()), strips.get(job.id, ()), caller, choices)
+                _row(job, recent.get(job.id, ()), strips.get(job.id, ()), caller)
                 for job in answer.items
             ],
             "total": answer.total,
@@ -132,12 +130,10 @@ def _row(
     recent: Sequence[RunSummary],
     strip: Sequence[RunSummary],
     caller: Caller,
-    choices: Choices,
 ) -> Row:
     return Row(
         job=job,
         at=job_path(job.name, job.id),
-        zone=choices.zone_for(job.timezone),
         strip=charts.strip(strip),
         takes=usual(recent),
         running_now=[row for row in recent if row["state"] == "running"],

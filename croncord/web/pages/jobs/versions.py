@@ -35,7 +35,6 @@ class VersionPage:
         before = base.definition if base else job
         context = {
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "version": version,
             "base": base,
             "is_current": number == job.version,

@@ -11,6 +11,7 @@ from croncord.schedule import zone_info
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.pages.frame import Frame
+from croncord.web.pages.time_range import for_job
 
 
 class WhyPage:
@@ -23,26 +24,27 @@ class WhyPage:
         return [web.get("/jobs/{job}/why", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Explain the scheduled time nearest to `at`, which may be in the job's time zone."""
+        """Explain the scheduled time nearest to `at`, which is in `zone` or the job's time zone."""
         caller, at = auth.caller(request), request.query.get("at", "").strip()
         services = self._frame.services
         job = await services.jobs.get(caller, request.match_info["job"])
         problem, explanation = "", None
         try:
-            explanation = await services.why.explain(caller, WhyQuery(job=job.id, at=at))
+            wanted = for_job(at, request.query.get("zone") or job.timezone, job.timezone)
+            explanation = await services.why.explain(caller, WhyQuery(job=job.id, at=wanted))
         except Invalid as error:
             problem = error.message
         asked = instant(explanation.asked) if explanation else None
         warnings = (await services.jobs.checks.warnings(caller, JobQuery(job=job.id))).warnings
         explained = {it.text for it in explanation.now} if explanation else set()
+        zone = self._frame.choices(request).zone
         context: dict[str, Any] = {
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "explanation": explanation,
             "warnings": [it for it in warnings if it not in explained],
             "problem": problem,
             "is_now": not at,
-            "typed": _local_time(asked, job.timezone) if asked and at else "",
+            "typed": _local_time(asked, zone) if asked and at else "",
         }
         return await self._frame.page(
             request, "why.html", context, status=Invalid.status if problem else 200

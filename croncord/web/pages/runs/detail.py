@@ -107,7 +107,6 @@ class RunPage:
             "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job.timezone if job else None),
             "is_open": is_open,
             "may_release": services.approvals.may_release(caller, run.id),
             "may_approve": services.approvals.may_approve(caller, run.id),

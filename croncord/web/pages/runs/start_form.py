@@ -20,6 +20,7 @@ from croncord.web import auth
 from croncord.web.forms import files_of, form_of
 from croncord.web.pages.auth.resubmit import LACKS, SECRET
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.time_range import for_job
 from croncord.web.query import job_path
 
 _VARIABLE: Final = "environment."
@@ -73,6 +74,7 @@ class StartFormPage:
             parameter_values=parameter_values,
             node=query.get("node", ""),
             when=query.get("at", ""),
+            when_zone=job.timezone,
             day=day,
             part=part,
             like=query.get("run", ""),
@@ -91,6 +93,7 @@ class StartFormPage:
         like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
         no_dependents = bool(post.get("no_dependents"))
         job = await jobs.get(caller, ref)
+        zone = str(post.get("zone") or job.timezone)
         own = job.environment if values else {}
         changed = {name: value for name, value in values.items() if own.get(name) != value}
         parameter_values = _parameter_values(job, typed, keeps_secrets=bool(like or part))
@@ -110,7 +113,7 @@ class StartFormPage:
                 files=files,
                 like=like,
                 node=node,
-                at=when,
+                at=for_job(when, zone, job.timezone),
                 business_date=day,
                 fire_dependents=not no_dependents,
                 wait_for=not post.get("no_wait_for"),
@@ -123,6 +126,7 @@ class StartFormPage:
                 parameter_values=parameter_values,
                 node=node,
                 when=when,
+                when_zone=zone,
                 day=day,
                 part=part,
                 like=like,
@@ -161,6 +165,7 @@ class StartFormPage:
         parameter_values: Mapping[str, str],
         node: str,
         when: str,
+        when_zone: str,
         day: str,
         part: str,
         like: str,
@@ -194,6 +199,7 @@ class StartFormPage:
             "values": values,
             "node": node,
             "when": when,
+            "when_zone": when_zone,
             "day": day,
             "is_date": not day or _is_local_time(f"{day}T00:00"),
             "part": part,

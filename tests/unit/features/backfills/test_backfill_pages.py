@@ -25,7 +25,7 @@ async def test_preview_start_and_cancel(page_client, backend):
     preview = await page_client.text(f"{PAGE}/preview?{query}")
     check_html(preview)
     assert "Start 6 runs of backup?" in preview
-    assert re.findall(r"(\d) Jan 2026 00:00:00 CET", preview) == ["1", "3"]
+    assert re.findall(r"(\d+ \w+) 202. 23:00:00 UTC", preview) == ["31 Dec", "2 Jan"]
     assert not runs
     form = re.findall(r'name="(\w+)" value="([^"]*)"', preview.partition(f'action="{PAGE}"')[2])
     for _ in range(2):

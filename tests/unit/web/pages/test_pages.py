@@ -92,6 +92,7 @@ async def test_the_drain_and_pause_buttons_do_what_they_say(page_client):
 async def test_the_theme_and_the_kind_of_times_are_kept_by_the_server(page_client):
     await page_client.backend.job("berlin", timezone="Europe/Berlin", schedule="30 2 * * *")
     await page_client.sign_in()
+    page_client.live_in("Europe/Berlin")
     assert '<html lang="en">' in await page_client.text("/")
     answer = await page_client.post("/preferences", theme="dark", next="/jobs/berlin")
     assert answer.headers["Location"] == "/jobs/berlin"

@@ -28,13 +28,15 @@ async def test_a_runs_page_leads_to_its_story(page_client):
 
 
 async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(page_client):
-    page = await page_client.text("/jobs/backup/why?at=2027-03-28T02:30")
+    page_client.live_in("Europe/Berlin")
+    page = await page_client.text("/jobs/backup/why?at=2027-03-28T02:30&zone=Europe/Berlin")
     check_html(page)
     assert "Europe/Berlin" in page
     assert 'value="2027-03-28T' in page
 
 
 async def test_without_a_time_it_tells_what_holds_it_now(page_client):
+    page_client.live_in("Europe/Berlin")
     page = await page_client.text("/jobs/backup/why")
     check_html(page)
     assert "Scheduling status of backup" in page

@@ -160,13 +160,14 @@ async def test_a_job_is_run_once_later(page_client):
     )
     answer = await page_client.post(form, at="2198-01-31T22:00")
     started = answer.headers["Location"]
+    page_client.live_in("Europe/Berlin")
     assert "is queued until 31 Jan 2198 22:00:00 CET" in await page_client.text(started)
     for path in (started, "/jobs/restore", "/runs", "/"):
         page = await page_client.text(path)
         check_html(page)
         assert "2198-01-31T21:00:00.000Z" in page
         assert path == "/" or "Cancel run" in page
-    assert "Once, on Wed 31 Jan 2198 at 21:00:00 UTC" in page  # not that it is started by hand only
+    assert ">Once<" in page  # not that it is started by hand only
 
 
 async def test_a_part_of_a_flow_runs_again_with_other_values(page_client):
