@@ -1,4 +1,4 @@
-"""Build steps that pyproject.toml cannot express: the version, the lock file and the compiled shim.
+"""Build steps that pyproject.toml cannot express: the version, the lock file, the manual and the compiled shim.
 
 deploy/build_version.py defines the version. A wheel contains constraints.txt, so that the Ansible role
 installs each release with its own locked dependencies.
@@ -63,6 +63,14 @@ def compile_shim(directory: Path) -> None:
     print("no working C compiler: nodes will use the Python shim")  # noqa: T201
 
 
+def copy_manual(directory: Path) -> None:
+    """Copy the manual to where `source_root` in croncord/text/manual.py looks for it."""
+    manual = directory / "croncord/manual"
+    ignore = shutil.ignore_patterns("*.py", "__pycache__")
+    shutil.copytree(ROOT / "docs", manual / "docs", ignore=ignore, copy_function=shutil.copyfile)
+    shutil.copyfile(ROOT / "CHANGELOG.md", manual / "CHANGELOG.md")
+
+
 class BuildPackage(build_py):
     def run(self) -> None:
         """Build in an empty directory, so that no file of an earlier build is included."""
@@ -77,6 +85,7 @@ class BuildPackage(build_py):
         super().run()
         set_version(directory, version)
         shutil.copyfile(ROOT / "constraints.txt", directory / "croncord/constraints.txt")
+        copy_manual(directory)
         compile_shim(directory)
 
 

@@ -38,6 +38,8 @@ class CronCordError(Exception):
     status: ClassVar[int] = 500
     title: ClassVar[str] = "Internal error"
     exit_code: ClassVar[int] = 1
+    manual_url = ""
+    """In a client: the page of the manual that the node named for this error."""
 
     def __init__(self, message: str, *, hint: str = "") -> None:
         super().__init__(message)

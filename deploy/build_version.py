@@ -23,7 +23,15 @@ from pathlib import Path
 INIT = Path("croncord", "__init__.py")
 STAMP = Path("croncord", "editable-version.txt")
 VERSION_LINE = re.compile(r'(?<=^__version__ = ")[^"]+', re.MULTILINE)
-BUILD_INPUTS = ("croncord", "deploy/packages", "constraints.txt", "pyproject.toml", "setup.py")
+BUILD_INPUTS = (
+    "croncord",
+    "docs",
+    "deploy/packages",
+    "CHANGELOG.md",
+    "constraints.txt",
+    "pyproject.toml",
+    "setup.py",
+)
 
 
 class UnknownCommitError(Exception):

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs this checkout for the given Python, starts a node on loopback and runs jobs through the CLI.
+# Installs this checkout for the given Python, starts a node on loopback and runs jobs through the CLI and reads the manual.
 # Then tests the outbound proxy and private CAs, whose rules depend on the Python version.
 #
 #     tests/newest_python.sh /path/to/bin/python
@@ -49,7 +49,7 @@ cd "$work"
 "$python" -VV
 mkdir source
 tar -C "$checkout" --exclude=__pycache__ --exclude='zygote-*' -c \
-  croncord deploy/build_version.py constraints.txt setup.py pyproject.toml README.md LICENSE | tar -C source -x
+  croncord docs deploy/build_version.py constraints.txt setup.py pyproject.toml README.md CHANGELOG.md LICENSE | tar -C source -x
 "$python" -m venv venv
 version=$("$python" "$checkout/deploy/build_version.py")
 CRONCORD_BUILD_VERSION=$version PIP_CONSTRAINT=source/constraints.txt PIP_BUILD_CONSTRAINT=source/constraints.txt \
@@ -76,6 +76,13 @@ expect_run hello succeeded hello 'echo hello'
 # A priority selects the Python shim, and a timeout turns the compiled shim into it.
 expect_run nice succeeded hello 'echo hello' --nice 1
 expect_run slow timed_out '' 'exec sleep 600' --timeout 1s
+
+# The manual comes from the installed wheel, so the source can go.
+rm -r source
+for page in jobs/scripts 'search?q=shebang'; do
+  found=$(curl --fail --silent --show-error --noproxy '*' "$CRONCORD_URL/docs/$page")
+  [[ $found == *'Writing scripts'* ]] || fail "/docs/$page does not have the manual"
+done
 
 kill -TERM "$node"
 timeout 120 tail --pid="$node" --sleep-interval=0.1 -f /dev/null || fail "the node did not stop"

@@ -1,4 +1,4 @@
-"""The Python client of the API. Only `Client` and `AsyncClient` are public; see docs/python-client.md."""
+"""The Python client of the API. Only `Client` and `AsyncClient` are public; see docs/automate/python-client.md."""
 
 from typing import TYPE_CHECKING
 

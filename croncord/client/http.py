@@ -7,6 +7,7 @@ more, and a node checks a request against the current state before it looks up t
 """
 
 import asyncio
+import re
 import ssl
 import time
 import uuid
@@ -43,6 +44,7 @@ PATIENCE_SECONDS = 10.0
 _PAUSE_SECONDS = 0.25
 _PAGE = 100
 _CHECK_BEFORE_RETRY = "Check whether the change was applied before you retry."
+_HELP_LINK = re.compile(r'<(/[\w/#%.~-]+)>; rel="help"')
 _CHECK_PROXY = (
     "The CLI uses the proxy variables of your shell. List them with `env | grep -i _proxy`."
 )
@@ -197,7 +199,8 @@ class Transport:
                 if response.status == 200:
                     self._prefer(url)
                     return response
-                problem = self._error_of(url, request, response.status, await response.read())
+                answer = Answer(url, response.status, response.headers, await response.read())
+                problem = self._error_of(request, answer)
             except (aiohttp.ClientError, TimeoutError, OSError) as e:
                 failures.append(self._unreachable(url, e))
                 continue
@@ -244,7 +247,7 @@ class Transport:
             self._prefer(url)
             self._remember_staleness(answer)
             return answer
-        error = self._error_of(url, request, answer.status, answer.body)
+        error = self._error_of(request, answer)
         # A proxy may respond with a server error after it has forwarded the request.
         may_be_forwarded = answer.status >= 500 and not is_problem(answer.body)
         if isinstance(error, Unreachable):
@@ -271,11 +274,15 @@ class Transport:
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as e:
             raise ResponseLost from e
 
-    def _error_of(self, url: URL, request: Request, status: int, body: bytes) -> CronCordError:
+    def _error_of(self, request: Request, answer: Answer) -> CronCordError:
         """Return the error of a response. Without TLS, a proxy may have sent it instead of the node."""
+        url, status, body = answer.url, answer.status, answer.body
         proxy = self._connection.proxy_for(url) if url.scheme == "http" else None
         if not proxy or not (status in (401, 403) or status >= 500) or is_problem(body):
-            return error_of(status, body, str(url), f"{request.method} {request.path}")
+            error = error_of(status, body, str(url), f"{request.method} {request.path}")
+            if link := _HELP_LINK.fullmatch(answer.headers.get("Link", "")):
+                error.manual_url = f"{url.origin()}{link[1]}"
+            return error
         message = proxy_refusal(proxy, url, status)
         if status < 500 or request.repeatable or request.method == "GET":
             return Unreachable(message, hint=_CHECK_PROXY)

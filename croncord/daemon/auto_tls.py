@@ -129,7 +129,7 @@ class AutoTls:
         if ends_at(self._ca.certificate) <= at:
             raise ConfigError(
                 f"tls_auto: the cluster's CA expired on {ends_at(self._ca.certificate):%Y-%m-%d}",
-                hint="Check the system clock. To replace the CA, see docs/security.md.",
+                hint="Check the system clock. To replace the CA, see /docs/secure/tls#replacing-the-ca in the manual.",
             )
         self.renew(at)
 

@@ -167,7 +167,7 @@ class Renewal:
                 "the TLS certificate %s %s; %s",
                 self._tls.files.cert,
                 "has expired" if left < 0 else f"expires in {left / _DAY_SECONDS:.0f} days",
-                "it cannot be renewed if the disk is full or the CA expires; see docs/security.md"
+                "it cannot be renewed if the disk is full or the CA expires; see /docs/secure/tls#replacing-the-ca in the manual"
                 if self._auto
                 else "renew it with `croncord cluster init-tls --renew`, then send SIGHUP to the node",
             )

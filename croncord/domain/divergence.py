@@ -11,8 +11,8 @@ def recovery_advice(name: str) -> str:
     return (
         f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, move its "
         "data directory away, and join it to the cluster again. If the other voters are permanently too few for a quorum, "
-        'first run `croncord cluster recover` on one of them. See "Recovering a diverged node" in '
-        "docs/operations.md. Do this before you restart or upgrade another node, and before other advice."
+        "first run `croncord cluster recover` on one of them. See "
+        "/docs/operate/recovery#recovering-a-diverged-node in the manual. Do this before you restart or upgrade another node, and before other advice."
     )
 
 
@@ -34,7 +34,7 @@ def unproven_check(host: str) -> HealthCheck:
     )
     advice = (
         "If this node belongs to that cluster, make no changes here, because the other members do not get "
-        'them. Follow "Recovering a diverged node" in docs/operations.md. If it does not, run '
+        "them. Follow /docs/operate/recovery#recovering-a-diverged-node in the manual. If it does not, run "
         "`croncord node remove` in that cluster for the member that had this address."
     )
     return HealthCheck(CHECK, "warning", message, advice)

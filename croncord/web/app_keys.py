@@ -29,14 +29,14 @@ SITE: web.AppKey[Site] = web.AppKey("site", Site)
 
 PUBLIC_PATHS = frozenset(
     {
-        *("/healthz", "/readyz", "/favicon.ico"),
+        *("/healthz", "/readyz", "/favicon.ico", "/docs"),
         *("/login", "/login/oidc", "/login/oidc/callback", "/setup"),
     }
 )
 SECRET_PREFIXES = ("/api/v1/start/", "/api/v1/started/", "/api/v1/ping/")
 """Paths below these prefixes contain a secret that authenticates the request."""
-PUBLIC_PREFIXES = ("/static/", "/internal/", *SECRET_PREFIXES)
-"""Paths that need no sign-in: static assets, and endpoints with their own authentication."""
+PUBLIC_PREFIXES = ("/static/", "/docs/", "/internal/", *SECRET_PREFIXES)
+"""Paths that need no sign-in: static assets, the manual, and endpoints with their own authentication."""
 
 
 _SECRET_PATH: Final = re.compile(f"({'|'.join(SECRET_PREFIXES)}).+")

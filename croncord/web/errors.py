@@ -17,7 +17,9 @@ from croncord.errors import (
     OutcomeUnknown,
     TooLarge,
 )
+from croncord.text.manual import ERROR_LINKS
 from croncord.web.app_keys import is_api
+from croncord.web.request_origin import visit_of
 
 _log = logging.getLogger(__name__)
 _RETRY_AFTER_SECONDS = 1
@@ -44,6 +46,11 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     hint: str = ""
     errors: list[FieldError] = []
     outcome: str = ""
+
+    @property
+    def manual_link(self) -> str:
+        """The page of the manual that explains this kind of problem; empty if there is none."""
+        return ERROR_LINKS.get(self.type.removeprefix(_type("")), "")
 
 
 ErrorPage = Callable[[web.Request, Problem], Awaitable[web.StreamResponse]]
@@ -132,6 +139,8 @@ async def answer(
             content_type="application/problem+json",
         )
     response.headers.update(_headers(error, problem))
+    if problem.manual_link:
+        response.headers["Link"] = f'<{visit_of(request).root}{problem.manual_link}>; rel="help"'
     return response
 
 

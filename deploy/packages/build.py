@@ -110,6 +110,8 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
     documents = tree / "usr/share/doc/croncord"
     write(documents / "copyright", (ROOT / "LICENSE").read_text())
     write_compressed(documents / "changelog.gz", (ROOT / "CHANGELOG.md").read_text())
+    manual = next((tree / HOME).glob("lib/*/site-packages/croncord/manual/docs"))
+    (documents / "manual").symlink_to(f"/{manual.relative_to(tree)}")
     with tempfile.TemporaryDirectory() as made:
         write_help_files(Path(made), version)
         texts = {path.name: path.read_text() for path in Path(made).iterdir()}

@@ -155,7 +155,7 @@ def test_a_stolen_disk_opens_no_internal_route_api_route_or_page(fleet, stolen, 
     key, credentials = credentials_on(fleet, stolen)
     values = {"run": run_id, "attempt": "1", "job": "dump", "name": "stolen"}
     for method, route in sorted(for_members | web):
-        if route in PUBLIC_PATHS:
+        if route in PUBLIC_PATHS or route.startswith("/docs/"):
             continue
         path = re.sub(r"{(\w+)}", lambda it: values.get(it[1], "0" * 24), route)
         refused = {401, 403, 404, 429} if route.startswith(SECRET_PREFIXES) else {401, 403}

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from croncord.text.manual import anchor_of
+from croncord.web.manual.sources import Source, Sources
 from tests import ROOT
 from tests.support.command_lines import commands_in, is_refused
 from tests.support.releases import releases
@@ -15,18 +17,16 @@ from tests.support.web import access_table
 
 DOCS = ROOT / "docs"
 PAGES = [
-    ROOT / "README.md",
-    ROOT / "CONTRIBUTING.md",
-    *sorted(DOCS.glob("*.md")),
+    *(ROOT / name for name in ("README.md", "CONTRIBUTING.md", "SECURITY.md")),
+    *sorted(DOCS.rglob("*.md")),
     ROOT / "deploy" / "ansible" / "README.md",
 ]
-MOVED = {"moving.md", "pipelines.md", "settings.md"}
-"""Pages that only point to their successors."""
-PRINTED = re.compile(r"docs/[\w-]+\.md(?:#[\w-]+)?")
+MANUAL = [it for it in PAGES if it.is_relative_to(DOCS) and it.parent.name != "internals"]
+GUIDES = [it for it in MANUAL if it.parent != DOCS and "reference" not in it.parts[-3:-1]]
 LINK = re.compile(r"\[([^\]\n]*)\]\(([^)\s]+)\)")
 ROWS = [
     line
-    for line in (DOCS / "semantics.md").read_text().splitlines()
+    for line in (DOCS / "internals/guarantees.md").read_text().splitlines()
     if line.startswith("| ") and not line.startswith("| Situation")
 ]
 
@@ -47,11 +47,8 @@ def name_of(page):
 
 @cache
 def anchors(page):
-    """Return a page's anchors: explicit ones, and its headings as GitHub names them."""
     text = re.sub(r"^ *```.*?^ *```$", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
-    heads = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
-    named = {re.sub(r"[^\w\- ]", "", head.lower()).replace(" ", "-") for head in heads}
-    return named | set(re.findall(r'<a id="([^"]+)"></a>', text))
+    return {anchor_of(it) for it in re.findall(r"^#+ (.+)$", text, re.MULTILINE)}
 
 
 def exists(page, anchor):
@@ -84,24 +81,35 @@ def test_every_link_leads_somewhere(page):
     assert broken == []
 
 
-def test_documentation_paths_that_any_release_prints_exist():
-    printed = {
-        link
-        for top in (ROOT, *(release.source for release in releases()))
-        for path in (*top.glob("croncord/**/*"), *top.glob("deploy/**/*"))
-        if path.is_file() and path.suffix != ".pyc"
-        for link in PRINTED.findall(path.read_text(errors="replace"))
-    }
-    assert "docs/operations.md#upgrade" in printed
-    parts = (link.partition("#") for link in printed)
-    assert [(path, anchor) for path, _, anchor in parts if not exists(ROOT / path, anchor)] == []
+@pytest.mark.parametrize("page", MANUAL, ids=name_of)
+def test_the_manual_links_only_to_files_that_nodes_serve(page):
+    sources, source = Sources(ROOT), Source(name_of(page), "")
+    paths = {target.partition("#")[0] for _, target in LINK.findall(page.read_text())}
+    assert [
+        it for it in paths - {""} if "://" not in it and sources.linked(source, it) is None
+    ] == []
 
 
-def test_pages_and_anchors_of_the_last_release_still_exist():
-    source = releases()[-1].source
-    pages = [source / "README.md", *source.glob("docs/*.md"), *source.glob("deploy/*/README.md")]
-    old = [(page.relative_to(source), anchor) for page in pages for anchor in anchors(page)]
-    assert [f"{path}#{anchor}" for path, anchor in old if not exists(ROOT / path, anchor)] == []
+def test_every_page_of_every_release_has_a_successor():
+    sources = Sources(ROOT)
+    old = {page.name for release in releases() for page in release.source.glob("docs/*.md")}
+    assert "operations.md" in old
+    assert [name for name in old if sources.successor(name) not in sources.pages] == []
+
+
+def test_the_navigation_leads_to_every_page():
+    sources = Sources(ROOT)
+    listed = {entry.name for entry in sources.navigation}
+    assert [it for it in sources.pages if it and not listed & {it, it.rpartition("/")[0]}] == []
+
+
+@pytest.mark.parametrize("page", GUIDES, ids=name_of)
+def test_a_guide_is_short_begins_with_an_example_and_has_no_history(page):
+    text = page.read_text()
+    assert len(text.split()) <= 1300
+    assert len(re.split(r"```|!\[", text)[0].split()) <= 110
+    if page.name != "upgrades.md":
+        assert re.findall(r"feature level|\btest_\w+|<a id", text) == []
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.split("|")[1].strip()[:60])
@@ -131,7 +139,7 @@ def test_tests_and_sources_that_are_named_exist(page):
 
 @pytest.mark.parametrize(
     "page",
-    [DOCS / "architecture.md", *sorted((ROOT / "croncord").rglob("DESIGN.md"))],
+    [DOCS / "internals/architecture.md", *sorted((ROOT / "croncord").rglob("DESIGN.md"))],
     ids=name_of,
 )
 def test_modules_that_are_named_exist(page):
@@ -139,11 +147,6 @@ def test_modules_that_are_named_exist(page):
     modules = [str(path) for top in tops for path in top.rglob("*.py")] + [str(ROOT / "setup.py")]
     named = set(re.findall(r"`([\w/]+\.py)`", page.read_text()))
     assert {name for name in named if not any(m.endswith(f"/{name}") for m in modules)} == set()
-
-
-def test_the_readme_leads_to_every_page():
-    readme = (ROOT / "README.md").read_text()
-    assert {page.name for page in DOCS.glob("*.md") if f"docs/{page.name}" not in readme} == MOVED
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name_of)

@@ -99,7 +99,7 @@ def markdown_text(source):
         ("croncord/**/*.py", python_text),
         ("croncord/**/templates/*.html", template_text),
         ("*.md", markdown_text),
-        ("docs/*.md", markdown_text),
+        ("docs/**/*.md", markdown_text),
         ("deploy/**/*.md", markdown_text),
         ("deploy/**/*.yml", str),
     ],
@@ -140,7 +140,7 @@ def test_phrases_are_found_in_prose_and_not_in_code(text, count):
     ],
 )
 def test_the_readme_links_each_common_term_to_a_page_with_that_title(term):
-    links = re.findall(r"\[([^\]]+)\]\((docs/[\w-]+\.md)\)", (ROOT / "README.md").read_text())
+    links = re.findall(r"\[([^\]]+)\]\((docs/[\w/-]+\.md)\)", (ROOT / "README.md").read_text())
     pages = {ROOT / target for label, target in links if term.lower() in label.lower()}
     titles = [re.search(r"^# (.+)", page.read_text(), re.MULTILINE)[1] for page in pages]
     assert any(term.lower() in title.lower() for title in titles)

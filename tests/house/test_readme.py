@@ -14,7 +14,7 @@ from croncord.tls.trust import CA_VARIABLES
 from tests import ROOT
 
 README = (ROOT / "README.md").read_text()
-JOBS = (ROOT / "docs/jobs/scripts.md").read_text()
+JOBS = (ROOT / "docs/reference/job-fields.md").read_text()
 SETTINGS = (ROOT / "docs/operate/configuration.md").read_text()
 SECURITY = (ROOT / "docs/secure/threat-model.md").read_text()
 SSO = (ROOT / "docs/secure/sso.md").read_text()
@@ -27,7 +27,7 @@ def toml_blocks(text):
 
 JOB_FILES = [
     pytest.param(block, id=f"{page.name}-{number}")
-    for page in sorted((ROOT / "docs").glob("*.md"))
+    for page in sorted((ROOT / "docs").rglob("*.md"))
     for number, block in enumerate(toml_blocks(page.read_text()), 1)
     if tomllib.loads(block).keys() - set(Settings.__struct_fields__)
 ]

@@ -48,6 +48,7 @@ LIBRARIES = {
     "argcomplete": ("croncord.cli.completion",),
     "aiohttp.web": ("croncord.web", "croncord.features"),
     "aiohttp_jinja2": ("croncord.web",),
+    "markdown_it": ("croncord.web.manual.markdown",),
     "jwt": ("croncord.features.sso.id_token",),
     "cryptography": ("croncord.raft", "croncord.node.vault", "croncord.tls"),
 }

@@ -19,6 +19,12 @@ pytestmark = [
     needs("mmdebstrap"),
     needs("ip"),
 ]
+READ_MANUAL = """
+import ssl, sys, urllib.request
+for page in ("jobs/scripts", "search?q=shebang"):
+    with urllib.request.urlopen(f"{sys.argv[1]}/docs/{page}", context=ssl._create_unverified_context()) as it:
+        print("served" if b"Writing scripts" in it.read() else "wrong", page)
+"""
 
 
 @pytest.mark.cluster
@@ -33,11 +39,15 @@ def test_package_installs_on_bare_debian_and_runs_the_first_job_of_the_readme(pa
         croncord job run write --wait
         stat -c 'owner: %U' /tmp/written-by-job
         croncord --version
+        head -n 1 /usr/share/doc/croncord/manual/jobs/scripts.md
+        python3.11 -c '{READ_MANUAL}' "$(cat /var/lib/croncord/address)"
     """)
     lines = output.splitlines()
     assert f"hello from {HOST_NAME}" in lines
     assert re.search(r"hello .*succeeded", output), output
     assert "owner: croncord" in lines
+    assert "# Writing scripts" in lines
+    assert {"served jobs/scripts", "served search?q=shebang"} <= set(lines)
     version = package.name.split("_")[1].removesuffix("+deb12").replace("~", ".")
     assert f"croncord {version}" in lines
 

@@ -118,7 +118,7 @@ def _problems() -> Iterator[tuple[str, Json]]:
 def _python_names() -> list[str]:
     """Return the modules that the documents name."""
     root = Path(croncord.__file__).parents[1]
-    pages = [root / "README.md", *sorted((root / "docs").glob("*.md"))]
+    pages = [root / "README.md", *sorted((root / "docs").rglob("*.md"))]
     found = {name for page in pages for name in re.findall(r"`(croncord\.\w+)`", page.read_text())}
     return sorted(name for name in found if _is_module(name))
 

@@ -154,5 +154,5 @@ def _print_policy(policy: NodeKeysView) -> None:
         if policy.secret_exposed:
             note(
                 "Workers have known the cluster secret, which still admits members. "
-                "Rotate it on the members; see docs/security.md."
+                "Rotate it on the members; see /docs/secure/cluster-secret#rotating-the-cluster-secret in the manual."
             )

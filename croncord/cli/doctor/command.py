@@ -25,6 +25,7 @@ from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import Input, ReadInput
 from croncord.operations.cluster import GET_CLUSTER, GET_CONSISTENCY, GET_JOB_CHECKS
 from croncord.operations.health_checks import health_of
+from croncord.text.manual import check_link, installed_file
 from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3
@@ -51,7 +52,7 @@ def _examine(args: argparse.Namespace) -> int:
     if args.json:
         print_json(checks)
     else:
-        _print_report(checks)
+        _print_report(checks, connection.urls)
     return 1 if any(check.verdict == "bad" for check in checks) else 0
 
 
@@ -151,8 +152,20 @@ def _stopped_node_checks(data_dir: Path) -> Iterator[HealthCheck]:
     yield HealthCheck("own node", "warning", message, advice)
 
 
-def _print_report(checks: Sequence[HealthCheck]) -> None:
+def _print_report(checks: Sequence[HealthCheck], urls: Sequence[URL]) -> None:
     print_checks(checks, advise=True)
     worst = [f for f in checks if f.verdict != "ok"]
     echo()
-    echo(f"{len(worst)} of {len(checks)} checks need attention." if worst else "All checks passed.")
+    if not worst:
+        echo("All checks passed.")
+        return
+    links = dict.fromkeys(check_link(it.check) for it in worst)
+    ports = (it for it in checks if it.check == "port")
+    is_open = {url: port.verdict == "ok" for url, port in zip(urls, ports, strict=True)}
+    node = next(filter(is_open.get, urls), None)
+    if node is None or any(it.check == "answer" for it in worst):
+        echo(f"manual: {installed_file(next(iter(links)))}")
+    else:
+        for link in links:
+            echo(f"manual: {str(node).rstrip('/')}{link}")
+    echo(f"{len(worst)} of {len(checks)} checks need attention.")

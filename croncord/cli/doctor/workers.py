@@ -68,7 +68,7 @@ def _key_checks(
         )
     yield _warning(
         "workers have known a cluster secret that is still accepted",
-        "Once no worker has the cluster secret, rotate it on the members; see docs/security.md.",
+        "Once no worker has the cluster secret, rotate it on the members; see /docs/secure/cluster-secret#rotating-the-cluster-secret in the manual.",
     )
 
 

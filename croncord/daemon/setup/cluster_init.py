@@ -194,7 +194,7 @@ def _provide_secret(host: HostSetup, secret_file: Path | None) -> None:
     if present and given and given != present:
         raise Conflict(
             f"this node already has a cluster secret, and {secret_file} contains a different one",
-            hint="Omit --secret-file. To rotate the secret, see docs/security.md.",
+            hint="Omit --secret-file. To rotate the secret, see /docs/secure/cluster-secret#rotating-the-cluster-secret in the manual.",
         )
     if not present and (given or not host.node_dir.has_journal):
         with host.stopped_node():

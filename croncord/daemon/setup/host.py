@@ -136,7 +136,7 @@ class HostSetup:
             raise Conflict(
                 f"this node already runs with {in_use}, and its cluster could not reach it with {wanted}",
                 hint="Use the same TLS options as before. To change TLS in a running cluster, see "
-                "docs/security.md.",
+                "/docs/secure/tls in the manual.",
             )
         return changes
 

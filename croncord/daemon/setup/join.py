@@ -157,7 +157,7 @@ def _keep_node(host: HostSetup, changes: Changes, urls: list[str]) -> None:
     if role != "auto" and (role == "worker") != is_worker:
         raise Conflict(
             f"this host is already a {'worker' if is_worker else 'member'} of the cluster",
-            hint="Check that you are on the right host. To convert the node, see docs/workers.md.",
+            hint="Check that you are on the right host. To convert the node, see /docs/operate/workers in the manual.",
         )
     if not is_worker:
         changes = host.keeping_tls(changes)

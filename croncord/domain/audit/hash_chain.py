@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The audit log's hash chain. docs/audit.md specifies the hash, so it must not change."""
+"""The audit log's hash chain. The manual specifies the hash, so it must not change."""
 
 import hashlib
 from datetime import datetime

@@ -2,7 +2,7 @@
 """Open failures: work that should have been done and was not. Pure.
 
 An entry stays until the same work succeeds or a user acknowledges it. `Work` says what "the same"
-means. docs/failures.md prints these rules.
+means. The manual states these rules.
 """
 
 import datetime as dt

@@ -2,7 +2,7 @@
 """The table of the rules that can stop, delay or report each kind of run.
 
 The state machine, the scheduler and the notifier look up a run's rules here instead of testing its
-trigger. docs/concurrency.md prints the table.
+trigger. The manual prints the table.
 """
 
 from datetime import datetime

@@ -95,7 +95,7 @@ async def _verify_cluster(client: Transport, args: argparse.Namespace) -> int:
             echo(f"anchor: {result.anchor}")
             note("Keep the anchor outside the cluster, and pass it with --anchor next time.")
         elif is_altered:
-            note("hint: See docs/audit.md, 'If verification fails'.")
+            note("hint: See /docs/secure/audit#if-verification-fails in the manual.")
     return 0 if result.intact else _ALTERED if is_altered else Unreachable.exit_code
 
 

@@ -14,7 +14,7 @@ from croncord.features.sso.requests import ask
 
 _HINT: Final = (
     "Add User.Read to oidc_scope, or configure Entra ID to send only the groups assigned to the application. See "
-    "docs/sso.md."
+    "/docs/secure/sso in the manual."
 )
 
 

@@ -115,7 +115,8 @@ class ProviderSignIn:
     def _present(self) -> tuple[IdentityProvider, bytes]:
         if self._provider is None:
             raise NotFound(
-                "single sign-on (SSO) is not configured on this node", hint="See docs/sso.md."
+                "single sign-on (SSO) is not configured on this node",
+                hint="See /docs/secure/sso in the manual.",
             )
         key = self._state_client.state.session_key
         if not key:

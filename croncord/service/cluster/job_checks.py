@@ -36,7 +36,7 @@ _OWN_CONTAINER: Final = _Cause(
     "container scripts",
     "the script calls `docker run` or `podman run`, so kills, timeouts and limits may not reach "
     "the container",
-    "Set container.image in the job instead; see docs/container-jobs.md.",
+    "Set container.image in the job instead; see /docs/jobs/containers in the manual.",
 )
 
 

@@ -96,7 +96,7 @@ def _next_steps(
         )
     if known == "current":
         steps += [
-            "Rotate the cluster secret on the members; see docs/security.md.",
+            "Rotate the cluster secret on the members; see /docs/secure/cluster-secret#rotating-the-cluster-secret in the manual.",
             "If the cluster has automatic TLS and the node was a member, replace the CA.",
             "Replace the URLs and passwords of notification channels, calendars and git sources.",
             "Check the audit log for users, API tokens and nodes that you did not add.",

@@ -24,6 +24,7 @@ from croncord.web.pages.jobs.listing import JobList
 from croncord.web.pages.jobs.versions import VersionPage
 from croncord.web.pages.jobs.why import WhyPage
 from croncord.web.pages.live import ChangeStream, SharedPages
+from croncord.web.pages.manual import ManualPages
 from croncord.web.pages.nodes import NodePages
 from croncord.web.pages.overview import Overview
 from croncord.web.pages.preferences import CommonRoutes
@@ -49,6 +50,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     FailurePages,
     DayPage,
     FindPage,
+    ManualPages,
     JobList,
     TagList,
     BulkPages,

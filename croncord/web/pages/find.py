@@ -1,4 +1,4 @@
-"""Quick search for pages, jobs, tags, nodes and runs. Also used by the Ctrl+K palette."""
+"""Quick search for pages, jobs, tags, nodes, runs and the manual. Also used by the Ctrl+K palette."""
 
 import re
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from croncord.web.pages.frame import Frame, Link
 from croncord.web.pages.paging import NODES_SIZE
 from croncord.web.query import address, job_path
 
-_JOBS, _TAGS, _NODES = 8, 3, 8
+_JOBS, _TAGS, _NODES, _HEADINGS = 8, 3, 8, 3
 _RUN_ID = re.compile(r"[0-9a-v]{24}")
 
 
@@ -45,7 +45,8 @@ _CORE_LINKS: tuple[Link, ...] = (
     ("Add node", "/cluster/join-token", "admin", "join token machine host worker"),
     ("Cluster", "/cluster", "viewer", "leader quorum upgrade"),
     ("Settings", "/settings", "viewer", "account password limits"),
-    ("Help and API", "/help", "viewer", "documentation docs manual openapi cli webhooks"),
+    ("Manual", "/docs/", "viewer", "documentation docs help"),
+    ("Help and API", "/help", "viewer", "openapi cli webhooks"),
 )
 
 
@@ -91,6 +92,9 @@ class FindPage:
                 found.append(SearchResult("Node", node.name, href, node.state))
             if more := len(fitting[_NODES:]):
                 found.append(SearchResult("Nodes", f"{more} more", address("/nodes", {}, q=typed)))
+            for it in await self._frame.manual.headings(typed, _HEADINGS):
+                label = f"{it.page}: {it.heading}" if it.heading else it.page
+                found.append(SearchResult("Manual", label, it.link))
         if _RUN_ID.fullmatch(typed):
             found.insert(0, SearchResult("Run", typed, f"/runs/{typed}"))
         context = {

@@ -33,8 +33,10 @@ from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.service import ClusterService, Peer
+from croncord.text.manual import reason_link
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
+from croncord.web.manual.library import Manual
 from croncord.web.pages.assets import Assets
 from croncord.web.pages.settings_nav import CORE_SETTINGS, SettingsLink
 from croncord.web.query import address, job_path
@@ -125,6 +127,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "every": every,
         "after_end_seconds": after_end_seconds,
         "below": below,
+        "reason_link": reason_link,
         "cached": cache,
     }
     environment = aiohttp_jinja2.setup(
@@ -179,6 +182,7 @@ class Frame:
         added = (link for it in features for link in getattr(it, "SETTINGS", ()))
         self.settings_links: list[SettingsLink] = sorted((*CORE_SETTINGS, *added))
         self.assets = Assets()
+        self.manual = Manual()
         self._compiler = TemplateCompiler()
 
     def choices(self, request: web.Request) -> "Choices":

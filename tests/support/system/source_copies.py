@@ -52,6 +52,7 @@ def copy_build_files(directory):
     (directory / "deploy").mkdir(parents=True)
     for name in BUILD_FILES:
         shutil.copy(ROOT / name, directory / name)
+    shutil.copytree(ROOT / "docs", directory / "docs", ignore=shutil.ignore_patterns("__pycache__"))
     # If the tests run in an archive, git has replaced the placeholder with that archive's commit.
     if not (ROOT / ".git").exists():
         (directory / ".git_archival.txt").write_text("$" + "Format:%ct %H$\n")

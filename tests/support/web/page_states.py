@@ -35,6 +35,9 @@ STATES = {
     "GET /schedule": ["/schedule", "/schedule?since=soon"],
     "GET /find": ["/find", "/find?q=crm", "/find?q=nothing"],
     "GET /help": ["/help"],
+    "GET /docs/": ["/docs/"],
+    "GET /docs/search": ["/docs/search?q=time+zone", "/docs/search?q=zzzz"],
+    "GET /docs/{path}": ["/docs/start/quick-start", "/docs/reference/job-fields", "/docs/cron"],
     "GET /jobs": [
         "/jobs",
         "/jobs | press Kill: by hand",
@@ -289,6 +292,7 @@ STATES = {
 NO_PAGES = {
     "GET /static/{hash}/{name}",
     "GET /favicon.ico",
+    "GET /docs",
     "GET /pulse",
     "GET /live",
     "GET /jobs/preview",

@@ -83,7 +83,7 @@ def test_clone_of_another_user_has_its_version(source, monkeypatch):
     assert build_version(source) == f"0.5.0.dev20270102030405+g{name}"
 
 
-@pytest.mark.parametrize("file", ["croncord/new.py", "constraints.txt"])
+@pytest.mark.parametrize("file", ["croncord/new.py", "constraints.txt", "docs/new.md"])
 def test_modified_clone_has_a_higher_version_that_depends_on_the_changes(source, file):
     commit(source)
     committed = build_version(source)

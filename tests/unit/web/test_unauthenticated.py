@@ -129,7 +129,7 @@ async def test_no_page_is_shown_and_no_form_is_taken_from_nobody(backend):
         tried = 0
         before = backend.replica.state.digest()
         for method, path in routes_of(page_client.client.app):
-            if path in PUBLIC_PATHS or path.startswith(("/static/", "/internal/")):
+            if path in PUBLIC_PATHS or path.startswith(("/static/", "/docs/", "/internal/")):
                 continue
             answer = await page_client.client.request(
                 method,

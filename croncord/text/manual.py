@@ -1,0 +1,48 @@
+"""Where the manual is, and which of its pages explains an error, a run reason or a check.
+
+A member serves `docs/jobs/scripts.md` at `/docs/jobs/scripts`. Links are written in that form, in messages
+and templates too, so that a test can find and follow them.
+"""
+
+import re
+from pathlib import Path
+from typing import Final
+
+PREFIX: Final = "/docs/"
+ERROR_LINKS: Final = {
+    "schedule-error": "/docs/jobs/schedules#cron-syntax",
+    "unauthenticated": "/docs/secure/users#api-tokens",
+    "forbidden": "/docs/secure/roles",
+    "job-managed": "/docs/automate/git-sources",
+    "too-large": "/docs/reference/limits",
+    "no-leader": "/docs/operate/troubleshooting-nodes#the-cluster-has-no-leader",
+    "unreachable": "/docs/operate/troubleshooting-nodes#a-cli-command-fails",
+    "store-error": "/docs/operate/recovery",
+    "start-blocked": "/docs/operate/troubleshooting-nodes#a-node-does-not-start",
+    "duplicate-member": "/docs/operate/troubleshooting-nodes#two-processes-run-under-one-node-name",
+}
+"""By `CronCordError.kind`."""
+
+
+def source_root() -> Path:
+    """Return the folder that contains `docs` and `CHANGELOG.md`: in the package, or the checkout."""
+    package = Path(__file__).parents[1]
+    return package / "manual" if (package / "manual").is_dir() else package.parent
+
+
+def anchor_of(heading: str) -> str:
+    """Return the anchor of a heading, as git hosts make it, so that links work there too."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
+def reason_link(reason: str) -> str:
+    return f"/docs/reference/states#{reason}"
+
+
+def check_link(check: str) -> str:
+    return f"/docs/reference/doctor#{anchor_of(check)}"
+
+
+def installed_file(link: str) -> Path:
+    """Return the Markdown file of a link, for readers who cannot reach a node."""
+    return source_root() / f"{link.partition('#')[0].removeprefix('/')}.md"

@@ -1,0 +1,89 @@
+"""Full-text search in the manual, with an SQLite FTS5 index in memory."""
+
+import re
+import sqlite3
+import weakref
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from markupsafe import Markup, escape
+
+from croncord.text.manual import PREFIX, anchor_of
+from croncord.web.manual.sources import INDEX, Source, Sources
+
+_WORDS_MAX: Final = 16
+_WORD: Final = re.compile(r"[^\W_]+(?:[_.-][^\W_]+)*")
+_FILLERS: Final = frozenset(
+    "a an and are be can do does for from how i if in is it my of on or the to what when where which why with".split()  # noqa: SIM905
+)
+_BLOCK: Final = re.compile(r"^ *```.*?^ *```$|^(#+) ([^\n]+)$", re.MULTILINE | re.DOTALL)
+_LINK: Final = re.compile(r"!?\[([^\]]*)\]\([^)]*\)")
+_MARKUP: Final = re.compile(r"```\w*|[`|]|\*\*|:?-{3,}:?")
+_LOOKED_UP: Final = ("reference/api", "reference/cli", "changelog")
+"""Pages that name everything. They rank below the guides that explain it."""
+_QUERY: Final = """
+    SELECT link, page, heading, snippet(sections, 4, char(2), char(3), '…', 28) FROM sections
+    WHERE sections MATCH ? ORDER BY weight * bm25(sections, 0, 0, 3, 6, 1) LIMIT ?
+"""
+
+
+class Match(NamedTuple):
+    """A section of a page."""
+
+    link: str
+    page: str
+    heading: str
+    """Empty for the beginning of a page."""
+    excerpt: Markup
+
+
+class Index:
+    """The sections of all pages. Only one thread at a time may use it."""
+
+    def __init__(self, sources: Sources) -> None:
+        self._database = sqlite3.connect(":memory:", check_same_thread=False)
+        weakref.finalize(self, self._database.close)
+        self._database.execute(
+            "CREATE VIRTUAL TABLE sections"
+            " USING fts5(link UNINDEXED, weight UNINDEXED, page, heading, text, tokenize=porter)"
+        )
+        for name, source in sources.pages.items():
+            if name != INDEX:
+                rows = _sections(name, source)
+                self._database.executemany("INSERT INTO sections VALUES (?, ?, ?, ?, ?)", rows)
+
+    def search(self, typed: str, limit: int) -> list[Match]:
+        """Return the sections that best fit some words or a question."""
+        words = _words(typed)
+        phrases = [f'"{it}"' for it in words if it not in _FILLERS] or [f'"{it}"' for it in words]
+        found = self._matches(" OR ".join(phrases), limit)
+        return found or self._matches(" OR ".join(f"{it}*" for it in phrases), limit)
+
+    def headings(self, typed: str, limit: int) -> list[Match]:
+        """Return the sections whose title has a word beginning with each of the typed words."""
+        beginnings = [f'{{page heading}}: "{it}"*' for it in _words(typed)]
+        return self._matches(" AND ".join(beginnings), limit)
+
+    def _matches(self, query: str, limit: int) -> list[Match]:
+        rows = self._database.execute(_QUERY, (query, limit)) if query else ()
+        return [Match(link, page, heading, _marked(text)) for link, page, heading, text in rows]
+
+
+def _words(typed: str) -> list[str]:
+    return _WORD.findall(typed.lower())[:_WORDS_MAX]
+
+
+def _marked(excerpt: str) -> Markup:
+    return escape(excerpt).replace("\2", Markup("<mark>")).replace("\3", Markup("</mark>"))
+
+
+def _sections(name: str, source: Source) -> Iterator[tuple[str, float, str, str, str]]:
+    """Split a page at its headings. The Markdown parser would take seconds for all pages."""
+    weight = 0.5 if name.startswith(_LOOKED_UP) else 1.0
+    headings = [it for it in _BLOCK.finditer(source.text) if it[1]]
+    ends = [*(it.start() for it in headings[1:]), len(source.text)]
+    for found, end in zip(headings, ends, strict=True):
+        heading = "" if found[1] == "#" else found[2].replace("`", "")
+        link = f"{PREFIX}{name}#{anchor_of(heading)}".removesuffix("#")
+        text = _MARKUP.sub("", _LINK.sub(r"\1", source.text[found.end() : end]))
+        yield link, weight, source.title, heading, " ".join(text.split())
