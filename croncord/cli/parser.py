@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NoReturn, Protocol, TypeVar
 
 from croncord.client.connection import DEFAULT_URL
-from croncord.text.parsing import parse_list, parse_pair, parse_seconds
+from croncord.text.parsing import parse_bytes, parse_list, parse_pair, parse_seconds
 
 Handler = Callable[[argparse.Namespace], int]
 """A command handler: parsed arguments to exit status. Errors are raised, not returned."""
@@ -203,6 +203,8 @@ def option_type(read: Callable[[str], T]) -> Callable[[str], T]:
 
 duration = option_type(parse_seconds)
 """`90`, `90s`, `5 min` or `1h30m` as whole seconds."""
+size = option_type(parse_bytes)
+"""`4096`, `512M` or `1.5GiB` as bytes."""
 pair = option_type(parse_pair)
 """`KEY=VALUE`. The value may be empty or contain more equals signs."""
 entries = option_type(parse_list)

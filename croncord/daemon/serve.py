@@ -13,7 +13,7 @@ from typing import Any, get_args
 
 from croncord.cli.errors import report
 from croncord.cli.output import echo, note, print_json
-from croncord.cli.parser import Nouns
+from croncord.cli.parser import Nouns, size
 from croncord.config.loading import load_settings
 from croncord.config.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
 from croncord.config.settings import Settings
@@ -187,9 +187,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     add(
         "--output-bytes",
-        type=int,
-        metavar="N",
-        help="maximum disk space for run logs on this node, in bytes (default: half of the disk's total size)",
+        type=size,
+        metavar="SIZE",
+        help="maximum disk space for run logs on this node, such as 20G (default: half of the disk's total size)",
     )
     add(
         "--notify-command",

@@ -1,7 +1,7 @@
 """Alternative spellings of struct fields in hand-written files, derived from the field types."""
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from functools import cache
 from typing import Any, Final
@@ -9,14 +9,15 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-from croncord.text.parsing import parse_seconds
+from croncord.text.parsing import parse_bytes, parse_seconds
 
 SECONDS_SUFFIX: Final = "_seconds"
-_DURATION_CHARACTERS_MAX: Final = 200
+BYTES_SUFFIX: Final = "bytes"
+_QUANTITY_CHARACTERS_MAX: Final = 200
 
 
 def standard_spelling(kind: type[msgspec.Struct], fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Read `timeout: 10m` as `timeout_seconds: 600`, `600.0` as `600` and `SKIP` as `skip`.
+    """Read `timeout: 10m` as `timeout_seconds: 600`, `1K` as `1024` and `SKIP` as `skip`.
 
     Invalid values, and a short name next to its full name, are left for validation to report.
     """
@@ -50,12 +51,14 @@ def _value(name: str, kind: inspect.Type, value: Any) -> Any:
         case inspect.IntType(), float() | Decimal() if -(2**53) < value < 2**53 and not value % 1:
             value = int(value)
         case inspect.IntType(), str() if name.endswith(SECONDS_SUFFIX):
-            value = _seconds(value)
+            value = _quantity(parse_seconds, value)
+        case inspect.IntType(), str() if name.endswith(BYTES_SUFFIX):
+            value = _quantity(parse_bytes, value)
     return value
 
 
-def _seconds(text: str) -> int | str:
-    if len(text) <= _DURATION_CHARACTERS_MAX:
+def _quantity(parse: Callable[[str], int], text: str) -> int | str:
+    if len(text) <= _QUANTITY_CHARACTERS_MAX:
         with contextlib.suppress(ValueError):
-            return parse_seconds(text)
+            return parse(text)
     return text

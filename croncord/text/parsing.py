@@ -1,4 +1,4 @@
-"""Parsing of durations, lists and key-value pairs in options, settings, files and forms.
+"""Parsing of durations, sizes, lists and key-value pairs in options, settings, files and forms.
 
 The parsers raise ValueError with a message that quotes the input and shows the accepted format.
 """
@@ -17,6 +17,7 @@ _UNIT: Final = re.compile(
     r"w(?:eeks?)?|d(?:ays?)?|h(?:rs?|ours?)?|m(?:ins?|inutes?)?|s(?:ecs?|econds?)?"
 )
 _NUMBER: Final = re.compile(r"([0-9]+)")
+_SIZE: Final = re.compile(r"([0-9]{1,20})(?: ?b|(\.[0-9]{1,9})? ?([kmgt])(i?b?))?")
 _ENTRY: Final = re.compile(r'(?:"(?:[^"\\]|\\.?)*(?:"|\Z)|[^",\n])+', re.DOTALL)
 _PAIR: Final = re.compile(r'("(?:[^"\\]|\\.)*"|[^="]+)=(.*)', re.DOTALL)
 _QUOTED: Final = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
@@ -47,6 +48,27 @@ def parse_seconds(text: str) -> int:
     return sum(
         int(count) * _SECONDS[unit] for count, unit in zip(words[::2], words[1::2], strict=True)
     )
+
+
+def parse_bytes(text: str) -> int:
+    """Parse a size. As in GNU tools, `1K` and `1KiB` are 1,024 bytes, and `1kB` is 1,000."""
+    match = _SIZE.fullmatch(text.strip().lower().replace("_", ""))
+    if not match:
+        raise ValueError(f"{text[:64]!r} is not a valid size (examples: 4096, 512M, 2G, 1.5GiB)")
+    whole, fraction, prefix, suffix = match.groups("")
+    if not prefix:
+        return int(whole)
+    base = 1000 if suffix == "b" else 1024
+    return int(Decimal(whole + fraction) * base ** ("kmgt".index(prefix) + 1))
+
+
+def size_text(size: int) -> str:
+    """Format a size exactly, in the syntax of `parse_bytes`: `512 MiB`, `2 GB` or `1500 B`."""
+    for power in range(4, 0, -1):
+        for base, suffix in ((1024, "iB"), (1000, "B")):
+            if size and not size % base**power:
+                return f"{size // base**power} {'KMGT'[power - 1]}{suffix}"
+    return f"{size} B"
 
 
 def exact_number(text: str) -> Decimal | float:

@@ -6,7 +6,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from croncord.cli.output import note
-from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair
+from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair, size
 from croncord.domain.jobs.container_rules import has_command
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
 from croncord.domain.jobs.field_text import (
@@ -34,6 +34,7 @@ _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
     {
         Kind.TEXT: str,
         Kind.SPAN: duration,
+        Kind.SIZE: size,
         Kind.COUNT: int,
         Kind.NUMBER: float,
         Kind.TIME: moment,

@@ -16,6 +16,8 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.field_text import command_text, wait_condition_text
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
+from croncord.domain.spellings import BYTES_SUFFIX
+from croncord.text.parsing import size_text
 
 
 class Kind(StrEnum):
@@ -24,6 +26,7 @@ class Kind(StrEnum):
     TEXT = "text"
     CHOICE = "choice"
     SPAN = "span"
+    SIZE = "size"
     COUNT = "count"
     NUMBER = "number"
     TIME = "time"
@@ -190,7 +193,7 @@ FIELDS: Final = (
     JobField(
         "wait_for", "Waits for", "--wait-for", "JOB[:previous]|/PATH[,OPTION...]",
         "wait for a job's success on the same business date (or the previous one), or for a file; "
-        "file options: min_bytes=N, steady=DURATION, new; repeatable",
+        "file options: min_bytes=SIZE, steady=DURATION, new; repeatable",
     ),
     JobField(
         "wait_until", "Wait until", "--wait-until", "TIME",
@@ -359,9 +362,9 @@ FIELDS: Final = (
         "Muted: send no notifications for this job",
     ),
     JobField(
-        "limits.memory_bytes", "Memory limit, bytes", "--memory-bytes", "N",
-        "kill a run that uses more than N bytes of memory",
-        "limits", "A run is killed if its processes together use more memory than this. Leave empty for no limit.",
+        "limits.memory_bytes", "Memory limit", "--memory-bytes", "SIZE",
+        "kill a run that uses more memory than this, such as 512M or 2G",
+        "limits", "A run is killed if its processes together use more memory than this, such as 512M or 2G. Leave empty for no limit.",
     ),
     JobField(
         "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit in percent; 100 is one core", "limits",
@@ -376,7 +379,7 @@ FIELDS: Final = (
         "Maximum number of open files per process. Leave empty to use the node's limit.",
     ),
     JobField(
-        "limits.log_bytes", "Log size limit, bytes", "--log-bytes", "N", "store at most N bytes of logs per run", "limits",
+        "limits.log_bytes", "Log size limit", "--log-bytes", "SIZE", "maximum size of the logs of a run", "limits",
         "If a run prints more than this, the middle of its logs is dropped. The beginning and the end are stored.",
     ),
     JobField(
@@ -384,8 +387,8 @@ FIELDS: Final = (
         "limits", "", (("truncate", "Truncate the logs"), ("kill", "Kill the run")),
     ),
     JobField(
-        "limits.files_bytes", "Artifact size limit, bytes", "--files-bytes", "N",
-        "store at most N bytes of artifacts per run", "limits",
+        "limits.files_bytes", "Artifact size limit", "--files-bytes", "SIZE",
+        "maximum size of the artifacts of a run", "limits",
         "Total size of the files that a run writes to $CRONCORD_FILES. Files over the limit are listed but not stored.",
     ),
     JobField("umask", "Umask", "--umask", "MASK", "three octal digits; default 022", "limits", "Three octal digits."),
@@ -414,8 +417,8 @@ FIELDS: Final = (
     ),
     JobField("retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days", "limits"),
     JobField(
-        "retention.bytes", "Logs to keep, bytes", "--keep-bytes", "N",
-        "retention: delete the oldest runs when the job's logs exceed N bytes",
+        "retention.bytes", "Logs to keep", "--keep-bytes", "SIZE",
+        "retention: delete the oldest runs when the job's logs exceed this size",
         "limits", "Maximum total size of the logs of all runs of this job. If the logs exceed it, the oldest runs are deleted.",
     ),
     JobField("environment", "Variables", "--env", "KEY=VALUE", "environment variable for the script; repeatable"),
@@ -465,6 +468,8 @@ def _readable(field: JobField, value: Any) -> Any:
         return command_text(value)
     if field.typed.kind is Kind.SPAN and value:
         return f"{value} s"
+    if field.typed.kind is Kind.SIZE and value:
+        return size_text(value)
     if isinstance(value, list) and len(value) > _ENTRIES_SHOWN:
         return [*value[:_ENTRIES_SHOWN], f"and {len(value) - _ENTRIES_SHOWN} more"]
     return value
@@ -512,6 +517,8 @@ def _typed(name: str) -> Typed:
             return Typed(Kind.SHARE, may_be_none)
     if isinstance(found, inspect.VarTupleType) and isinstance(found.item_type, inspect.IntType):
         return Typed(Kind.CODES)
+    if isinstance(found, inspect.IntType) and name.endswith(BYTES_SUFFIX):
+        return Typed(Kind.SIZE, may_be_none, found.ge)
     if isinstance(found, inspect.IntType):
         kind = Kind.SPAN if name.endswith("_seconds") else Kind.COUNT
         return Typed(kind, may_be_none, found.ge)

@@ -140,6 +140,8 @@ def explain_error(error: FieldError) -> FieldError:
         message = f'must be a time of day such as "06:30"{duration}, in quotes'
     elif field in _DURATIONS:
         message += " (seconds), or a duration such as 1h30m"
+    elif field in fields_of_kind(Kind.SIZE):
+        message += " (bytes), or a size such as 512M"
     elif table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:
         message += f". `{name}` {_misplaced(table)}"
     else:

@@ -10,7 +10,7 @@ import msgspec
 
 from croncord.domain.jobs.validation import READ_ONLY
 from croncord.domain.model import JobSpec
-from croncord.domain.spellings import SECONDS_SUFFIX
+from croncord.domain.spellings import BYTES_SUFFIX, SECONDS_SUFFIX
 
 DIALECT: Final = "https://json-schema.org/draft/2020-12/schema"
 _REF: Final = "#/$defs/{name}"
@@ -32,12 +32,12 @@ def one_or_many(schedule: Schema) -> Schema:
     }
 
 
-def or_text(seconds: Schema) -> Schema:
-    """Return the schema of a duration, which also accepts text such as `5 min`."""
-    default = {"default": seconds["default"]} if "default" in seconds else {}
-    number = {key: value for key, value in seconds.items() if key != "default"}
+def or_text(quantity: Schema, description: str) -> Schema:
+    """Return the schema of a duration or size, which also accepts text with a unit."""
+    default = {"default": quantity["default"]} if "default" in quantity else {}
+    number = {key: value for key, value in quantity.items() if key != "default"}
     return {
-        "description": "Seconds, or text such as 5 min or 1h30m",
+        "description": description,
         "anyOf": [*number.get("anyOf", [number]), {"type": "string"}],
         **default,
     }
@@ -56,13 +56,17 @@ def _or(schema: Schema, short: Schema) -> Schema:
 
 
 def _add_spellings(struct: Schema) -> None:
-    """Accept choices in any case, and durations as text and under their short names."""
+    """Accept choices in any case, sizes and durations as text, and durations by short names."""
     properties = struct["properties"]
     for name, schema in list(properties.items()):
         if name.endswith(SECONDS_SUFFIX):
             short = name.removesuffix(SECONDS_SUFFIX)
-            properties[name] = properties[short] = or_text(schema)
+            properties[name] = properties[short] = or_text(
+                schema, "Seconds, or text such as 5 min or 1h30m"
+            )
             struct.setdefault("dependentSchemas", {})[short] = {"not": {"required": [name]}}
+        elif name.endswith(BYTES_SUFFIX):
+            properties[name] = or_text(schema, "Bytes, or text such as 512M or 2GiB")
         else:
             properties[name] = _in_any_case(schema)
 

@@ -30,7 +30,7 @@ function codeRange(word) {
 const codes = (text) => text.split(/[\s,]+/).filter(Boolean).flatMap(codeRange);
 const share = (text) => number(text.replace(/\s%/, "%"));
 
-const BY_KIND = { list, pairs, codes, share, number, count: number, span: number, tick: Boolean };
+const BY_KIND = { list, pairs, codes, share, number, count: number, span: number, size: number, tick: Boolean };
 const BY_NAME = {
   schedule: (text) => lines(text).map(cron),
   after: (text) => lines(text).map(dependency),

@@ -31,17 +31,20 @@ from croncord.text.files import decode_text
 from croncord.text.parsing import (
     bare,
     pairs_text,
+    parse_bytes,
     parse_list,
     parse_pair,
     parse_pairs,
     parse_seconds,
     quoted,
+    size_text,
 )
 from croncord.web.pages.jobs import parameter_rows, wait_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)
 SPANS = fields_of_kind(Kind.SPAN)
-NUMBERS = fields_of_kind(Kind.COUNT, Kind.NUMBER)
+SIZES = fields_of_kind(Kind.SIZE)
+NUMBERS = fields_of_kind(Kind.COUNT, Kind.NUMBER, Kind.SIZE)
 SHARES = fields_of_kind(Kind.SHARE)
 CODES = fields_of_kind(Kind.CODES)
 TIMES = fields_of_kind(Kind.TIME)
@@ -106,6 +109,7 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
         value = value_of(job, name)
         text = "" if value is None else str(value)
         values[name] = text.removesuffix(".0") if isinstance(value, float) else text
+    values |= {name: size_text(int(values[name])) for name in SIZES if values[name]}
     for name in TICKS:
         values[name] = "true" if value_of(job, name) else ""
     for name in (*LISTS, *CODES):
@@ -248,6 +252,8 @@ def _read(name: str, text: str) -> int | float | str | list[int]:
         return text
     if name in SPANS:
         return parse_seconds(text)
+    if name in SIZES:
+        return parse_bytes(text)
     try:
         return float(text) if name == "retries.backoff" else int(text)
     except ValueError:

@@ -117,7 +117,7 @@ def test_the_schema_accepts_short_forms(fields):
         ("after_mode: both", "'both' is not one of any, all"),
         ("approver: yes", "'yes' is not one of none, operator, admin"),
         ("approve_in_workflow: yes", "must be true or false"),
-        ("limits: {files_bytes: 1G}", "must be a whole number from 0 to"),
+        ("limits: {files_bytes: 1 gig}", "or a size such as 512M"),
         ("rollout: {batch: 0}", 'to 100000 without quotes, or a percentage such as "10%"'),
         ("wait_until: 630", 'a time of day such as "06:30" or a duration such as "2h", in quotes'),
         ("day_starts_at: 390", 'must be a time of day such as "06:30", in quotes'),
