@@ -1,4 +1,4 @@
-"""Jobs that misbehave, and how each of them ends. `docs/jobs/resource-limits.md` says the same in words."""
+"""Jobs that misbehave, and how each ends. `docs/internals/misbehaving-jobs.md` lists them."""
 
 import os
 import sys

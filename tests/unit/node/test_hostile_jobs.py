@@ -13,7 +13,7 @@ from tests.unit.node.hostile_jobs import HOSTILE, IS_ROOT, Hostile
 
 pytestmark = pytest.mark.heavy
 
-DOCUMENT = ROOT / "docs/jobs/resource-limits.md"
+DOCUMENT = ROOT / "docs/internals/misbehaving-jobs.md"
 NEIGHBOUR = "echo up; while [ ! -e '{flag}' ]; do sleep 0.02; done; echo done; exit 7"
 
 
