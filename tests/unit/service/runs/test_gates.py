@@ -16,14 +16,13 @@ from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
-MANUAL = ROOT / "docs/jobs/concurrency.md"
+MANUAL = ROOT / "docs/reference/gates.md"
 DUE = NOON + timedelta(minutes=10)
 DAILY = f"{DUE.minute} {DUE.hour} * * *"
 
 
 def read_table():
-    section = MANUAL.read_text().partition("## Triggers and gates")[2].partition("\n## ")[0]
-    lines = [line for line in section.splitlines() if line.startswith("|")]
+    lines = [line for line in MANUAL.read_text().splitlines() if line.startswith("|")]
     head, _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
     return {row[0]: dict(zip(head[1:], row[1:], strict=True)) for row in rows}
 
