@@ -38,7 +38,7 @@ def wait_until_run_by(host, scheduler):
 
 
 def test_cron_keeps_running_if_the_first_step_is_skipped(host):
-    for step in blocks("automate/import-cron.md", "cron")[:2]:
+    for step in blocks("automate/import-cron.md", "Importing crontabs")[:2]:
         done = host(step, status=1)
         assert "User=root" in done.stdout + done.stderr
     host("systemctl is-active cron")
@@ -47,7 +47,7 @@ def test_cron_keeps_running_if_the_first_step_is_skipped(host):
 
 def test_migrated_jobs_run_as_their_users_in_their_homes(host):
     host(blocks("automate/import.md", "Running jobs as other users")[0])
-    for step in blocks("automate/import-cron.md", "cron")[:3]:
+    for step in blocks("automate/import-cron.md", "Importing crontabs")[:3]:
         host(step)
     host("systemctl is-active cron", status=3)
     wait_until_run_by(host, host.name)
