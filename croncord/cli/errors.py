@@ -5,7 +5,7 @@ import sys
 from croncord.cli import format as fmt
 from croncord.cli.output import note, paint
 from croncord.errors import CronCordError, Invalid
-from croncord.text.manual import ERROR_LINKS, installed_file
+from croncord.text.manual import error_link, installed_file
 
 INTERRUPTED = 130
 BROKEN_PIPE = 141
@@ -28,6 +28,6 @@ def report(error: CronCordError) -> int:
         note(f"hint: {fmt.printable(error.hint)}")
     if error.manual_url:
         note(f"manual: {error.manual_url}")
-    elif link := ERROR_LINKS.get(getattr(error, "kind", "")):  # the base class has no kind
+    elif link := error_link(getattr(error, "kind", "")):  # the base class has no kind
         note(f"manual: {installed_file(link)}")
     return error.exit_code

@@ -5,12 +5,14 @@ and templates too, so that a test can find and follow them.
 """
 
 import re
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from croncord.errors import FieldError
+
 PREFIX: Final = "/docs/"
-ERROR_LINKS: Final = {
-    "schedule-error": "/docs/jobs/schedules#cron-syntax",
+_ERROR_LINKS: Final = {
     "unauthenticated": "/docs/secure/users#api-tokens",
     "forbidden": "/docs/secure/roles",
     "job-managed": "/docs/automate/git-sources",
@@ -21,7 +23,6 @@ ERROR_LINKS: Final = {
     "start-blocked": "/docs/operate/troubleshooting-nodes#a-node-does-not-start",
     "duplicate-member": "/docs/operate/troubleshooting-nodes#two-processes-run-under-one-node-name",
 }
-"""By `CronCordError.kind`."""
 
 
 def source_root() -> Path:
@@ -33,6 +34,13 @@ def source_root() -> Path:
 def anchor_of(heading: str) -> str:
     """Return the anchor of a heading, as git hosts make it, so that links work there too."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
+def error_link(kind: str, errors: Iterable[FieldError] = ()) -> str:
+    """Return the link for a `CronCordError.kind` and its invalid fields; empty if there is none."""
+    if any(it.field == "schedule" for it in errors):
+        return "/docs/jobs/schedules#cron-syntax"
+    return _ERROR_LINKS.get(kind, "")
 
 
 def reason_link(reason: str) -> str:

@@ -17,7 +17,7 @@ from croncord.errors import (
     OutcomeUnknown,
     TooLarge,
 )
-from croncord.text.manual import ERROR_LINKS
+from croncord.text.manual import error_link
 from croncord.web.app_keys import is_api
 from croncord.web.request_origin import visit_of
 
@@ -50,7 +50,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def manual_link(self) -> str:
         """The page of the manual that explains this kind of problem; empty if there is none."""
-        return ERROR_LINKS.get(self.type.removeprefix(_type("")), "")
+        return error_link(self.type.removeprefix(_type("")), self.errors)
 
 
 ErrorPage = Callable[[web.Request, Problem], Awaitable[web.StreamResponse]]

@@ -26,9 +26,8 @@ def render(sources: Sources, name: str) -> Rendered:
     parser.add_render_rule("table_close", lambda *_: "</table></div>")
     tokens = parser.parse(sources.pages[name].text)
     headings = _add_anchors(tokens)
+    _prepare_cells(tokens)
     for token in tokens:
-        if token.attrs.pop("style", "") == "text-align:right":  # the CSP forbids inline styles
-            token.attrSet("class", "num")
         for child in token.children or ():
             _relink(child, sources, name)
     html = parser.renderer.render(tokens, parser.options, {}).replace("<pre>", '<pre tabindex="0">')
@@ -54,6 +53,22 @@ def _add_anchors(tokens: Sequence[Token]) -> tuple[tuple[str, str], ...]:
             if token.tag == "h2":
                 headings.append((anchor, text.replace("`", "")))
     return tuple(headings)
+
+
+def _prepare_cells(tokens: Sequence[Token]) -> None:
+    """Name each cell's column for narrow screens, and replace inline styles, which the CSP forbids."""
+    labels: list[str] = []
+    cells = 0
+    for token, inline in pairwise(tokens):
+        if token.type == "table_open":
+            labels, cells = [], 0
+        elif token.type == "th_open":
+            labels.append(inline.content.replace("`", ""))
+        elif token.type == "td_open":
+            token.attrSet("data-label", labels[cells % len(labels)])
+            cells += 1
+        if token.attrs.pop("style", "") == "text-align:right":
+            token.attrSet("class", "num")
 
 
 def _relink(token: Token, sources: Sources, name: str) -> None:

@@ -174,4 +174,4 @@ def test_markup_in_a_page_stays_text_and_rows_have_anchors():
     page = render(sources, "a").html
     assert "&lt;script&gt;x&lt;/script&gt; <a>code</a>" in page
     assert '<tr id="a-b">' in page
-    assert '<td class="num">1</td>' in page
+    assert '<td data-label="N" class="num">1</td>' in page

@@ -1,0 +1,74 @@
+"""The manual's pages for beginners, run as written against a real node."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.manual import DOCS
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.prerequisites import needs
+
+pytestmark = [pytest.mark.cluster, needs("curl"), needs("jq")]
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    fleet = Fleet(tmp_path, 1)
+    fleet.nodes[0].start()
+    fleet.wait_ready()
+    yield fleet
+    fleet.close()
+
+
+def code_of(page):
+    return re.findall(r"^```\w*\n(.*?)^```$", (DOCS / page).read_text(), re.DOTALL | re.MULTILINE)
+
+
+def follow(fleet, blocks, directory):
+    """Run the blocks in one shell, which stops at the first command that fails."""
+    variables = {
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "CRONCORD_URL": fleet.nodes[0].url,
+        "CRONCORD_TOKEN": fleet.token_file.read_text().strip(),
+    }
+    command = ["bash", "-eo", "pipefail", "-c", "".join(blocks)]
+    done = subprocess.run(
+        command, cwd=directory, env=variables, capture_output=True, text=True, check=False
+    )
+    return done.returncode, done.stdout + done.stderr
+
+
+def wait_until_killed(node, job):
+    def states():
+        return [it["state"] for it in node.get(f"/api/v1/runs?job={job}")["items"]]
+
+    wait_for(lambda: "killed" in states(), what="the killed run")
+
+
+def test_quick_start(fleet, tmp_path):
+    serve, *blocks = code_of("start/quick-start.md")
+    assert serve == "croncord serve\n"
+    status, output = follow(fleet, blocks, tmp_path)
+    assert status == 0, output
+    (node,) = fleet.nodes
+    assert output.count(f"hello from {node.name}\n") >= 2  # when followed, and in its logs
+    assert "hello again" in node.get("/api/v1/jobs/hello")["script"]
+    assert node.get("/api/v1/jobs/slow")["script"].strip() == "sleep 600"
+    wait_until_killed(node, "slow")
+
+
+def test_api_with_curl(fleet, tmp_path):
+    *blocks, mistake = code_of("automate/curl.md")
+    status, output = follow(fleet, blocks, tmp_path)
+    assert status == 0, output
+    assert "succeeded\nhello\n" in output
+    (node,) = fleet.nodes
+    assert node.get("/api/v1/jobs/backup")["script"] == (tmp_path / "backup.sh").read_text()
+    wait_until_killed(node, "backup")
+    status, output = follow(fleet, [blocks[0], mistake], tmp_path)
+    assert status == 22
+    assert "404\n" in output
