@@ -26,6 +26,7 @@ from croncord.service.jobs.service import JobService
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.input_files import InputFileService
 from croncord.service.runs.service import RunService
+from croncord.service.script_checker import ScriptChecker
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -54,7 +55,7 @@ async def page_times(state: ClusterState, where: dict[str, Any], pages: int) -> 
     jobs = JobService(
         StateClient(replica, SystemClock()),
         runs,
-        None,
+        ScriptChecker(None),
         tuple,
         given_files=files,
         patterns=PatternChecker(),

@@ -2,6 +2,7 @@
 
 import asyncio
 import builtins
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from datetime import date, datetime
@@ -18,9 +19,11 @@ from croncord.operations import Operation, ReadInput, job_plans, runs
 from croncord.operations import jobs as job_ops
 from croncord.operations.cluster import GET_CLUSTER, ClusterView
 from croncord.operations.health_checks import health_of
+from croncord.text.printable import printable
 
 Names = str | Iterable[str]
 Definition = Mapping[str, object]
+_log = logging.getLogger("croncord.client")
 
 
 def names(given: Names) -> tuple[str, ...]:
@@ -82,7 +85,9 @@ class AsyncJobs(_Resource):
             update = job_ops.JobUpdate(job=name, body=dict(job))
         else:
             raise Invalid([FieldError("name", "is required and must be a string")])
-        return await self._call(job_ops.PUT_JOB, update, version=version)
+        answer = await self._call(job_ops.PUT_JOB, update, version=version)
+        _log_script_warnings(answer.name, answer.warnings)
+        return answer
 
     async def delete(self, job: str, *, kill: bool = False, version: int | None = None) -> None:
         """Delete a job. With `kill`, also kill its active runs."""
@@ -133,7 +138,15 @@ class AsyncJobs(_Resource):
         self, jobs: Iterable[Definition], *, delete: Names = (), prune: bool = False
     ) -> job_plans.Plan:
         """Save and delete jobs as one change. `prune` deletes all other jobs that you may edit."""
-        return await self._call(job_plans.APPLY_JOBS, _plan_request(jobs, delete, prune=prune))
+        plan = await self._call(job_plans.APPLY_JOBS, _plan_request(jobs, delete, prune=prune))
+        for item in plan.items:
+            _log_script_warnings(item.job, item.warnings)
+        return plan
+
+
+def _log_script_warnings(job: str, warnings: Iterable[str]) -> None:
+    for warning in filter(job_plans.is_script_warning, warnings):
+        _log.warning("job %s: %s", job, printable(warning))
 
 
 def _plan_request(

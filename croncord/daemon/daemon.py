@@ -77,7 +77,7 @@ from croncord.node.peers.leader_check import PeerCheck
 from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
-from croncord.node.process.syntax_check import SyntaxChecker
+from croncord.node.process.syntax_check import check_syntax
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.vault import SecretVault
@@ -428,7 +428,7 @@ class Daemon(BackgroundTasks):
             peers=self._peers,
             node_reports=self._node_reports.table,
             admin_token_sha256=sha256(self._admin_token),
-            check_syntax=SyntaxChecker().check,
+            check_syntax=check_syntax,
             invitations=Invitations(self._place.secret),
             audit=self._audit,
             vault=self._vault,

@@ -67,7 +67,7 @@ class EditedJob(View, frozen=True, kw_only=True):
 
     `version` is the version before the edit. It and `id` are null if the job was not found. `diff`
     gives a script as its digest. `error` says why a change was not saved, and `status` is the HTTP
-    status that a single edit would get. A dry run reports the `warnings` that the edit would add.
+    status that a single edit would get. `warnings` are those that the edit adds.
     """
 
     job: str

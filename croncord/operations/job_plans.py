@@ -11,6 +11,9 @@ from croncord.operations import Input, Json, Operation, Time, View
 MARKDOWN: Final = "text/markdown"
 STAYS_PAUSED: Final = "The job stays paused."
 """Begins the warning about a definition that does not end the job's pause."""
+ABOUT_SCRIPT: Final = "Script"
+ABOUT_VARIABLE: Final = "The variable "
+"""These two begin the warnings about a script that cannot work."""
 BODY_BYTES_MAX: Final = 32 * 2**20
 JOBS_MAX: Final = 10_000
 """The maximum number of definitions in one request."""
@@ -25,6 +28,10 @@ CHANGE_BYTES_MAX: Final = 16 * 2**20
 
 def pause_warnings(warnings: Iterable[str]) -> list[str]:
     return [it for it in warnings if it.startswith(STAYS_PAUSED)]
+
+
+def is_script_warning(warning: str) -> bool:
+    return warning.startswith((ABOUT_SCRIPT, ABOUT_VARIABLE))
 
 
 class Location(Value, frozen=True, kw_only=True):

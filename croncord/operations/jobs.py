@@ -220,6 +220,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Null in lists."""
     managed_by: ManagedBy | None = None
     """Omitted if no source manages the job."""
+    warnings: list[str] = msgspec.field(default_factory=list)
+    """Only in the response to a save: why the script cannot work. Omitted if there are none."""
 
     @property
     def open_failures(self) -> int:
@@ -293,6 +295,8 @@ class ScriptReport(View, frozen=True, kw_only=True):
     lines: int
     line_ends: str
     findings: list[Finding]
+    syntax_checked: bool | None
+    """False if the node cannot check this script's syntax. Absent before release 0.5.0."""
 
 
 class WrongField(View, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import AuditStore, RunHistory, RunLogs, SecretStores, Vault
+from croncord.protocol.script_syntax import SyntaxCheck
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
@@ -30,7 +31,6 @@ from croncord.service.cluster.service import ClusterService
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.events import EventFeed, EventListener
-from croncord.service.jobs.check import SyntaxCheck
 from croncord.service.jobs.service import JobService
 from croncord.service.jobs.tags import TagService
 from croncord.service.jobs.test_runs import JobTestService
@@ -49,6 +49,7 @@ from croncord.service.runs.input_files import InputFileService
 from croncord.service.runs.reruns import RerunService
 from croncord.service.runs.service import RunService
 from croncord.service.runs.workflows import WorkflowService
+from croncord.service.script_checker import ScriptChecker
 from croncord.service.state_client import StateClient
 from croncord.state.port import Replica
 
@@ -92,9 +93,8 @@ class Services:
         """
         self.state_client = state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
-        self.name = name
+        self.name, self.replica = name, replica
         self.clock, self.ages = clock, ages or clock
-        self.replica = replica
         self.ledger = ledger
         self.logs = logs
         self.audit = audit
@@ -135,6 +135,7 @@ class Services:
         given_files = InputFileService(state_client, logs, name)
         self.large_inputs = LargeInputs()
         self.patterns = patterns = PatternChecker()
+        self.scripts = scripts = ScriptChecker(check_syntax)
         self.runs = RunService(
             state_client,
             ledger,
@@ -153,15 +154,15 @@ class Services:
         self.jobs = JobService(
             state_client,
             self.runs,
-            check_syntax,
+            scripts,
             node_reports,
             given_files=given_files,
             patterns=patterns,
             policy=policy,
             vault=vault,
         )
-        self.plans = PlanService(state_client, patterns)
-        self.bulk_edit = BulkEditService(state_client, patterns, self.plans)
+        self.plans = PlanService(state_client, patterns, scripts)
+        self.bulk_edit = BulkEditService(state_client, patterns, self.plans, scripts)
         self.tags = TagService(state_client)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)

@@ -155,7 +155,7 @@ def test_check_mode_assumes_that_earlier_tasks_have_run(node, results):
     team = node.post("/api/v1/tokens", {"name": "shop", "grants": grants, "scopes": ["plan"]})
     waiting = {"script": "true", "tags": ["shop"], "wait_for": ["extract", "it's"]}
     new, of_team, deletion, invalid, hidden = results(
-        {"name": "load", "definition": waiting},
+        {"name": "load", "definition": waiting | {"script": "if true; then"}},
         {"name": "load", "definition": waiting | {"after": ["x"]}, "token": team["token"]},
         {"name": "up", "state": "absent"},
         {"name": "load", "definition": waiting | {"secrets": ["DB"]}},
@@ -165,6 +165,7 @@ def test_check_mode_assumes_that_earlier_tasks_have_run(node, results):
     assert [it["change"] for it in (new, of_team, deletion)] == ["create", "create", "delete"]
     assert "wait_for" in [it["field"] for it in new["differences"]]
     assert "Job 'extract' does not exist" in str(new["warnings"])
+    assert "load: Script, line 1: syntax error" in str(new["warnings"])
     assert "job down depends on" in str(deletion["warnings"])
     assert invalid["msg"] == "secrets: no secret is named 'DB'"
     assert "does not exist, or you cannot access it" in hidden["msg"]

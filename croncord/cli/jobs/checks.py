@@ -1,7 +1,9 @@
 """Server-side validation of jobs: warnings, and errors that saving would cause."""
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+import msgspec
 
 from croncord.cli import format as fmt
 from croncord.cli.output import note, paint, print_json
@@ -11,7 +13,11 @@ from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, NotFound, TooLarge
+from croncord.operations import Json
 from croncord.operations import jobs as ops
+from croncord.text.format import plural
+
+_SCRIPT_BYTES_MAX: Final = 4 * 2**20
 
 
 class Verdict(NamedTuple):
@@ -32,12 +38,7 @@ async def check_changes(
     override: str = "",
 ) -> dict[str, Verdict]:
     """Return the results by job name; empty, with a note, if the node cannot check."""
-    # Scripts were validated when they were read, and could make the request too large. The node
-    # needs those of the jobs that admins approve, because only admins can change them.
-    jobs = [
-        it if it.get("approver") == "admin" else with_placeholder_script(it)
-        for it in map(write_compatible, save)
-    ]
+    jobs = _with_fitting_scripts(save)
     for job in jobs:
         if not job["paused"]:
             del job["paused"]  # the default is no request to resume the job
@@ -55,6 +56,25 @@ async def check_changes(
     return {
         item.job: Verdict(item.error or "", item.status, item.warnings) for item in report.items
     }
+
+
+def _with_fitting_scripts(specs: Iterable[JobSpec]) -> list[Json]:
+    """Return the jobs, without the scripts that could make the request too large."""
+    jobs, bytes_left, omitted = [], _SCRIPT_BYTES_MAX, 0
+    for spec in specs:
+        job, size = write_compatible(spec), len(msgspec.json.encode(spec.script))
+        # The node needs the script of a job that admins approve, because only they can change it.
+        if size <= bytes_left or spec.approver == "admin":
+            bytes_left -= size
+        else:
+            job = with_placeholder_script(job)
+            omitted += 1
+        jobs.append(job)
+    if omitted:
+        note(
+            f"note: the scripts are too large for one request; not checked: {plural(omitted, 'script')}"
+        )
+    return jobs
 
 
 async def warnings_of(client: Transport, job_id: str) -> list[str]:

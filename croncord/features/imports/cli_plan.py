@@ -18,7 +18,12 @@ from croncord.features.imports.crontab.sync import Stale
 from croncord.features.imports.imported_jobs import ImportedJob
 from croncord.jobfiles.lines import Lines
 from croncord.jobfiles.reader import Definition, JobFiles
-from croncord.operations.job_plans import PlannedChange, PlanRequest, pause_warnings
+from croncord.operations.job_plans import (
+    PlannedChange,
+    PlanRequest,
+    is_script_warning,
+    pause_warnings,
+)
 
 Item = ImportedJob | ImportedLine
 
@@ -80,6 +85,7 @@ class ImportPlan:
                 ]
                 for it in plan.items:
                     note_warnings(pause_warnings(it.warnings), it.job)
+                    note_warnings(filter(is_script_warning, it.warnings), it.job)
                 for text in plan.notes:
                     note(f"note: {fmt.printable(text)}")
                 return

@@ -57,7 +57,13 @@ from croncord.jobfiles.formats import TextKind, kind_of
 from croncord.jobfiles.plan import Difference, plan
 from croncord.jobfiles.reader import Definition, FileError, read_each
 from croncord.operations import Json
-from croncord.operations.job_plans import BODY_BYTES_MAX, FieldDifference, Location, pause_warnings
+from croncord.operations.job_plans import (
+    BODY_BYTES_MAX,
+    FieldDifference,
+    Location,
+    is_script_warning,
+    pause_warnings,
+)
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
@@ -313,8 +319,11 @@ class ImportService:
                 item.done = item.is_change and not item.refusal
         for item in entries:
             found = warnings.get(composed(item.name), [])
-            if is_job_file and item.is_change and not item.refusal:
-                item.notes = [*item.notes, *found]
+            if item.is_change and not item.refusal:
+                item.notes = [
+                    *item.notes,
+                    *(found if is_job_file else filter(is_script_warning, found)),
+                ]
             if kept := pause_warnings(found):
                 _keep_paused(item, kept)
         return plan.notes

@@ -26,7 +26,7 @@ from croncord.operations import Input, Json, ReadInput
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
-from croncord.operations.jobs import JobsQuery, WhyQuery
+from croncord.operations.jobs import JobQuery, JobsQuery, WhyQuery
 from croncord.operations.runs import KillBody, RunKill, RunsQuery, RunView
 from croncord.operations.timeline import PreviewQuery
 from croncord.service.runs.views import with_outcome
@@ -132,15 +132,17 @@ async def list_jobs(call: Call[args.ListJobs]) -> Json:
 @_tool(
     "read",
     args.GetJob,
-    "Get a job's status, definition and script. For the rest of a long script, pass "
+    "Get a job's status, warnings, definition and script. For the rest of a long script, pass "
     "next_script_offset as script_offset.",
 )
 async def get_job(call: Call[args.GetJob]) -> Json:
     job = await call.services.jobs.get(call.caller, call.input.job)
     status = [it for it in job.__struct_fields__ if it not in JobDefinition.__struct_fields__]
+    checked = await call.services.jobs.checks.warnings(call.caller, JobQuery(job=job.id))
     end = call.input.script_offset + args.SCRIPT_CHARACTERS
     return {
         **pick(job, " ".join(status)),
+        **pick(checked, "warnings"),
         "definition": Whole(msgspec.to_builtins(JobDefinition.of(job, script=""))),
         "script": Page(job.script[call.input.script_offset : end]),
         "next_script_offset": end if end < len(job.script) else None,

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from croncord.domain.source_model import PendingCommit, short_commit
 from croncord.jobfiles.plan_text import error_text, summary
-from croncord.operations.job_plans import Plan, PlannedChange
+from croncord.operations.job_plans import Plan, PlannedChange, is_script_warning
 from croncord.service.plans.source_rules import SourcePlan
 from croncord.state.audit import shorten
 from croncord.text.format import plural
@@ -36,7 +36,7 @@ def pending_commit(
         commit=commit,
         state="failed" if plan.errors else "held" if planned.held else "behind",
         message=shorten(f"commit {short_commit(commit)} {text}", _MESSAGE_MAX),
-        plan=msgspec.json.encode(_shortened(plan)),
+        plan=msgspec.json.encode(_shortened(_without_script_warnings(plan))),
         content=content,
     )
 
@@ -64,6 +64,15 @@ def _timeless(pending: PendingCommit) -> object:
 
 def _outline(item: PlannedChange) -> PlannedChange:
     return replace(item, differences=[], script_diff="", runs=None, warnings=[])
+
+
+def _without_script_warnings(plan: Plan) -> Plan:
+    """They are not replicated, because they depend on the node that checked the scripts."""
+    items = [
+        replace(item, warnings=[it for it in item.warnings if not is_script_warning(it)])
+        for item in plan.items
+    ]
+    return replace(plan, items=items)
 
 
 def _shortened(plan: Plan) -> Plan:

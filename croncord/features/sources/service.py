@@ -34,6 +34,7 @@ class SourceService:
     def __init__(self, services: Services) -> None:
         self._client = services.state_client
         self._vault = services.vault
+        self._scripts = services.scripts
         self._sync = services.get(SourceSync)
 
     @implements(ops.LIST_SOURCES)
@@ -125,7 +126,7 @@ class SourceService:
             spec = job.spec if job else record.definition
             if spec and sees_tags(caller, spec.tags):
                 jobs.append(ops.SourceJob.of(record, name=spec.name, is_deleted=job is None))
-        warnings = await current_warnings(self._client, status.source)
+        warnings = await current_warnings(self._client, self._scripts, status.source)
         pending = status.source.current_pending
         return ops.SourceView.of(
             _summary(status, caller),

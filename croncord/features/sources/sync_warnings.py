@@ -8,9 +8,11 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.model import JobSpec
 from croncord.domain.source_model import Source, SyncWarning, SyncWarnings, short_commit
+from croncord.operations.job_plans import is_script_warning
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.plans.source_rules import SourcePlan, source_caller
+from croncord.service.script_checker import ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient
 from croncord.state.audit import shorten
 from croncord.state.sources.apply import ApplySource
@@ -58,15 +60,19 @@ def ended_rollback(source: Source, planned: SourcePlan, command: ApplySource) ->
     )
 
 
-async def current_warnings(client: StateClient, source: Source) -> list[SyncWarning]:
+async def current_warnings(
+    client: StateClient, checker: ScriptChecker, source: Source
+) -> list[SyncWarning]:
     """Return the stored warnings about changes, and those about definitions that still hold."""
     if source.applied is None:
         return []
-    stored, caller, checks = source.applied.warnings, source_caller(source), _checks(client, source)
-    found = list(stored.changes)
-    async for job in paced(map(client.state.jobs.get, stored.job_ids)):
-        if job and sees(caller, job):
-            found += [SyncWarning(job=job.name, text=it) for it in await checks.of(job.spec, job)]
+    stored, caller = source.applied.warnings, source_caller(source)
+    jobs = [it for it in map(client.state.jobs.get, stored.job_ids) if it and sees(caller, it)]
+    scripts = ScriptWarnings(checker, caller.name)
+    await scripts.prepare(it.spec for it in jobs)
+    checks, found = _checks(client, source, scripts), list(stored.changes)
+    async for job in paced(jobs):
+        found += [SyncWarning(job=job.name, text=it) for it in await checks.of(job.spec, job)]
     if stored.omitted:
         text = "More jobs had warnings. To see all, run `croncord job plan --source` in a checkout."
         found.append(SyncWarning(job="", text=text))
@@ -83,7 +89,7 @@ async def _split(
         lasting = [it for it in item.warnings if it not in step.warnings]
         if lasting and step.change == "update" and step.old and step.spec:
             once_saved = await checks.of(step.spec, replace(step.old, spec=step.spec))
-            lasting = [it for it in lasting if it in once_saved]
+            lasting = [it for it in lasting if it in once_saved or is_script_warning(it)]
         if lasting:
             job_ids.append(step.job_id)
         if step.job_id in recorded:
@@ -92,8 +98,11 @@ async def _split(
     return changes, job_ids
 
 
-def _checks(client: StateClient, source: Source) -> JobWarnings:
-    return JobWarnings(client.state, source_caller(source), client.now(), client.node_reports())
+def _checks(
+    client: StateClient, source: Source, scripts: ScriptWarnings | None = None
+) -> JobWarnings:
+    caller = source_caller(source)
+    return JobWarnings(client.state, caller, client.now(), client.node_reports(), scripts=scripts)
 
 
 def _discarded_overrides(state: ClusterState, planned: SourcePlan, commit: str) -> Iterator[str]:

@@ -160,12 +160,10 @@ class WorkflowPage:
         self, caller: Caller, steps: Sequence[WorkflowStep]
     ) -> list[tuple[str, str]]:
         """Return the steps' warnings with their job names, such as for a join that cannot start."""
-        found = []
-        async for step in paced(steps):
-            query = JobQuery(job=step.job_id, stale="allow")
-            checked = await self._services.jobs.checks.warnings(caller, query)
-            found += [(step.job, warning) for warning in checked.warnings]
-        return found
+        state = await self._services.state_client.read(stale=True)
+        jobs = [find_job(state, caller, it.job_id) async for it in paced(steps)]
+        found = await self._services.jobs.checks.warnings_of(caller, jobs)
+        return [(step.job, it) for step, texts in zip(steps, found, strict=True) for it in texts]
 
     async def start(self, request: web.Request) -> web.Response:
         """Start a job and show the new workflow run, or ask for its required parameters."""

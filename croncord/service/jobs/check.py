@@ -1,6 +1,6 @@
 """Validation of job definitions before saving: errors, warnings and a schedule preview."""
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -35,10 +35,11 @@ from croncord.service.jobs import pauses
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
-from croncord.service.jobs.script_check import ScriptFacts, script_facts
+from croncord.service.jobs.script_check import script_facts, variable_warnings
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job, new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
+from croncord.service.script_checker import Script, ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.state import ClusterState
@@ -46,11 +47,6 @@ from croncord.text.timestamps import iso_utc
 
 SHOWN_TIMES = 10
 REJECTIONS = (Invalid, Forbidden, Conflict, NotFound)
-_CONCURRENT_SYNTAX_CHECKS = 2
-
-SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
-"""Finds syntax errors in a script of the given language (`bash`, `sh`, `python`) without running
-it."""
 
 
 class JobCheck:
@@ -59,22 +55,34 @@ class JobCheck:
     def __init__(
         self,
         state_client: StateClient,
-        check_syntax: SyntaxCheck | None,
+        scripts: ScriptChecker,
         node_reports: Callable[[], Sequence[NodeReport]],
         patterns: PatternChecker,
     ) -> None:
         self._state_client = state_client
         self._node_reports = node_reports
-        self._check_syntax = check_syntax
-        self._syntax_slots = Slots("script checks", _CONCURRENT_SYNTAX_CHECKS)
+        self._scripts = scripts
         self._patterns = patterns
         self._change_slots = Slots("job checks", 2)
 
     @implements(ops.LIST_JOB_WARNINGS)
     async def warnings(self, caller: Caller, query: ops.JobQuery) -> ops.JobWarningList:
         state = await self._state_client.read(stale=bool(query.stale))
-        job = redact_job(state, caller, find_job(state, caller, query.job))
-        return ops.JobWarningList(warnings=await self._warner(caller).of(job.spec, job))
+        job = find_job(state, caller, query.job)
+        [found] = await self.warnings_of(caller, [job])
+        return ops.JobWarningList(warnings=found)
+
+    async def warnings_of(self, caller: Caller, jobs: Sequence[Job]) -> list[list[str]]:
+        """Return the warnings of each saved job. The caller must be allowed to see the jobs."""
+        state = self._state_client.state
+        seen = [redact_job(state, caller, it) async for it in paced(jobs)]
+        warner = await self._warner(caller, (it.spec for it in seen))
+        return [await warner.of(it.spec, it) async for it in paced(seen)]
+
+    async def script_warnings(self, caller: Caller, job: ops.JobAnswer) -> list[str]:
+        """Return the warnings about the script and variables of a job that the caller has saved."""
+        saved = self._state_client.state.job_version(job.id, job.version)
+        return await ScriptWarnings(self._scripts, caller.name).of(saved.spec) if saved else []
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
         """Whether the job depends on a job that the caller cannot see. Reads the local state."""
@@ -141,14 +149,18 @@ class JobCheck:
             await attempt(name, draft.delete(name))
         async for name in paced(changes.unchanged):
             await attempt(name, keep(name))
-        warner = self._warner(caller, draft.state)
+        warner = await self._warner(caller, (it.spec for it, _ in accepted.values()), draft.state)
         async for index, (decided, old) in paced(accepted.items()):
             items[index].warnings.extend([*decided.warnings, *await warner.of(decided.spec, old)])
         return ChangesReport(complete=draft.is_complete, items=items)
 
-    def _warner(self, caller: Caller, draft: ClusterState | None = None) -> JobWarnings:
+    async def _warner(
+        self, caller: Caller, specs: Iterable[JobSpec], draft: ClusterState | None = None
+    ) -> JobWarnings:
+        scripts = ScriptWarnings(self._scripts, caller.name)
+        await scripts.prepare(specs)
         state, now = self._state_client.state, self._state_client.now()
-        return JobWarnings(state, caller, now, self._node_reports(), draft=draft)
+        return JobWarnings(state, caller, now, self._node_reports(), draft=draft, scripts=scripts)
 
     @implements(ops.VALIDATE_JOB)
     async def validate(self, caller: Caller, definition: ops.JobFields) -> ops.Report:
@@ -230,7 +242,8 @@ class JobCheck:
     ) -> ops.Report:
         invalid_fields = {error.field.partition(".")[0] for error in report.errors}
         state, now = self._state_client.state, self._state_client.now()
-        warner = self._warner(caller)
+        warner = JobWarnings(state, caller, now, self._node_reports())
+        report.warnings.extend(variable_warnings(spec))  # `report.script` has the script's
         report.warnings.extend(await warner.of(spec, old, invalid_fields))
         if invalid_fields.isdisjoint(TIMING_FIELDS):
             ticks = tick_changes(spec, old, state.calendars, now)
@@ -269,13 +282,13 @@ class JobCheck:
     async def _script(self, caller: Caller, fields: Json) -> ops.ScriptReport:
         script = fields.get("script")
         text = script if isinstance(script, str) else ""
-        facts: ScriptFacts = script_facts(text, in_container=has_image(fields))
-        findings = list(facts.findings)
-        if self._check_syntax is not None and facts.language and text.strip():
-            async with self._syntax_slots.hold(caller.name):
-                findings += await self._check_syntax(text, facts.language)
+        facts = script_facts(text, in_container=has_image(fields))
+        [verdict] = await self._scripts.verdicts(caller.name, [Script(text, has_image(fields))])
+        findings = (*facts.notes, *verdict.findings)
         return ops.ScriptReport.of(
-            facts, findings=[ops.Finding(line=line, message=text) for line, text in findings]
+            facts,
+            findings=[ops.Finding(line=line, message=message) for line, message in findings],
+            syntax_checked=verdict.syntax == "checked",
         )
 
 

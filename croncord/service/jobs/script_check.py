@@ -1,85 +1,175 @@
-"""Static checks of a script: interpreter, line endings and likely mistakes."""
+"""Static checks of a script and its variables: interpreter, line endings and likely mistakes."""
 
 import re
-from typing import Literal, NamedTuple
+import sys
+from collections.abc import Iterator
+from typing import Final, Literal, NamedTuple
 
 from croncord.domain.jobs.validation import tidy_script
+from croncord.domain.model import JobSpec
+from croncord.domain.runs.record import Execution
+from croncord.operations.job_plans import ABOUT_VARIABLE
+from croncord.protocol.script_syntax import Finding, Language
+from croncord.text.shell_lines import LAST_COMMAND, leading_lines
 
-Language = Literal["bash", "sh", "python", ""]
-
-_LANGUAGES: dict[str, Language] = {"bash": "bash", "sh": "sh", "dash": "sh"}
-_PYTHON = re.compile(r"python(3(\.\d+)?)?")
-_BOM = "\ufeff"
+_LANGUAGES: Final[dict[str, Language]] = {"bash": "bash", "sh": "sh", "dash": "sh"}
+_PYTHON: Final = re.compile(r"python(?:3(?:\.(\d{1,3}))?)?")
+_BOM: Final = "\ufeff"
+_SHEBANG: Final = re.compile(r"\s*#! ?/")
+_OTHER_LANGUAGES: Final = (
+    (
+        "Python",
+        "python3",
+        re.compile(
+            r"import (?![\w.]+\.(?:png|jpe?g)$)[\w.]+(?: as \w+|(?:, ?[\w.]+)*)$"  # not ImageMagick
+            r"|from [\w.]+ import |def \w+\(.*:$|class \w+(?:\(.*\))?:$|print\([^)]|if __name__ "
+            r'|"""'
+        ),
+    ),
+    (
+        "JavaScript",
+        "node",
+        re.compile(r"(?:const|var) [\w{}, ]+ = |console\.log\(|import .* from ['\"]|.use strict."),
+    ),
+    ("Perl", "perl", re.compile(r"use (?:strict|warnings);|my [$@%]\w+ =")),
+    ("PHP", "php", re.compile(r"<\?php")),
+    ("Ruby", "ruby", re.compile(r"(?:require|require_relative|puts) ['\"]")),
+)
+_REFERENCE: Final = re.compile(r"\$(?:\{([A-Za-z_]\w*)(?::?[-+=][^${}]*)?\}|([A-Za-z_]\w*))")
+_WHOLE_WORD: Final = re.compile(r"(?<![^\s:/=])\$[A-Z][A-Z0-9_]+(?![^\s:/@])")
+_USUAL_VARIABLE: Final = re.compile(
+    r"(?:PYTHON|LD_LIBRARY_)?PATH|HOME|USER|LOGNAME|HOSTNAME|PWD|TMPDIR|CRONCORD_\w{1,64}"
+)
+_EXPANDED_BY_SHELLS: Final = ("BASH_ENV", "ENV", "PS1", "PS4")
 
 
 class ScriptFacts(NamedTuple):
     """Result of the static checks. Findings are warnings and never prevent saving."""
 
     interpreter: str
-    language: Language
-    """The syntax check to use; empty if a check would have to run the script."""
+    language: Language | None
+    """The syntax check to use, if one can judge the script."""
     lines: int
     line_ends: Literal["lf", "crlf", "mixed"]
-    findings: list[tuple[int, str]]
-    """Pairs of 1-based line number and message."""
+    notes: list[Finding]
+    """Remarks on the byte order mark and line endings, which only the editor shows."""
+    findings: list[Finding]
+    """The reasons why the script cannot work."""
 
 
 def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     """Check a script as it was submitted, before normalization."""
     crlf, lf = text.count("\r\n"), text.count("\n")
-    line_ends: Literal["lf", "crlf", "mixed"] = (
-        "lf" if not crlf else "crlf" if crlf == lf else "mixed"
-    )
-    tidy = tidy_script(text)
-    findings: list[tuple[int, str]] = []
-    if text.startswith(_BOM):
-        findings.append((1, "the byte order mark (BOM) at the start of the script will be removed"))
-    if line_ends == "crlf":
-        findings.append((1, "Windows line endings (CRLF) will be converted to LF"))
-    first = tidy.partition("\n")[0]
+    line_ends: Literal["lf", "crlf", "mixed"] = "mixed"
+    if crlf in (0, lf):
+        line_ends = "crlf" if crlf else "lf"
+    script = as_it_runs(text)
+    first = script.partition("\n")[0]
     interpreter = "/bin/sh" if in_container else "/bin/bash"
-    language = _language(interpreter)
-    if first.startswith("#!"):
+    findings = []
+    if has_shebang := first.startswith("#!"):
         interpreter = first[2:].strip(" \t")
-        language = _language(interpreter)
-        findings += [(1, finding) for finding in _shebang_findings(first)]
-    elif re.match(r"\s+#!", tidy):
-        where = tidy[: tidy.index("#!")].count("\n") + 1
+        findings += [(1, it) for it in _shebang_findings(interpreter)]
+    language = _language(interpreter)
+    # In a script for the wrong interpreter, syntax errors would hide the cause.
+    if language and (later := _later_shebang(script)):
+        line, wanted = later
+        if not has_shebang:
+            message = (
+                "the shebang (`#!`) is ignored because it is not at the very start of the script, "
+                f"so {interpreter} runs it. Remove the text before it"
+            )
+            findings.append((line, message))
+        if not _can_run(language, _language(wanted)):
+            if has_shebang:
+                message = (
+                    f"this second shebang (`#!`) is ignored, so {interpreter[:100]} runs the "
+                    f"script. To use {wanted[:100]}, remove the lines above it"
+                )
+                findings.append((line, message))
+            language = None
+    elif not has_shebang and (other := other_language(script, interpreter, lines=1)):
+        findings.append(other)
+        language = None
+    if in_container and language:
+        # The image's sh may be bash, and its Python may have any version.
+        language = None if language == "python" else "bash"
+    lines = script.count("\n") + (not script.endswith("\n") and script != "")
+    notes = [*_normalization_notes(text, line_ends)]
+    return ScriptFacts(interpreter, language, lines, line_ends, notes, findings)
+
+
+def as_it_runs(text: str) -> str:
+    """Normalize a script as saving and starting it do."""
+    tidy = tidy_script(text)
+    return tidy.replace("\r\n", "\n") if _has_crlf_shebang(tidy) else tidy
+
+
+def _has_crlf_shebang(script: str) -> bool:
+    return script.startswith("#!") and script.partition("\n")[0].endswith("\r")
+
+
+def _normalization_notes(text: str, line_ends: str) -> Iterator[Finding]:
+    if text.startswith(_BOM):
+        yield 1, "the byte order mark (BOM) at the start of the script will be removed"
+    if line_ends == "crlf":
+        yield 1, "Windows line endings (CRLF) will be converted to LF"
+    elif line_ends == "mixed" and _has_crlf_shebang(text.removeprefix(_BOM)):
         message = (
-            "the shebang (`#!`) is ignored because it is not at the very start of the script; "
-            f"{interpreter} will be used"
+            "the shebang (`#!`) line ends with CRLF; all line endings are converted to LF when "
+            "the script runs"
         )
-        findings.append((where, message))
-    if line_ends == "mixed" and not first.endswith("\r"):
-        where = tidy.count("\n", 0, tidy.index("\r\n")) + 1
-        findings.append(
-            (where, "the script mixes CRLF and LF line endings; they will not be converted")
-        )
-    if in_container and language != "bash":
-        language = ""  # the image's sh or Python may accept syntax that this host's rejects
-    lines = tidy.count("\n") + (not tidy.endswith("\n") and tidy != "")
-    return ScriptFacts(interpreter, language, lines, line_ends, findings)
+        yield 1, message
+    elif line_ends == "mixed":
+        line = text.count("\n", 0, text.index("\r\n")) + 1
+        yield line, "the script mixes CRLF and LF line endings; they will not be converted"
 
 
-def _language(interpreter: str) -> Language:
+def _language(interpreter: str) -> Language | None:
     words = interpreter.split()
     if words and words[0].rpartition("/")[2] == "env":
         words = [word for word in words[1:] if not word.startswith("-") and "=" not in word]
     program = words[0].rpartition("/")[2] if words else ""
-    return "python" if _PYTHON.fullmatch(program) else _LANGUAGES.get(program, "")
+    if python := _PYTHON.fullmatch(program):
+        return "python" if int(python[1] or 0) <= sys.version_info.minor else None
+    return _LANGUAGES.get(program)
 
 
-def _shebang_findings(line: str) -> list[str]:
-    interpreter = line[2:].strip(" \t")
+def _can_run(language: Language, wanted: Language | None) -> bool:
+    return language == wanted or (language, wanted) == ("bash", "sh")
+
+
+def _later_shebang(script: str) -> tuple[int, str] | None:
+    """Return the line and the interpreter of the last shebang that is not at the very start."""
+    found = None
+    if script.find("#!", 1) > 0:
+        for number, line in leading_lines(script):
+            if _SHEBANG.match(line) and (number > 1 or not line.startswith("#!")):
+                found = number, line.strip()[2:].strip()
+    return found
+
+
+def other_language(script: str, interpreter: str, *, lines: int) -> Finding | None:
+    """Look for a statement of another language in that many lines of code of a shell script."""
+    for number, line in leading_lines(script):
+        if line.lstrip()[:1] in ("", "#"):
+            continue
+        for name, program, statement in _OTHER_LANGUAGES:
+            # A polyglot can begin with a Python string that holds shell commands.
+            if statement.match(line) and not (line[0] == '"' and LAST_COMMAND.search(script)):
+                return number, (
+                    f"this looks like {name}, but {interpreter[:100]} runs the script. Make "
+                    f"`#!/usr/bin/env {program}` its first line"
+                )
+        lines -= 1
+        if not lines:
+            break
+    return None
+
+
+def _shebang_findings(interpreter: str) -> list[str]:
     if not interpreter.strip():
         return ["the shebang (`#!`) line does not specify an interpreter"]
-    if interpreter.endswith("\r"):
-        return [
-            (
-                "the shebang (`#!`) line ends with CRLF; all line endings are converted to LF when "
-                "the script runs"
-            )
-        ]
     if not interpreter.startswith("/"):
         return ["the interpreter in the shebang (`#!`) line must be an absolute path"]
     words = interpreter.split()
@@ -88,3 +178,28 @@ def _shebang_findings(line: str) -> list[str]:
             "in a shebang (`#!`) line, Linux passes everything after `env` as one argument; use `env -S`"
         ]
     return []
+
+
+def variable_warnings(spec: JobSpec) -> Iterator[str]:
+    """Warn of variables that refer to others. A value can be a password, so none is quoted."""
+    defined = {*spec.environment, *spec.secrets, *(it.name for it in spec.parameters)}
+    for name, value in spec.environment.items():
+        if name in _EXPANDED_BY_SHELLS or not (reference := _reference_in(value, defined)):
+            continue
+        step = "Write the full value"
+        if reference == "$PATH" and not spec.container.image:
+            step = f"Replace $PATH with {Execution().path}"
+        yield (
+            f"{ABOUT_VARIABLE}{name} contains {reference}, which is not expanded: the script gets "
+            f"that text as it is. {step}, or set {name} in the script."
+        )
+
+
+def _reference_in(value: str, defined: set[str]) -> str:
+    found = _REFERENCE.findall(value)
+    for name in map("".join, found):
+        if name in defined or _USUAL_VARIABLE.fullmatch(name):
+            return f"${name}"
+    if any(in_braces for in_braces, _ in found) or _WHOLE_WORD.search(value):
+        return "a reference to another variable"
+    return ""

@@ -44,7 +44,7 @@ from croncord.service.filters import values_of
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs import pauses
-from croncord.service.jobs.check import JobCheck, SyntaxCheck
+from croncord.service.jobs.check import JobCheck
 from croncord.service.jobs.edits import version_views
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
@@ -68,6 +68,7 @@ from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
+from croncord.service.script_checker import ScriptChecker
 from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.auth.accounts import find_account
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
@@ -132,7 +133,7 @@ class JobService:
         self,
         state_client: StateClient,
         runs: RunService,
-        check_syntax: SyntaxCheck | None,
+        scripts: ScriptChecker,
         node_reports: Callable[[], Sequence[NodeReport]],
         *,
         given_files: InputFileService,
@@ -146,7 +147,7 @@ class JobService:
         self._policy = policy
         self._vault = vault
         self._runs = runs
-        self.checks = JobCheck(state_client, check_syntax, node_reports, patterns)
+        self.checks = JobCheck(state_client, scripts, node_reports, patterns)
         self._repeats = RepeatedRuns(state_client, runs, given_files, vault)
         self._open_ticks = OpenTicks()
         self._listed = ListedDefinitions()

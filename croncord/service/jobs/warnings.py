@@ -1,6 +1,5 @@
 """Warnings about a job definition that is valid but will probably not do what its author expects."""
 
-import re
 import shlex
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta
@@ -40,6 +39,7 @@ from croncord.service.jobs.wait_warnings import (
     mixed_zone_warnings,
 )
 from croncord.service.lookup import may_use_secret
+from croncord.service.script_checker import ScriptWarnings
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.runs.holds import EDITED, fields_in_conflict, follows_edits, runs_to_update
 from croncord.state.state import ClusterState
@@ -48,9 +48,6 @@ from croncord.text.format import plural
 _TICKS_SCANNED_MAX = 10_000
 """Maximum scheduled times searched for those that the calendars allow."""
 _MANUAL = ("@manual",)
-_REFERENCE = re.compile(r"\$(?:\{[A-Za-z_]\w*\}|[A-Z_][A-Z0-9_]+\b)")
-"""Without braces, only uppercase names count, because password hashes contain `$` too."""
-_EXPANDED_BY_SHELLS = ("BASH_ENV", "PS4")
 
 
 class JobWarnings:
@@ -64,8 +61,13 @@ class JobWarnings:
         node_reports: Sequence[NodeReport],
         *,
         draft: ClusterState | None = None,
+        scripts: ScriptWarnings | None = None,
     ) -> None:
-        """Upstream jobs are looked up in `draft`, if given, which must not change any more."""
+        """Upstream jobs are looked up in `draft`, if given, which must not change any more.
+
+        Without `scripts`, there are no warnings about the script and its variables.
+        """
+        self._scripts = scripts
         self._state = state
         self._graph = draft or state
         self._caller = caller
@@ -77,7 +79,7 @@ class JobWarnings:
         self, spec: JobSpec, old: Job | None, invalid_fields: Collection[str] = ()
     ) -> list[str]:
         """Return the warnings for saving `spec` over `old`, ignoring the `invalid_fields` fields."""
-        found = []
+        found = await self._scripts.of(spec) if self._scripts else []
         if spec.schedule != _MANUAL and not any(name in invalid_fields for name in TIMING_FIELDS):
             found += await self._schedule(spec, old)
             found += mixed_zone_warnings(spec)
@@ -101,7 +103,6 @@ class JobWarnings:
         if old and old.spec.container.image and not spec.container.image and not invalid_fields:
             found.append("This change removes the container, so the script will run on the host.")
         found += _code_parameters(spec)
-        found += _variable_references(spec)
         found += endless_wait_warnings(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
@@ -278,15 +279,6 @@ class JobWarnings:
     def _upstream(self, name: str) -> list[str]:
         job = self._graph.job_named(name)
         return [entry.job for entry in job.spec.after] if job is not None else []
-
-
-def _variable_references(spec: JobSpec) -> Iterator[str]:
-    for name, value in spec.environment.items():
-        if name not in _EXPANDED_BY_SHELLS and (reference := _REFERENCE.search(value)):
-            yield (
-                f"The variable {name} contains {reference[0][:64]}, which is not expanded: the "
-                f"script gets that text as it is. Write the full value, or set {name} in the script."
-            )
 
 
 def _code_parameters(spec: JobSpec) -> Iterator[str]:

@@ -38,6 +38,7 @@ from croncord.service.plans.bulk_patch import check_request, edited_fields
 from croncord.service.plans.commit import definition_bytes, in_parts
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.service import PlanService
+from croncord.service.script_checker import ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient
 
 _Results = dict[Step, ops.EditedJob]
@@ -47,8 +48,13 @@ class BulkEditService:
     """Previews and applies bulk edits."""
 
     def __init__(
-        self, state_client: StateClient, patterns: PatternChecker, plans: PlanService
+        self,
+        state_client: StateClient,
+        patterns: PatternChecker,
+        plans: PlanService,
+        scripts: ScriptChecker,
     ) -> None:
+        self._scripts = scripts
         self._state_client = state_client
         self._patterns = patterns
         self._plans = plans
@@ -78,9 +84,10 @@ class BulkEditService:
         results = {it: _result(it, items.get(it.name)) async for it in paced(steps)}
         parts, notes = await self._split(planned.accepted)
         rejected = next((it for it in steps if it.errors), None)
+        await self._add_new_warnings(caller, planned.accepted, items, results)
         if body.dry_run:
-            await self._add_new_warnings(caller, planned.accepted, items, results)
-        elif rejected and not skips_rejected:
+            return ops.BulkEditReport(items=[results[it] for it in steps], notes=notes)
+        if rejected and not skips_rejected:
             _leave_out(results, f"job {rejected.name!r} was rejected")
             notes = []
         else:
@@ -114,7 +121,11 @@ class BulkEditService:
         results: _Results,
     ) -> None:
         client = self._state_client
-        current = JobWarnings(client.state, caller, client.now(), client.node_reports())
+        scripts = ScriptWarnings(self._scripts, caller.name)
+        await scripts.prepare(it.old.spec for it in steps if it.old and items[it.name].warnings)
+        current = JobWarnings(
+            client.state, caller, client.now(), client.node_reports(), scripts=scripts
+        )
         async for step in paced(steps):
             if step.old and (warnings := items[step.name].warnings):
                 known = await current.of(redact_job(client.state, caller, step.old).spec, step.old)

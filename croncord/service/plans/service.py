@@ -36,6 +36,7 @@ from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.report import PlanReport
 from croncord.service.plans.run_changes import RunForecast
 from croncord.service.plans.source_rules import SourcePlan, SourceRules, SyncOptions, find_plannable
+from croncord.service.script_checker import ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import check_level
 from croncord.state.plans.batch import ApplyJobs, JobBatch
@@ -60,7 +61,10 @@ class Planned(NamedTuple):
 
 
 class PlanService:
-    def __init__(self, state_client: StateClient, patterns: PatternChecker) -> None:
+    def __init__(
+        self, state_client: StateClient, patterns: PatternChecker, scripts: ScriptChecker
+    ) -> None:
+        self._scripts = scripts
         self._state_client = state_client
         self._patterns = patterns
         self._slots = Slots("job plans", 2)
@@ -150,8 +154,12 @@ class PlanService:
                 await rules(comparison)
             draft = JobDraft(client, self._patterns, caller)
             changes = await StepCheck(comparison, draft, desired.versions).run()
-            now = client.now()
-            warnings = JobWarnings(state, caller, now, client.node_reports(), draft=draft.state)
+            scripts = ScriptWarnings(self._scripts, caller.name)
+            # Changed jobs first, in case the time is not enough for all.
+            await scripts.prepare(it.spec for it in changes if it.spec)
+            await scripts.prepare(it.spec for it in comparison.steps if it.spec and not it.errors)
+            now, reports = client.now(), client.node_reports()
+            warnings = JobWarnings(state, caller, now, reports, draft=draft.state, scripts=scripts)
             forecast = None if brief else RunForecast(state.calendars, now, len(changes))
             plan = await PlanReport(comparison, warnings, forecast).build()
         try:

@@ -38,15 +38,27 @@ async def list_jobs(call: Call[ops.JobsQuery]) -> web.Response:
 
 def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
     """Omit `managed_by` for an old CLI, which would take it for a part of the definition."""
-    if job.managed_by and _CLI_BEFORE_0_4.match(call.request.headers.get("User-Agent", "")):
+    if job.managed_by and _is_old_cli(call):
         return msgspec.structs.replace(job, managed_by=None)
     return job
+
+
+def _is_old_cli(call: Call[Any]) -> bool:
+    return bool(_CLI_BEFORE_0_4.match(call.request.headers.get("User-Agent", "")))
+
+
+async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
+    """Respond with a saved job and the warnings about its script, which an old CLI cannot read."""
+    if not _is_old_cli(call):
+        warnings = await call.services.jobs.checks.script_warnings(call.caller, job)
+        job = msgspec.structs.replace(job, warnings=warnings)
+    return _job(job, status=status)
 
 
 @handles(ops.CREATE_JOB)
 async def create(call: Call[ops.JobFields]) -> web.Response:
     job = await call.services.jobs.create(call.caller, call.input.body)
-    return _job(job, status=201)
+    return await _saved(call, job, status=201)
 
 
 @handles(ops.TRY_JOB)
@@ -75,20 +87,22 @@ async def replace(call: Call[ops.JobUpdate]) -> web.Response:
             raise
         hint = "Omit the If-None-Match header to replace the job."
         raise VersionChanged("the job already exists", hint=hint) from None
-    return _job(job, status=201 if is_new else 200)
+    return await _saved(call, job, status=201 if is_new else 200)
 
 
 @handles(ops.PATCH_JOB)
 async def patch(call: Call[ops.JobUpdate]) -> web.Response:
     ref, fields, version = call.input.job, call.input.body, await _version_to_change(call)
-    return _job(await call.services.jobs.patch(_editor(call), ref, fields, if_match=version))
+    job = await call.services.jobs.patch(_editor(call), ref, fields, if_match=version)
+    return await _saved(call, job)
 
 
 @handles(ops.PUT_SCRIPT)
 async def set_script(call: Call[ops.JobEdit]) -> web.Response:
     data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="the script")
     ref, version = call.input.job, await _version_to_change(call)
-    return _job(await call.services.jobs.set_script(_editor(call), ref, data, if_match=version))
+    job = await call.services.jobs.set_script(_editor(call), ref, data, if_match=version)
+    return await _saved(call, job)
 
 
 @handles(ops.DELETE_JOB)
@@ -145,7 +159,8 @@ async def restore(call: Call[ops.VersionRef]) -> web.Response:
             f"{text[:64]!r} is not a valid version number", hint="Check the job's version history."
         )
     ref, version = call.input.job, await _version_to_change(call)
-    return _job(await call.services.jobs.restore(_editor(call), ref, int(text), if_match=version))
+    job = await call.services.jobs.restore(_editor(call), ref, int(text), if_match=version)
+    return await _saved(call, job)
 
 
 @handles(PREVIEW_SCHEDULE)

@@ -75,7 +75,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",
         "type": "object",
         "properties": fields | facts,
-        "required": ["name", *(it for it in facts if it != "managed_by")],
+        "required": ["name", *(it for it in facts if it not in ("managed_by", "warnings"))],
     }
     components[CHANGE] = {
         "title": CHANGE,

@@ -123,6 +123,7 @@ CONVERSIONS = {
 NUMBERS_BECOME_TEXT = re.compile(
     r"for_each(\.items)?|environment\..+|parameters\.(default|choices|by_schedule\..+)"
 )
+SCRIPT_WARNINGS = ("Script", "The variable ")
 MISSING_UPSTREAM = re.compile(
     r"(?:no job is named|job) (['\"].*['\"])(?:; create that job first| does not exist, or you)"
 )
@@ -284,8 +285,9 @@ def _with_upstream(
         return None  # the caller could not create that job either
     if not plan["can_apply"]:
         raise Failure("\n".join(map(_describe_error, plan["errors"])))
-    # The cluster's own warnings would describe the placeholders.
+    # The cluster's other warnings would describe the placeholders.
     warnings = [f"Job {it!r} does not exist. An earlier task must create it." for it in missing]
+    warnings += [it for it in plan["items"][0]["warnings"] if it.startswith(SCRIPT_WARNINGS)]
     return {**plan["items"][0], "warnings": warnings}
 
 

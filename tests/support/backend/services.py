@@ -38,6 +38,7 @@ from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDERR, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
+from croncord.protocol.script_syntax import SyntaxResult
 from croncord.raft.invitation import Invitations
 from croncord.service import Caller, Services
 from croncord.service.auth.passwords import Cost, hash_password
@@ -70,6 +71,10 @@ def fast_directory():
         yield Path(path)
 
 
+async def no_syntax_check(scripts, _language):
+    return [SyntaxResult("unsupported")] * len(scripts)
+
+
 class Backend:
     """The services and stores of one node, named n1, in a cluster that knows n2 too."""
 
@@ -86,6 +91,7 @@ class Backend:
         self.run_ids = {}
         self.authority = ""
         self.peer_answers = {}
+        self.check_syntax = no_syntax_check
         self.services = Services(
             name="n1",
             replica=replica,
@@ -95,6 +101,7 @@ class Backend:
             peers=peers,
             node_reports=lambda: self.node_reports,
             admin_token_sha256=hashlib.sha256(ADMIN_TOKEN.encode()).hexdigest(),
+            check_syntax=lambda *asked: self.check_syntax(*asked),  # noqa: PLW0108 - tests replace it
             invitations=Invitations(CLUSTER_SECRET),
             audit=audit,
             vault=SecretVault(b"the cluster secret"),

@@ -13,7 +13,7 @@ from croncord.errors import CronCordError
 from croncord.features.imports.dkron.schedule import go_seconds
 from croncord.features.imports.source_job import Refused
 from croncord.jobfiles.formats import kind_of, parse
-from croncord.node.process.syntax_check import SyntaxChecker
+from croncord.node.process.syntax_check import check_syntax
 
 pytestmark = pytest.mark.heavy
 
@@ -24,7 +24,7 @@ CASES = {
     "a duplicate key at the end": (lambda it: parse(it, "JSON"), f'{{{KEYS}, "z": 1, "z": 2}}'),
     "a duration without a unit": (go_seconds, "1" * 700),
     "a shell error with many digits": (
-        lambda it: asyncio.run(SyntaxChecker().check(it, "bash")),
+        lambda it: asyncio.run(check_syntax([it], "bash")),
         "cat <<'a\n" + "1" * 20_000 + "'\n",
     ),
 }

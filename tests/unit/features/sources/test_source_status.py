@@ -12,6 +12,7 @@ from croncord.operations.jobs import JobsQuery
 from croncord.service import Caller
 from croncord.service.events import sees_event
 from croncord.state.sources.commands import source_event
+from croncord.state.sources.table import SOURCES
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.backend.source_checks import kinds, names, notices, notifying_source
@@ -46,6 +47,18 @@ async def test_warning_about_a_definition_lasts_as_long_as_its_cause(backend, sh
     assert warnings(await shop.poll()) == expected
     await backend.job("extrcat")
     assert warnings(await shop.show()) == []
+
+
+async def test_warning_about_a_script_is_shown_but_not_replicated(backend, shop):
+    shop.push(load='environment = { PATH = "$PATH:/opt/bin" }')
+    ((job, text),) = warnings(await shop.poll())
+    assert (job, "not expanded" in text) == ("load", True)
+    shop.push(load='environment = { PATH = "$PATH:/srv/bin" }')
+    assert warnings(await shop.poll()) == [(job, text)]
+    assert "not expanded" not in repr(SOURCES.of(backend.replica.state)["shop"])
+    shop.push(load='environment = { PATH = "$PATH:/bin" }', bad='secrets = ["MISSING"]')
+    assert "load" in [it.job for it in (await shop.poll()).plan.items]
+    assert "not expanded" not in repr(SOURCES.of(backend.replica.state)["shop"])
 
 
 async def test_discarded_override_is_notified_and_shown_until_the_next_change(backend, shop):

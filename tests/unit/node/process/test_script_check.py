@@ -1,57 +1,71 @@
 """Scripts are read by their interpreter, never run."""
 
-import shutil
-
 import pytest
 
-from croncord.node.process.syntax_check import SyntaxChecker
+from croncord.node.process import syntax_check
+from croncord.node.process.syntax_check import check_syntax
+from croncord.protocol.script_syntax import SyntaxResult
 from tests.support.waiting import HANG_SECONDS
-
-if shutil.which("bash", path="/bin:/usr/bin") is None:  # pragma: no cover
-    pytest.skip("no bash here", allow_module_level=True)
 
 
 @pytest.fixture(autouse=True)
 def no_check_times_out(monkeypatch):
-    monkeypatch.setattr("croncord.node.process.syntax_check.CHECK_SECONDS", HANG_SECONDS)
+    monkeypatch.setattr(syntax_check, "CHECK_SECONDS", HANG_SECONDS)
 
 
 @pytest.mark.parametrize(
     ("script", "language", "line", "words"),
     [
         ("echo a\nif true; then\necho\n", "bash", 4, "unexpected end of file"),
+        ("rm !(keep)\n", "bash", 1, "unexpected token"),
+        ("if true; then\nexit 1\nfi\ndone\n", "bash", 4, "unexpected token"),
+        ("exec 2>&1\ndone\n", "bash", 2, "unexpected token"),
+        ("done\nexit 0\n", "bash", 1, "unexpected token"),
         ("echo 'a\n", "sh", 2, "nterminated quoted string"),
         ("x = 1\ny = (\n", "python", 2, "never closed"),
+        ("x = 1\nprint(f'{x}'\n", "python", 2, "never closed"),
         ("def f():\nreturn\n", "python", 2, "indent"),
-        ("(" * 50_000, "python", 1, "too many nested"),
+        ("return 1\n", "python", 1, "outside function"),
+        pytest.param("(" * 50_000, "python", 1, "too many nested", id="nested"),
     ],
 )
 async def test_a_syntax_error_is_found_with_its_line(script, language, line, words):
-    findings = await SyntaxChecker().check(script, language)
-    assert findings[0][0] == line
-    assert words in findings[0][1]
+    [(status, [error])] = await check_syntax([script], language)
+    assert (status, error[0]) == ("checked", line)
+    assert words in error[1]
 
 
-@pytest.mark.parametrize(
-    ("script", "language"),
-    [
-        ("echo é; exit 3\n", "bash"),
-        ("print('é')\n", "python"),
-        ("syntax error(", "perl"),
-        ("", "bash"),
-    ],
-)
-async def test_what_is_fine_or_cannot_be_checked_is_not_remarked_upon(script, language):
-    assert await SyntaxChecker().check(script, language) == []
+async def test_each_script_of_a_batch_gets_its_own_result():
+    results = await check_syntax(["print('é')\n", "\n(", "pass"], "python")
+    assert [[line for line, _ in it.errors] for it in results] == [[], [2], []]
+
+
+@pytest.mark.parametrize("language", ["bash", "python"])
+async def test_a_check_that_times_out_has_not_passed(monkeypatch, language):
+    monkeypatch.setattr(syntax_check, "CHECK_SECONDS", 0)
+    assert await check_syntax(["(x)\n" * 100_000], language) == [SyntaxResult("failed")]
+
+
+async def test_plain_commands_need_no_process(monkeypatch):
+    monkeypatch.delattr(syntax_check, "run_bounded")
+    script = """#!/bin/sh\n\ncd "$HOME/a b" && ./run --all 'x;y' | gzip > ${OUT}.gz 2>&1; echo\n"""
+    assert await check_syntax([script], "sh") == [SyntaxResult("checked")]
+
+
+@pytest.mark.parametrize("script", ["a |", "a; fi", "a >", "a && && b", 'a "$(b"', "a 'b", "do a"])
+async def test_almost_plain_commands_are_checked(script):
+    [result] = await check_syntax([script], "bash")
+    assert result.errors
 
 
 async def test_nothing_of_the_script_runs(tmp_path):
     trap = tmp_path / "trap"
     scripts = (
         (f"$(touch {trap})\n`touch {trap}`\ntrap 'touch {trap}' EXIT\n", "bash"),
+        (f"set +n\ntouch {trap}\nexit\n(", "bash"),
         (f"touch {trap}; $(touch {trap})\n", "sh"),
         (f"# -*- coding: utf-8 -*-\nopen({str(trap)!r}, 'w')\n", "python"),
     )
     for script, language in scripts:
-        await SyntaxChecker().check(script, language)
+        assert await check_syntax([script], language) == [SyntaxResult("checked")]
     assert not trap.exists()

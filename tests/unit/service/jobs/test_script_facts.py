@@ -16,9 +16,9 @@ from croncord.service.jobs.script_check import script_facts
         ("#!/usr/bin/env -S python3 -u\n", "/usr/bin/env -S python3 -u", "python"),
         ("#!/usr/bin/env -S A=1 python3.11\n", "/usr/bin/env -S A=1 python3.11", "python"),
         ("\ufeff#!/usr/bin/python3\r\nx\r\n", "/usr/bin/python3", "python"),
-        ("#!/usr/bin/perl -w\n", "/usr/bin/perl -w", ""),
-        ("#!/usr/bin/pythonic\n", "/usr/bin/pythonic", ""),
-        ("#!\n", "", ""),
+        ("#!/usr/bin/perl -w\n", "/usr/bin/perl -w", None),
+        ("#!/usr/bin/pythonic\n", "/usr/bin/pythonic", None),
+        ("#!\n", "", None),
     ],
 )
 def test_the_interpreter_is_found(text, interpreter, language):
@@ -40,7 +40,8 @@ def test_the_interpreter_is_found(text, interpreter, language):
     ],
 )
 def test_likely_mistakes_are_told_with_their_line(text, line, words):
-    findings = script_facts(text).findings
+    facts = script_facts(text)
+    findings = facts.notes + facts.findings
     assert [found for found, _ in findings] == [line]
     assert words in findings[0][1]
 

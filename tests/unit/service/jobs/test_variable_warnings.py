@@ -10,7 +10,12 @@ from tests.support.backend.services import ADMIN
     ("name", "value", "reference"),
     [
         ("PATH", "$PATH:/opt/bin", "$PATH"),
-        ("CACHE", "${base}/cache", "${base}"),
+        ("CACHE", "${HOME}/cache", "$HOME"),
+        ("CACHE", "${base}/cache", "a reference to another variable"),
+        ("CACHE", "$BASE/cache", "a reference to another variable"),
+        ("PASSWORD", "x${Tr0ub}4dor", "a reference to another variable"),
+        ("PASSWORD", "pa$WORD_1", ""),
+        ("PASSWORD", "$Ecret$", ""),
         ("HASH", "$2b$12$Ab3dEf", ""),
         ("PRICE", "5$ or $5", ""),
         ("PS4", "+ $LINENO ", ""),
