@@ -90,10 +90,10 @@ guard: $(VENV)/.tested
 pages: $(VENV)/.tested browser-tools
 	$(PYTEST) $(PARALLEL) -m 'browser and not slow'
 
-bench: $(VENV)/.measured  ## every figure in its short form
+bench: $(VENV)/.measured  ## every benchmark in its short form
 	$(BIN)/python benchmarks/all.py
 
-bench-long: $(VENV)/.measured  ## the figures of docs/operate/performance.md: an hour and a half
+bench-long: $(VENV)/.measured  ## every benchmark in its full form: an hour and a half
 	$(BIN)/python benchmarks/all.py --long
 
 lint: $(VENV)/.tested  ## style only

@@ -1,4 +1,4 @@
-"""Every figure of docs/operate/performance.md, one program after another.
+"""Runs all benchmarks, one program after another.
 
     python benchmarks/all.py [--long]
 

@@ -2,7 +2,7 @@
 
     python benchmarks/cluster/comparison.py [--dkron PROGRAM] [--rounds 3] [--bursts 300 1000]
 
-Prints a table for docs/operate/performance.md. Dkron takes part when its program is given or on PATH; cron where
+Prints a Markdown table. Dkron takes part when its program is given or on PATH; cron where
 this user may start it (needs root; `apt-get install cron`). A cluster has three nodes on this machine and
 runs alone, but for *Run now*: there all take turns, because a machine's speed drifts by more than they differ.
 Every script notes its start as its first act. A burst is a ratio to the bare spawn of as many
@@ -50,7 +50,7 @@ CALM_SECONDS_MAX = 60
 CYCLE = 10
 """Jobs that are due every ten seconds, one of them each second."""
 
-# The labels of the table in docs/operate/performance.md.
+# The labels of the printed table.
 BARE_SPAWN = "Bare spawn"
 START_DELAY = "Median start delay of a job that runs every second"
 FAILOVER_TIME = "Time from killing the leader to the next script start"
