@@ -31,6 +31,7 @@ from croncord.text.files import read_text
 from croncord.text.parsing import parse_pairs
 
 SECRET_CHARACTERS_MIN = 16
+TOKEN_CHARACTERS_MIN = 16
 WEB_SCHEMES = ("http://", "https://")
 
 
@@ -43,7 +44,7 @@ class Peer(msgspec.Struct, frozen=True):
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings of `croncord serve`."""
+    """The settings of `croncord serve`. `setting_table.py` describes each of them."""
 
     name: str
     data_dir: Path
@@ -52,41 +53,26 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     advertise_http: str = ""
     advertise_raft: str = ""
     public_url: str = ""
-    """The cluster's URL for users. The cluster stores the value most recently given to a node."""
     trusted_proxies: tuple[str, ...] = ()
-    """IP addresses and networks of proxies that are trusted to report the client's address."""
     peer: tuple[str, ...] = ()
-    """NAME=RAFT_ADDR,HTTP_URL of every initial member, including this node."""
     join: tuple[str, ...] = ()
-    """URLs of members of the running cluster to join."""
     join_token: str = ""
-    """Has no flag, because other users of the host can read the command line."""
     join_token_file: Path | None = None
     secret_file: Path | None = None
     accept_secret_file: Path | None = None
-    """A second cluster secret that is also accepted during a rotation."""
     tls_cert: Path | None = None
-    """Certificate, key and CA from `croncord cluster init-tls`; set all three or none.
-
-    A joining node receives the CA certificate from the cluster.
-    """
     tls_key: Path | None = None
     tls_ca: Path | None = None
     tls_auto: bool = False
-    """Whether a member issues and renews its own certificate, instead of using `tls_cert`."""
     tls_host: tuple[str, ...] = ()
-    """Additional host names and IP addresses for that certificate."""
     tls_mode: Literal["require", "allow"] = "require"
-    """`allow` also accepts plain connections, for migrating a running cluster to TLS."""
     bootstrap_token_file: Path | None = None
     role: NodeRole = "auto"
     label: tuple[str, ...] = ()
     max_runs: int = 0
     run_jobs: bool = True
-    """False for a member that starts no job scripts."""
     container_runtime: Literal["none", "podman", "docker"] = "none"
     container_volume: tuple[str, ...] = ()
-    """Host paths that jobs may mount, with all below them. `PATH:ro` allows only read-only mounts."""
     vault_address: str = ""
     vault_ca: Path | None = None
     vault_namespace: str = ""
@@ -94,26 +80,17 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     vault_role_id: str = ""
     vault_secret_id_file: Path | None = None
     secret_command: tuple[str, ...] = ()
-    """NAME=PATH of each program that may provide secrets on this node."""
     notify_command: tuple[str, ...] = ()
-    """NAME=PATH of each program that may receive notifications on this node."""
     output_bytes: int = 0
-    """Disk space for logs on this node; 0 means half of the file system."""
     oidc_issuer: str = ""
-    """Issuer URL of the OIDC provider for single sign-on; empty to disable it."""
     oidc_client_id: str = ""
     oidc_client_secret_file: Path | None = None
-    """None for a public client, which uses only PKCE."""
     oidc_name: str = ""
-    """Display name of the provider; defaults to its host name."""
     oidc_scope: tuple[str, ...] = ("openid", "profile", "email")
     oidc_name_claim: str = ""
-    """The claim with the user name; defaults to `preferred_username`, then `email`."""
     oidc_groups_claim: str = "groups"
     oidc_group: tuple[str, ...] = ()
-    """GROUP=ROLE or GROUP=ROLE:TAG,TAG for each group that has access."""
     oidc_default_role: Role | Literal["none"] = "none"
-    """Role of all single sign-on users; `none` rejects users who are in no mapped group."""
     webhook_rate_limit: int = WEBHOOK_RATE_LIMIT
     ping_rate_limit: int = PING_RATE_LIMIT
     token_max_age_days: int = 0
@@ -122,7 +99,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     log_level: LogLevel = "info"
     log_format: Literal["text", "json"] = "text"
     log_audit_entries: bool = False
-    """Print each audit entry to standard error as one JSON line."""
 
     def read_join_token(self) -> str:
         """Return the configured join token, if any. Raises ConfigError."""

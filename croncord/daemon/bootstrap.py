@@ -17,7 +17,7 @@ import msgspec
 
 from croncord import __version__
 from croncord.clock import Clock, to_milliseconds
-from croncord.config.settings import Settings, read_key_file
+from croncord.config.settings import TOKEN_CHARACTERS_MIN, Settings, read_key_file
 from croncord.daemon.data_dir import DataDir, write_private
 from croncord.domain.auth.credentials import Token
 from croncord.domain.feature_level import LEVEL, Rule
@@ -39,7 +39,6 @@ _OTHERS_READ_OR_WRITE = 0o066
 _FOR_OTHERS = frozenset({"runs"})
 """Scripts that run as another user must traverse this directory, but cannot list it."""
 _DISK_FAULTS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE})
-TOKEN_CHARACTERS_MIN = 16
 RETRY_SECONDS = 0.5
 
 _log = logging.getLogger(__name__)
