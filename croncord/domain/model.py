@@ -126,21 +126,28 @@ class Dependency(Value, frozen=True, kw_only=True):
     """A workflow dependency: an upstream job, and the result that triggers this job."""
 
     job: Name
+    """Name of the upstream job."""
     on: Literal["success", "failure", "always"] = "success"
+    """The result of its run that triggers this job."""
 
 
 class Parameter(Value, frozen=True, kw_only=True):
     """A parameter that is set when a run starts. The script gets it as an environment variable."""
 
     name: Variable
+    """Name of the environment variable."""
     title: Annotated[str, msgspec.Meta(max_length=200)] = ""
     """Label in the form; defaults to the name."""
     kind: Literal["text", "number", "choice", "boolean", "date", "secret", "file"] = "text"
+    """The kind of value that it accepts."""
     default: Annotated[str, msgspec.Meta(max_length=1000)] = ""
+    """The value for runs that give none."""
     choices: Annotated[tuple[Choice, ...], msgspec.Meta(max_length=100)] = ()
+    """The values that a `choice` accepts."""
     pattern: Annotated[str, msgspec.Meta(max_length=500)] = ""
     """A regular expression that the whole text has to match."""
     required: bool = False
+    """Whether a run needs a value."""
     by_schedule: Annotated[dict[str, str], msgspec.Meta(max_length=50)] = {}
     """Overrides of the default for scheduled runs, by schedule expression."""
 
@@ -202,11 +209,13 @@ class WaitCondition(Value, frozen=True, kw_only=True):
     """A condition for starting a run: either a job's success or a file."""
 
     job: Annotated[str, msgspec.Meta(max_length=128)] = ""
+    """Name of the job whose success the run waits for."""
     date: Literal["same", "previous"] = "same"
     """For a job: the run's business date, or the previous one."""
     file: Annotated[str, msgspec.Meta(max_length=4096)] = ""
     """An absolute path, which can contain `*`, `{date}` and `{date:%Y%m%d}`."""
     min_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**50)] = 0
+    """Smaller files are ignored."""
     steady_seconds: Annotated[int, msgspec.Meta(ge=0, le=86400)] = 5
     """How long the file's size and modification time must stay unchanged."""
     new: bool = False

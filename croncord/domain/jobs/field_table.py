@@ -52,7 +52,7 @@ class JobField(NamedTuple):
     value: str = ""
     """Metavar of the option."""
     about: str = ""
-    """Help text of the option."""
+    """Help text of the option, and description in the manual."""
     section: str = ""
     """The form card that shows it; empty if `edit.html` renders it separately."""
     hint: str = ""
@@ -75,9 +75,9 @@ class Typed(NamedTuple):
 
 
 FIELDS: Final = (
-    JobField("name", "Name"),
+    JobField("name", "Name", about="unique name of the job"),
     JobField("description", "Description", "--description", "TEXT", "what the job does"),
-    JobField("script", "Script"),
+    JobField("script", "Script", about="text of the script"),
     JobField(
         "container.image", "Image", "--image", "IMAGE",
         "run the job in a container of this image, such as registry.example.com/report:1.4",
