@@ -16,7 +16,9 @@ _DAY = timedelta(days=1)
 _CRM_SCHEDULES = {"crm-contacts": "10 0 * * *", "crm-leads": "40 1 * * *", "crm-deals": "5 3 * * *"}
 _CRM_SCRIPT = """\
 if [ -e "$OUTAGE_FILE" ]; then echo "Failed to connect to crm.example port 443" >&2; exit 7; fi
-echo "$((RANDOM % 500)) sample records synchronized"
+count=$((RANDOM % 400 + 100))
+echo "$count sample records synchronized"
+echo "::metric records=$count"
 """
 _MAINTENANCE: Json = {"description": "Sample maintenance window.", "times": ["04:00-06:00"]}
 

@@ -21,7 +21,7 @@ Row = Mapping[str, Any]
 
 CELL, GAP, HEIGHT = 5, 1, 20
 STEP = CELL + GAP
-"""Width of one run in a strip and in the duration chart below it."""
+"""Width of one run in a strip."""
 
 
 def _full_notched(x: int) -> str:

@@ -67,6 +67,7 @@ STATES = {
     "POST /jobs/new": ["/jobs/new | fill Schedule: 99 * * * * | press Save"],
     "GET /jobs/{job}": [
         JOB,
+        f"{JOB}?days=90",
         "/jobs/crm-sync",
         "/jobs/by%20hand",
         "/jobs/resting",

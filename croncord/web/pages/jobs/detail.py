@@ -1,12 +1,13 @@
 """The job page: status, upcoming and past runs, definition, versions and actions."""
 
 from collections.abc import Sequence
+from typing import Any
 from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
 
-from croncord.domain.model import JobSpec
+from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.errors import NotFound
 from croncord.operations.job_definition import JobTarget
@@ -19,12 +20,14 @@ from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
 from croncord.state.failures.reading import failures_of
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
+from croncord.web.app_keys import is_refresh
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Slot, see_other
 from croncord.web.pages.jobs.diff import comparison_of
-from croncord.web.pages.jobs.durations import durations
+from croncord.web.pages.jobs.durations import usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
+from croncord.web.pages.jobs.trends import trends
 from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.runs.waiting import waiting_runs
@@ -95,7 +98,8 @@ class JobPage:
             "shown": newest.items,
             "skipped": newest.skipped,
             "more": len(runs) > _SHOWN,
-            "durations": durations(rows, title=title, places=places),
+            "typical": usual(rows),
+            "trends": await self._trends(request, find_job(state, caller, job.id), zone),
             "waiting": waiting_runs(state, caller, state.runs_of_job(job.id)),
             "recipients": recipients(state, find_job(state, caller, job.id)),
             "cards": await self._frame.slot(request, JOB_CARDS, job),
@@ -109,6 +113,12 @@ class JobPage:
             "external_secrets": external_secrets(state, job.secrets),
         }
         return await self._frame.page(request, "job.html", context)
+
+    async def _trends(self, request: web.Request, job: Job, zone: str) -> dict[str, Any] | None:
+        if is_refresh(request):
+            return None
+        services = self._frame.services
+        return await trends(services.ledger, job, request.query, services.clock.now(), zone)
 
     def _default_user(self, spec: JobSpec) -> str:
         """Describe the user of a job without `user`, from the nodes that it can run on."""
