@@ -14,7 +14,7 @@ DEBIAN ?= 12
 PYTHON_OF_DEBIAN_12 := 3.11
 PYTHON_OF_DEBIAN_13 := 3.13
 
-# The three test tiers. Each test is in exactly one; CONTRIBUTING.md explains the markers.
+# The three test tiers. Each test is in exactly one; docs/internals/testing.md explains the markers.
 BASIC       := (smoke or not (heavy or simulation or cluster or browser or hostile or guard))
 TEST        := not slow and $(BASIC)
 INTEGRATION := not slow and not $(BASIC)

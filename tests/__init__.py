@@ -1,4 +1,4 @@
-"""CronCord's tests. CONTRIBUTING.md describes the tiers and the fixtures."""
+"""CronCord's tests. docs/internals/testing.md describes the tiers and the fixtures."""
 
 from pathlib import Path
 

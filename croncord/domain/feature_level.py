@@ -12,7 +12,7 @@ release that supports the next one (`croncord.state.cluster.feature_level`). Lev
 - Changed rule: a row in `Rule`, and `if state.has(Rule.JOIN_LANES): ...`
 
 A request that needs a higher level is rejected with the names of the nodes that hold the level
-back. `CONTRIBUTING.md` explains how to raise the level.
+back. `docs/internals/recipes.md` explains how to raise the level.
 """
 
 from enum import Enum, unique

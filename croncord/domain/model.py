@@ -474,7 +474,7 @@ class Job(Value, frozen=True, kw_only=True):
     """The last clock change to before its processed scheduled times."""
     rights: Annotated[JobRights, since(4)] = JobRights()
     schedule_state: Annotated[ScheduleState, since(4)] = ScheduleState()
-    # A 16th field would change the state digest; see CONTRIBUTING.md.
+    # A 16th field would change the state digest; see docs/internals/recipes.md.
 
     @property
     def moved(self) -> MovedTimes | None:

@@ -1,6 +1,6 @@
 """The list of features. Each feature is a package here, and the core never imports one.
 
-CONTRIBUTING.md, "Adding a feature", lists the modules that each layer loads from a feature.
+docs/internals/recipes.md, "Adding a feature", lists the modules that each layer loads from one.
 """
 
 import importlib

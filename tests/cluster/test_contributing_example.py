@@ -1,4 +1,4 @@
-"""The example feature of CONTRIBUTING.md, added to a copy of the source and used on a real node."""
+"""The example feature of the recipes, added to a copy of the source and used on a real node."""
 
 import json
 import re
@@ -13,9 +13,8 @@ from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 
-FILES = re.findall(
-    r"```python\n# (croncord/\S+)\n(.*?)```", (ROOT / "CONTRIBUTING.md").read_text(), re.DOTALL
-)
+RECIPES = (ROOT / "docs/internals/recipes.md").read_text()
+FILES = re.findall(r"```python\n# (croncord/\S+)\n(.*?)```", RECIPES, re.DOTALL)
 SNAPSHOT = """
 from croncord.state.image import decode_image, encode_image
 from croncord.state.notes import NOTES

@@ -16,7 +16,7 @@ from tests.support.releases import Release, releases
 ADVICE = """
 Nodes of {release} share a journal with this release while a cluster is upgraded, and their data are opened
 by it for ever. What came after level {level} needs a mark (`since(N)` at a field or value, `needs_level = N` in a
-command) and a default. How, with examples, is in CONTRIBUTING.md, "Changing the replicated state".
+command) and a default. How, with examples, is in docs/internals/recipes.md, "Changing the replicated state".
 """
 
 

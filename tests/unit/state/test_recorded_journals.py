@@ -18,7 +18,7 @@ SCRIPTS = ROOT / "tests" / "recording"
 ADVICE = """
 {name} computes this in running clusters, and nodes whose states differ stop. If the change is meant,
 keep the old way for the level of that release: `if state.has(Rule.X): new way, else: old way`. How, with
-an example, is in CONTRIBUTING.md, "Changing the replicated state".
+an example, is in docs/internals/recipes.md, "Changing the replicated state".
 """
 
 
