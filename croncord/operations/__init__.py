@@ -76,8 +76,8 @@ class Operation(Generic[I, O_co]):
     body_schema: Any = None
     """The published type of a `Json` body, or of a body that the handler reads; `bytes` if raw."""
     body_bytes_max: int | None = None
-    form: Literal["run", "webhook"] | None = None
-    """The form accepted instead of JSON: the format of `read_start`, or that of a webhook."""
+    form: Literal["job", "run", "webhook"] | None = None
+    """The form accepted instead of JSON: that of `read_job_form`, `read_start` or a webhook."""
     media: tuple[str, ...] = ()
     """Media types of the response besides JSON."""
     is_idempotent: bool = False

@@ -224,6 +224,13 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Only in the response to a save: why the script cannot work. Omitted if there are none."""
 
     @property
+    def exact_state(self) -> str:
+        """`state`, with `pending` or `not_run` instead of `waiting`, which can mean either."""
+        if self.state != "waiting":
+            return self.state
+        return "pending" if self.running else "not_run"
+
+    @property
     def open_failures(self) -> int:
         # Not a field: older CLIs take an unknown field for a part of the definition.
         return self.last_run.open_failures if self.last_run else 0
@@ -426,6 +433,7 @@ CREATE_JOB = Operation(
     role="operator",
     status=201,
     body_schema=JobSpec,
+    form="job",
 )
 VALIDATE_JOB = Operation(
     "POST /api/v1/jobs:validate",
@@ -433,6 +441,7 @@ VALIDATE_JOB = Operation(
     Report,
     "Validate a job definition without saving it",
     body_schema=JobSpec,
+    form="job",
 )
 TRY_JOB = Operation(
     "POST /api/v1/jobs:try",
@@ -442,6 +451,7 @@ TRY_JOB = Operation(
     role="operator",
     status=202,
     body_schema=JobSpec,
+    form="job",
 )
 GET_JOB = Operation(
     "GET /api/v1/jobs/{job}",
@@ -458,6 +468,7 @@ PUT_JOB = Operation(
     role="operator",
     other_status=201,
     body_schema=JobSpec,
+    form="job",
 )
 PATCH_JOB = Operation(
     "PATCH /api/v1/jobs/{job}",
@@ -466,6 +477,7 @@ PATCH_JOB = Operation(
     "Update fields of a job with a JSON merge patch. Supports `If-Match`",
     role="operator",
     body_schema=JobSpec,
+    form="job",
 )
 DELETE_JOB = Operation(
     "DELETE /api/v1/jobs/{job}",

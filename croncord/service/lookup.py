@@ -225,7 +225,10 @@ def external_secrets(state: ClusterState, names: Iterable[str]) -> set[str]:
 def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:
     deleted = DeletedJobs(state, caller).newest(ref)
     if deleted is not None and caller.may_job("edit", deleted.job.spec.tags):
-        return f"The job was deleted. To undo that, run `croncord job restore {shlex.quote(ref)}`."
+        return (
+            f"The job was deleted. To undo that, run `croncord job restore {shlex.quote(ref)}` "
+            "(API: `POST /api/v1/deleted-jobs:restore`)."
+        )
     names = [job.name for job in seen_jobs(state, caller)]
     part = search_key(ref)
     close = difflib.get_close_matches(ref[:64], names[:1000], n=3)

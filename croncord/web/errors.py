@@ -20,6 +20,7 @@ from croncord.errors import (
 from croncord.text.manual import error_link
 from croncord.web.app_keys import is_api
 from croncord.web.request_origin import visit_of
+from croncord.web.route_hints import route_hint
 
 _log = logging.getLogger(__name__)
 _RETRY_AFTER_SECONDS = 1
@@ -130,6 +131,9 @@ async def answer(
 ) -> web.StreamResponse:
     """Return the error response: JSON for API paths, otherwise an HTML page."""
     problem = problem_of(error)
+    if error is request.match_info.http_exception and request.path.startswith("/api/"):
+        hint = f"{problem.hint} {route_hint(request)}".strip()
+        problem = msgspec.structs.replace(problem, hint=_shortened(hint))
     if error_page is not None and not is_api(request.path):
         response = await error_page(request, problem)
     else:

@@ -83,7 +83,11 @@ async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form
     files are kept. Raises TooLarge, Malformed.
     """
     if _FORM not in request:
-        is_multipart = request.content_type == MULTIPART and request.method == "POST"
+        is_multipart = request.content_type == MULTIPART and request.method in (
+            "POST",
+            "PUT",
+            "PATCH",
+        )
         fields = await (
             _parts(request, keeps_run_files=keeps_run_files) if is_multipart else _pairs(request)
         )

@@ -480,10 +480,13 @@ class RunService:
 
 
 def _no_run(run_id: str) -> NotFound:
-    return NotFound(
-        f"run {run_id[:64]!r} not found",
-        hint="The run may be older than the run history retention period.",
-    )
+    hint = "The run may be older than the run history retention period."
+    if len(run_id) != 24:  # probably a job name
+        hint = (
+            "A run ID has 24 characters. List the runs of a job with `croncord job history NAME` "
+            "(API: `GET /api/v1/runs?job=NAME`)."
+        )
+    return NotFound(f"run {run_id[:64]!r} not found", hint=hint)
 
 
 def _with_progress(run: Run, reported: Mapping[str, float]) -> Run:

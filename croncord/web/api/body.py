@@ -18,6 +18,7 @@ JSON_BYTES_MAX = 2 * 1024 * 1024
 BODY_SECONDS = 60.0
 _BATCH_ENTRIES_MAX = 100_000
 _JSON_TYPES = ("application/json", "application/merge-patch+json")
+_CURL_DEFAULT_TYPE = "application/x-www-form-urlencoded"
 
 
 async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
@@ -52,19 +53,25 @@ def _may_be_large(request: web.Request) -> bool:
 
 
 async def read_object(
-    request: web.Request, *, optional: bool = False, at_most: int = JSON_BYTES_MAX
+    request: web.Request,
+    *,
+    optional: bool = False,
+    allows_form: bool = False,
+    at_most: int = JSON_BYTES_MAX,
 ) -> dict[str, Any]:
     """Return the JSON object in the body, or `{}` if the body is `optional` and empty.
 
-    Raises UnsupportedMedia for another content type, Malformed, TooLarge.
+    `allows_form` only affects the hint. Raises UnsupportedMedia for another content type,
+    Malformed, TooLarge.
     """
     data = await _receive(request, at_most=at_most, what="the JSON body")
     if not data and optional:
         return {}
-    if request.content_type not in _JSON_TYPES:
+    if not _is_json(request, data):
         raise UnsupportedMedia(
             f"the request body has the content type {request.content_type!r}, not JSON",
-            hint="Send `Content-Type: application/json`.",
+            hint="Send `Content-Type: application/json`."
+            + (" Or send a multipart form, as `curl -F` does." if allows_form else ""),
         )
     fields = await object_in(request, data)
     if at_most > JSON_BYTES_MAX:
@@ -72,6 +79,13 @@ async def read_object(
     if fields:
         note_content(fields)
     return fields
+
+
+def _is_json(request: web.Request, data: bytes) -> bool:
+    # `curl -d` labels any body as a form. A page of another site cannot add a token to a form.
+    if request.content_type == _CURL_DEFAULT_TYPE and "Authorization" in request.headers:
+        return data.lstrip().startswith(b"{")
+    return request.content_type in _JSON_TYPES
 
 
 def _check_batch(fields: dict[str, Any]) -> None:

@@ -22,7 +22,9 @@ from croncord.service.idempotency import RepeatableRequest, note_content, repeat
 from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.api.body import JSON_BYTES_MAX, read_object
+from croncord.web.api.job_form import read_job_form
 from croncord.web.app_keys import SERVICES
+from croncord.web.forms import MULTIPART
 from croncord.web.query import Pairs, single_valued
 
 I = TypeVar("I", bound=Input)  # noqa: E741
@@ -119,13 +121,18 @@ def _service_handler(service: type, method: Any) -> Handler:
 
 
 async def _read_input(operation: Operation[I, Any], request: web.Request, query: Value) -> I:
-    """Combine the path, the query and the JSON body. Raises Malformed, Invalid, TooLarge."""
+    """Combine the path, the query and the body. Raises Malformed, Invalid, TooLarge."""
     fields = msgspec.structs.asdict(query)
     fields |= {name: request.match_info[name] for name in operation.path_parameters}
-    if kind := field_types(operation.input).get("body"):
+    allows_form = operation.form == "job"
+    if allows_form and request.content_type == MULTIPART:
+        fields["body"] = await read_job_form(request)
+    elif kind := field_types(operation.input).get("body"):
         is_optional = not any(it.required for it in _fields(operation.input) if it.name == "body")
         at_most = operation.body_bytes_max or JSON_BYTES_MAX
-        body = await read_object(request, optional=is_optional, at_most=at_most)
+        body = await read_object(
+            request, optional=is_optional, allows_form=allows_form, at_most=at_most
+        )
         fields["body"] = body if get_origin(kind) is dict else read_fields(kind, body)
     return operation.input(**fields)
 

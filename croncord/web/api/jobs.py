@@ -18,8 +18,10 @@ from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import NameTaken
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, handles, json_response, no_content
+from croncord.web.api.job_form import read_script_form
 from croncord.web.api.start_body import read_start
 from croncord.web.api.waiting import wait_for_end
+from croncord.web.forms import MULTIPART
 
 _VERSION: Final = re.compile(r"[1-9]\d{0,17}", re.ASCII)
 ANY: Final = "*"
@@ -99,7 +101,10 @@ async def patch(call: Call[ops.JobUpdate]) -> web.Response:
 
 @handles(ops.PUT_SCRIPT)
 async def set_script(call: Call[ops.JobEdit]) -> web.Response:
-    data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="the script")
+    if call.request.content_type == MULTIPART:
+        data = await read_script_form(call.request)
+    else:
+        data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="the script")
     ref, version = call.input.job, await _version_to_change(call)
     job = await call.services.jobs.set_script(_editor(call), ref, data, if_match=version)
     return await _saved(call, job)

@@ -17,6 +17,7 @@ from croncord.domain.jobs.schema import one_or_many
 from croncord.domain.model import JobSpec
 from croncord.operations import NO_CONTENT, AnyOperation, Input, Json, Operation, job_definition
 from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoints, json_response
+from croncord.web.api.job_form import JSON_PART
 from croncord.web.errors import Problem
 from croncord.web.forms import MULTIPART
 
@@ -184,10 +185,20 @@ def _operation(operation: AnyOperation) -> Json:
 
 
 def _forms(operation: AnyOperation) -> Json:
-    """Describe the bodies that can carry parameter values and input files instead of JSON."""
+    """Describe the bodies that can carry a script, or parameter values and input files, instead of JSON."""
     if operation.form is None:
         return {}
     text, file = {"type": "string"}, {"type": "string", "format": "binary"}
+    if operation.form == "job":
+        # With `additionalProperties`, TypeScript would accept misspelled fields in a JSON body.
+        job = {
+            "type": "object",
+            "description": "One part per field of the job, with dots in nested names such as "
+            f"`retries.count`. Repeat a part for a list. `{JSON_PART}` may hold any fields as JSON.",
+            "properties": dict.fromkeys(("name", "schedule", "timezone", JSON_PART), text)
+            | {"script": file},
+        }
+        return {MULTIPART: {"schema": job}}
     parts = {
         "type": "object",
         "description": "One part per parameter, with its name. A part with a file name is an input "

@@ -122,7 +122,7 @@ def parts_of_patch(schema):
 def test_a_generated_client_patches_only_what_it_was_given():
     for path, methods in DOCUMENT["paths"].items():
         if "patch" in methods:
-            (content,) = methods["patch"]["requestBody"]["content"].values()
+            content = methods["patch"]["requestBody"]["content"]["application/merge-patch+json"]
             name = content["schema"]["$ref"].rpartition("/")[2]
             for part in parts_of_patch(DOCUMENT["components"]["schemas"][name]):
                 assert not part.get("required"), (path, part)
