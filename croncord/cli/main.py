@@ -10,11 +10,13 @@ import io
 import os
 import sys
 from collections.abc import Container, Mapping, Sequence
+from functools import cache
 from typing import Any
 
 from croncord import __version__
 from croncord.cli.errors import BROKEN_PIPE, INTERRUPTED, report
-from croncord.cli.parser import Handler, Parser, Verbs, add_connection_options, did_you_mean
+from croncord.cli.hints import noun_hint, verb_hint, verbs_of
+from croncord.cli.parser import Handler, Parser, Verbs, add_connection_options
 from croncord.errors import ConfigError, CronCordError
 from croncord.protocol.cli_noun import Noun
 
@@ -52,28 +54,26 @@ NOUNS: Nouns = {
 }
 
 _SECTIONS = {
-    "job commands": (
-        "job",
-        "run",
-        "workflow",
-        "failure",
-        "schedule",
-        "calendar",
-        "secret",
-        "webhook",
-        "notification",
-    ),
-    "cluster commands": ("doctor", "cluster", "node", "join", "serve"),
-    "access commands": ("user", "token", "setup-link", "audit"),
+    "basic commands": ("job", "run", "failure", "node", "doctor"),
     "getting started": ("demo", "crontab", "import", "completion"),
+    "more job commands": ("schedule", "notification", "secret", "workflow", "calendar", "webhook"),
+    "cluster commands": ("cluster", "join", "serve"),
+    "access commands": ("user", "token", "setup-link", "audit"),
 }
-"""The order of `croncord --help`. Other commands are added to the first section."""
+"""The order of `croncord --help`. Other commands are added to "more job commands"."""
+_SHORTCUTS = {"logs": ("job", "logs"), "list": ("job", "list"), "ls": ("job", "list")}
+"""Verbs that work without their noun. They only read."""
+_EXAMPLES = """\
+examples:
+  croncord job create backup --schedule '0 3 * * *' --command 'pg_dump shop > /srv/shop.sql'
+  croncord job run backup --follow
+  croncord job --help"""
 
 
 def _command_list(nouns: Nouns) -> str:
     sections = {title: [it for it in names if it in nouns] for title, names in _SECTIONS.items()}
     placed = {name for names in sections.values() for name in names}
-    sections["job commands"] += [name for name in nouns if name not in placed]
+    sections["more job commands"] += [name for name in nouns if name not in placed]
     return "\n\n".join(
         "\n".join([f"{title}:", *(f"  {name:<14}{nouns[name].about}" for name in names)])
         for title, names in sections.items()
@@ -86,7 +86,7 @@ def root_parser(nouns: Nouns) -> Parser:
         prog="croncord",
         usage="croncord [--url URL] [--token TOKEN] [--ca FILE] COMMAND …",
         description=f"{DESCRIPTION}\n\n{_command_list(nouns)}",
-        epilog="examples:\n  croncord demo\n  croncord job --help",
+        epilog=_EXAMPLES,
     )
     parser.add_argument("--version", action="version", version=f"croncord {__version__}")
     add_connection_options(parser)
@@ -154,17 +154,26 @@ def _run(arguments: Sequence[str], nouns: Nouns) -> int:
     if not args.noun:
         root.print_help(sys.stderr)
         return 2
-    renamed = {noun.old_name: name for name, noun in nouns.items() if noun.old_name}
-    name = renamed.get(args.noun[0], args.noun[0])
-    if name not in nouns:
-        question = (
-            did_you_mean(name, [*nouns, *renamed], renamed)
-            or "Run `croncord --help` to list the commands."
-        )
-        root.exit(2, f"error: unknown command {name!r}\nhint: {question}\n")
-    found = noun_parser(nouns[name]).parse_args(args.noun, argparse.Namespace(**vars(args)))
+    first, *rest = args.noun
+    if first == "help":
+        return _run([*rest, "--help"], nouns)
+    words = [*_SHORTCUTS.get(first, [first]), *rest]
+    found = _parser_for(words, nouns, root).parse_args(words, argparse.Namespace(**vars(args)))
     handler: Handler = found.handler
     return handler(found)
+
+
+def _parser_for(words: Sequence[str], nouns: Nouns, root: Parser) -> Parser:
+    """Return the parser of the command's noun. Exit with a hint if there is no such command."""
+    names = {it: name for name, noun in nouns.items() for it in (name, noun.old_name) if it}
+    parser_of = cache(lambda name: noun_parser(nouns[names[name]]))
+    noun = words[0]
+    if noun not in names:
+        root.fail(f"unknown command {noun!r}", noun_hint(words, names, parser_of))
+    verbs = verbs_of(verbs_of(parser_of(noun))[noun])
+    if verbs and words[1:] and words[1] not in verbs and not words[1].startswith("-"):
+        root.fail(f"`croncord {noun}` has no command {words[1]!r}", verb_hint(words, parser_of))
+    return parser_of(noun)
 
 
 def _never_fail_to_print() -> None:

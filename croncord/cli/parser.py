@@ -1,18 +1,24 @@
 """argparse helpers: a parser with suggestions, subcommands with examples, argument types."""
 
 import argparse
-import difflib
 import re
-from collections.abc import Callable, Mapping, Sequence
+import sys
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NoReturn, Protocol, TypeVar
+from typing import Any, Final, NoReturn, Protocol, TypeVar
 
+from croncord.cli.hints import choice_hint, current_names, leftover_hint, verbs_of
 from croncord.client.connection import DEFAULT_URL
 from croncord.text.parsing import parse_bytes, parse_list, parse_pair, parse_seconds
 
 Handler = Callable[[argparse.Namespace], int]
 """A command handler: parsed arguments to exit status. Errors are raised, not returned."""
+
+COMMON_OPTIONS: Final = "common options"
+"""The title of the group of options that help shows first."""
+_CONNECTION: Final = "connection"
+_LEFTOVERS_SHOWN: Final = 4
 
 T = TypeVar("T")
 P_co = TypeVar("P_co", bound=argparse.ArgumentParser, covariant=True)
@@ -35,7 +41,9 @@ Verbs = Nouns
 class Parser(argparse.ArgumentParser):
     """An argument parser that rejects abbreviated options and suggests corrections."""
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: Any, basic: Sequence[str] = (), **kwargs: Any) -> None:
+        """Create a parser. `basic` names the subcommands that its help shows first."""
+        self._basic = basic
         kwargs.setdefault("formatter_class", argparse.RawDescriptionHelpFormatter)
         kwargs.setdefault("allow_abbrev", False)
         super().__init__(*args, **kwargs)
@@ -48,53 +56,63 @@ class Parser(argparse.ArgumentParser):
             rest = [it for it in rest if it.startswith("-")]
         return found, rest
 
-    def error(self, message: str) -> NoReturn:
-        """Print the error and the closest valid name, and exit with status 2."""
-        hint = self._nearest(message) or f"Run `{self.prog} --help` for usage."
-        for old in self._old_names():  # argparse lists them last, after "choose from"
-            message = re.sub(rf"(\(choose from .*), '?{old}'?(?=[,)])", r"\1", message)
-        self.exit(2, f"error: {message}\nhint: {hint}\n")
+    def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
+        words = sys.argv[1:] if args is None else args
+        found, rest = self.parse_known_args(words, namespace)
+        if rest:
+            # An unquoted `*` has become the names of all files in the directory.
+            shown = " ".join(rest[:_LEFTOVERS_SHOWN]) + (" …" if rest[_LEFTOVERS_SHOWN:] else "")
+            self.fail(f"unrecognized arguments: {shown}", leftover_hint(self, words, rest))
+        return found
 
-    def _old_names(self) -> dict[str, str]:
-        """Return the hidden aliases of this parser's commands, each with the current name."""
-        return {
-            name: current
-            for action in self._actions
-            if isinstance(action.choices, dict)
-            for name, parser in action.choices.items()
-            if (current := parser.prog.rpartition(" ")[2]) != name
-        }
+    def error(self, message: str) -> NoReturn:
+        hint = ""
+        if invalid := re.match(r"argument (\S+): invalid choice: '([^']*)'", message):
+            hint = choice_hint(self, invalid[1], invalid[2])
+            if verbs_of(self):
+                message = f"unknown command {invalid[2]!r}"  # argparse would list hidden aliases
+        self.fail(message, hint or f"Run `{self.prog} --help` for usage.")
+
+    def fail(self, message: str, hint: str) -> NoReturn:
+        """Print a usage error, and exit with status 2."""
+        self.exit(2, f"error: {message}\nhint: {hint}\n")
 
     def drop_old_names(self) -> None:
         """Remove all hidden aliases, for generators that would list them."""
-        old_names = self._old_names()
-        for action in self._actions:
-            if isinstance(action.choices, dict):
-                for old in old_names:
-                    del action.choices[old]
-                for parser in action.choices.values():
-                    parser.drop_old_names()
+        verbs = verbs_of(self)
+        for name, current in current_names(self).items():
+            if name != current:
+                del verbs[name]
+        for parser in verbs.values():
+            assert isinstance(parser, Parser)
+            parser.drop_old_names()
 
-    def _nearest(self, message: str) -> str:
-        invalid_choice = re.search(r"invalid choice: '([^']*)'", message)
-        if invalid_choice:
-            choices = [c for a in self._actions for c in a.choices or ()]
-            return did_you_mean(invalid_choice[1], choices, self._old_names())
-        unknown = re.search(r"unrecognized arguments:.*?(--[\w-]+)", message)
-        options = self.long_options()
-        if unknown is None or unknown[1] in options:  # an option of another command
-            return ""
-        return did_you_mean(unknown[1], options)
+    def format_help(self) -> str:
+        """Format the help with the basic commands and the common options first."""
+        formatter = self._get_formatter()
+        formatter.add_usage(self.usage, self._actions, self._mutually_exclusive_groups)
+        formatter.add_text(self.description)
+        for title, actions in self._help_sections():
+            formatter.start_section(title)
+            formatter.add_arguments(actions)
+            formatter.end_section()
+        formatter.add_text(self.epilog)
+        return formatter.format_help()
 
-    def long_options(self) -> list[str]:
-        """Return the long options of this parser and all its subparsers."""
-        found: list[str] = []
-        for action in self._actions:
-            found += [option for option in action.option_strings if option.startswith("--")]
-            if isinstance(action.choices, dict):
-                for parser in action.choices.values():
-                    found += parser.long_options()
-        return found
+    def _help_sections(self) -> list[tuple[str | None, list[argparse.Action]]]:
+        # argparse has no public way to list or reorder groups and subcommands.
+        sections = {it.title: it._group_actions for it in self._action_groups}  # noqa: SLF001
+        if self._basic:
+            (verbs,) = sections.pop("commands")
+            listed = {it.dest: it for it in vars(verbs)["_choices_actions"]}
+            basic = [listed.pop(name) for name in self._basic]
+            return [
+                ("basic commands", basic),
+                ("more commands", [*listed.values()]),
+                *sections.items(),
+            ]
+        rank = {self._positionals.title: -2, COMMON_OPTIONS: -1, "commands": -1, _CONNECTION: 1}
+        return sorted(sections.items(), key=lambda section: rank.get(section[0], 0))
 
 
 class SingleValue(argparse.Action):
@@ -114,20 +132,15 @@ class SingleValue(argparse.Action):
         setattr(namespace, self.dest, values)
 
 
-def did_you_mean(word: str, known: Sequence[str], renamed: Mapping[str, str] | None = None) -> str:
-    """Suggest the closest known word, by its new name if `renamed`; empty if none is close."""
-    close = difflib.get_close_matches(word, known, n=1)
-    return f"Did you mean `{(renamed or {}).get(close[0], close[0])}`?" if close else ""
-
-
 def add_old_name(commands: Nouns[Any], old: str, *, of: str) -> None:
-    """Keep a renamed command working under its old name, which help does not list."""
+    """Accept another name for a command, such as its old one. Help does not list it."""
     commands.choices[old] = commands.choices[of]
 
 
-def add_noun(nouns: Nouns[Any], name: str, about: str) -> Verbs[Any]:
-    """Add a noun such as `job` and return its subparsers."""
-    noun = nouns.add_parser(name, help=about, description=about[0].upper() + about[1:] + ".")
+def add_noun(nouns: Nouns[Any], name: str, about: str, *, basic: Sequence[str] = ()) -> Verbs[Any]:
+    """Add a noun such as `job` and return its subparsers. Help shows the `basic` ones first."""
+    description = about[0].upper() + about[1:] + "."
+    noun = nouns.add_parser(name, help=about, description=description, basic=basic)
     verbs: Verbs[Any] = noun.add_subparsers(
         title="commands", metavar="COMMAND", dest="verb", required=True
     )
@@ -166,7 +179,7 @@ def add_trailing_arguments(parser: argparse.ArgumentParser, metavar: str, about:
 
 def add_connection_options(parser: argparse.ArgumentParser, default: Any = None) -> None:
     """Add `--url`, `--token` and `--ca`, which may precede the noun or follow the verb."""
-    group = parser.add_argument_group("connection")
+    group = parser.add_argument_group(_CONNECTION)
     group.add_argument(
         "--url",
         metavar="URL[,URL…]",

@@ -39,7 +39,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         help="cron expression with 5 fields (or 6, seconds first), "
         "or a form such as @daily, @every 90s or @at 2027-01-01T00:00:00Z",
     )
-    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="IANA time zone; default: UTC")
+    verb.add_argument(
+        "--tz", "--timezone", default="UTC", metavar="ZONE", help="IANA time zone; default: UTC"
+    )
     verb.add_argument(
         "--after", type=moment, metavar="TIME", help="list run times after this time; default: now"
     )

@@ -133,12 +133,10 @@ def run_state(run: RunView | LastRun) -> str:
 
 
 def job_state(job: JobAnswer) -> str:
-    """Return the state to show for a job. The API's `waiting` means queued or never run."""
+    """Return the state to show for a job."""
     if job.last_run and job.state == job.last_run.state:
         return run_state(job.last_run)
-    if job.state != "waiting":
-        return job.state
-    return "pending" if job.running else "not_run"
+    return job.exact_state
 
 
 def extent(state: str, summary: str) -> str:

@@ -11,7 +11,7 @@ from croncord.cli.jobs.batch_save import NOT_APPLIED
 from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
 from croncord.cli.jobs.changes import apply_list_changes, describe_changes, list_changes
 from croncord.cli.jobs.checks import Verdict, check_changes
-from croncord.cli.jobs.options import fields_of, replace_code
+from croncord.cli.jobs.options import fields_of, replace_code, uses_container
 from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import note
@@ -30,17 +30,22 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
     """Check the change against every selected job, and then save the jobs that it affects."""
     fields, changes = fields_of(args), list_changes(args)
     items = [Item(job) for job in await selected_jobs(client, args, scripts=True)]
-    if args.new_name is not None or not (fields or changes):
+    if args.new_name is not None or not (fields or changes or args.command is not None):
         what = "the editor" if args.new_name is None else "--name"
         raise ConfigError(
             f"{what} works only with one job name and without --dry-run",
             hint="To change several jobs, pass options such as --timeout 1h or --add-tag prod.",
         )
+    if args.command and len({uses_container(fields, it.job) for it in items}) > 1:
+        raise ConfigError(
+            "--command would be a container's program in some of these jobs, and a shell script in others",
+            hint="Edit the jobs with a container and those without one separately.",
+        )
     edit = _Edit(client, fields, args.override)
     for item in items:
         patch = copy.deepcopy(fields)
         apply_list_changes(patch, item.job, changes)
-        edit.add(item, patch)
+        edit.add(item, patch, args.command)
     at_once = edit.save_all if await edit.check() else None
     return await run_bulk(args, items, edit.save_one, confirm="on a terminal", at_once=at_once)
 
@@ -54,9 +59,9 @@ class _Edit:
         self._specs: list[JobSpec] = []
         self._patches: dict[str, Json] = {}
 
-    def add(self, item: Item, patch: Json) -> None:
+    def add(self, item: Item, patch: Json, command: str | None) -> None:
         try:
-            replace_code(patch, item.job)
+            replace_code(patch, item.job, command)
             before = read_job_without_patterns(item.job)
             after = read_job_without_patterns(merge_patch(item.job, patch))
         except Invalid as error:

@@ -3,7 +3,7 @@
 import argparse
 import shlex
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -13,7 +13,7 @@ from croncord.cli.jobs import apply, edit, lifecycle, tags, versions
 from croncord.cli.jobs import run as job_run
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.managed import source_cell, source_facts
-from croncord.cli.jobs.options import add_field_options, fields_of
+from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.output import (
     Column,
     echo,
@@ -23,14 +23,25 @@ from croncord.cli.output import (
     print_table,
     state_colour,
 )
-from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
-from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
+from croncord.cli.parser import Nouns, Verbs, add_noun, add_old_name, add_verb, at_least_one
+from croncord.cli.runs.commands import add_run_filters, add_verb_kill, find_runs, print_runs
+from croncord.cli.runs.logs import add_verb_log
 from croncord.client.http import Transport
-from croncord.domain.jobs.container_rules import has_command, has_image
+from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.jobs.field_table import unusual
+from croncord.domain.runs.status_style import look
 from croncord.errors import ConfigError
 from croncord.operations import jobs as ops
 from croncord.operations.job_definition import JobNotify, JobParameter, JobTarget
+
+_BASIC: Final = "create list show edit run logs history kill pause resume delete restore"
+_ALIASES: Final = {
+    "add": "create",
+    "get": "show",
+    "ls": "list",
+    "runs": "history",
+    "update": "edit",
+}
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -38,6 +49,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         nouns,
         "job",
         "create, edit and run jobs: schedules, retries, timeouts, concurrency and dependencies",
+        basic=_BASIC.split(),
     )
     listing = add_verb(
         verbs,
@@ -101,12 +113,13 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         connected(create_job),
         "create a job",
         example=(
-            "croncord job create backup --schedule '30 2 * * *' --tz Europe/Berlin "
-            "--script backup.sh\n"
+            "croncord job create backup --schedule '0 3 * * *' --command 'pg_dump shop > /srv/shop.sql'\n"
+            "croncord job create sweep --schedule '30 2 * * *' --tz Europe/Berlin --script sweep.sh\n"
             "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -\n"
             "croncord job create report --image registry.example.com/report:1.4 --command 'report -v'"
         ),
     )
+    create.usage = "%(prog)s NAME (--command COMMAND | --script FILE) [--schedule EXPR] [OPTION...]"
     create.add_argument("name", metavar="NAME", help="job name")
     add_field_options(create, new=True)
     edit.add_verb_edit(verbs)
@@ -124,7 +137,11 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     )
     history.add_argument("job", metavar="NAME", help="job name")
     add_run_filters(history)
+    add_verb_log(verbs, "job", "backup")
+    add_verb_kill(verbs, "job", "backup")
     apply.add_verbs_export_and_apply(verbs)
+    for alias, name in _ALIASES.items():
+        add_old_name(verbs, alias, of=name)
     return verbs
 
 
@@ -143,7 +160,7 @@ async def list_jobs(client: Transport, args: argparse.Namespace) -> None:
         Column("NAME", lambda j: fmt.cell(j.name)),
         Column("SCHEDULE", _schedule),
         Column("TIME ZONE", lambda j: fmt.cell(j.timezone), priority="low"),
-        Column("STATE", lambda j: fmt.cell(j.state), colour=state_colour),
+        Column("STATE", _state, colour=state_colour),
         Column("NEXT RUN", lambda j: fmt.relative(j.next_run, now)),
         Column("LAST RUN", lambda j: _last_run(j, now)),
         Column("TAGS", lambda j: fmt.cell(j.tags), priority="low"),
@@ -158,6 +175,12 @@ async def list_jobs(client: Transport, args: argparse.Namespace) -> None:
         )
         columns.insert(4, failures)
     print_reply(args, reply, lambda jobs: print_table(columns, jobs, empty))
+
+
+def _state(job: ops.JobAnswer) -> str:
+    if job.exact_state == job.state:
+        return fmt.cell(job.state)
+    return look(job.exact_state).word.lower()
 
 
 def _schedule(job: ops.JobAnswer) -> str:
@@ -297,14 +320,17 @@ def _describe_target(target: JobTarget) -> str:
 
 async def create_job(client: Transport, args: argparse.Namespace) -> None:
     fields = {"name": args.name, **fields_of(args)}
-    if args.script is None and not has_command(fields):
+    if args.command is not None:
+        replace_code(fields, {}, args.command)
+    if "script" not in fields:
         if has_image(fields):
             raise ConfigError(
                 "--image needs --script or --command",
                 hint="The image's ENTRYPOINT and CMD are not used. To run them, pass them in --command.",
             )
         raise ConfigError(
-            "--script is required", hint="Add `--script FILE`, or `--image` with `--command`."
+            "--command or --script is required",
+            hint="Add `--command 'COMMAND'` for a command line, or `--script FILE` for a script.",
         )
     job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
     await edit.print_saved(client, job, "Created", as_json=args.json)

@@ -90,10 +90,12 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
         example=(
             "croncord job edit backup\n"
             "croncord job edit backup --schedule '0 4 * * *' --timeout 1h --script backup.sh\n"
+            "croncord job edit backup --command 'pg_dump -Fc shop > /srv/shop.dump'\n"
             "croncord job edit backup --add-tag prod --remove-tag staging\n"
             "croncord job edit --with-tag billing --timeout 30m --dry-run"
         ),
     )
+    edit.usage = "%(prog)s (NAME... | --with-tag TAG) [OPTION...]"
     add_bulk_options(edit, sets_tags=True)
     edit.add_argument(
         "--name",
@@ -116,7 +118,7 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     job = await get_job(client, args.jobs[0])
     for remark in apply_list_changes(fields, job.json, changes):
         note(remark)
-    replace_code(fields, job.json)
+    replace_code(fields, job.json, args.command)
     changed: Reply[ops.JobAnswer] | None
     if fields:
         # The new lists were computed from this version, so a concurrent edit must not be overwritten.
@@ -135,6 +137,9 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     if is_saved and not args.json:
         for line in list(describe_changes(job.json, changed.json)) or ["no field changed"]:
             echo(f"  {line}")
+    if args.command is not None and "\n" in job.value.script.strip() and "script" in fields:
+        undo = f"croncord job restore {shlex.quote(changed.value.name)} {job.value.version}"
+        note(f"note: --command replaced a script of several lines. To undo: {fmt.printable(undo)}")
     return 0
 
 

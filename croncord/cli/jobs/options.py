@@ -1,13 +1,27 @@
 """The options of `job create` and `job edit`, and their mapping to job fields."""
 
 import argparse
+import contextlib
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
+import msgspec
+
 from croncord.cli.output import note
-from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair, size
-from croncord.domain.jobs.container_rules import has_command
+from croncord.cli.parser import (
+    COMMON_OPTIONS,
+    at_least_one,
+    duration,
+    entries,
+    moment,
+    option_type,
+    pair,
+    size,
+)
+from croncord.domain.jobs.container_rules import has_command, has_image
+from croncord.domain.jobs.field_groups import GROUPS
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
 from croncord.domain.jobs.field_text import (
     parse_command,
@@ -22,6 +36,13 @@ from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes
 from croncord.text.parsing import parse_list, parse_pairs
 
+_FIELDS: Final = tuple(it for it in FIELDS if it.option and it.name != "container.command")
+"""The fields that have their own option. What `--command` sets depends on the job."""
+_COMMON: Final = (
+    *("schedule", "timezone", "timeout_seconds", "retries.count"),
+    *("environment", "user", "target.nodes", "tags"),
+)
+_ALIASES: Final = MappingProxyType({"schedule": ("--cron",), "timezone": ("--timezone",)})
 _NO_LIMIT: Final = "none"
 _LIST_READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
     {
@@ -44,35 +65,45 @@ _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
 
 
 def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
-    """Add an option for each job field."""
-    group = parser.add_argument_group("job options")
-    group.add_argument(
-        "--script",
-        metavar="FILE|-",
-        help="script file, or - for standard input" + "; required without --command" * new,
-    )
+    """Add an option for each job field: the common ones, and then one group for each subject."""
     parser.set_defaults(no_container=False)
-    if not new:
-        group.add_argument(
-            "--no-container",
-            action="store_true",
-            help="remove the image and all other container settings, so that the script runs on the host",
-        )
-    for field in FIELDS:
-        if field.option:
-            replaces = not new and field.typed.kind in {Kind.LIST, Kind.CODES, Kind.OWN}
-            replaces &= field.name != "container.command"
-            about = field.about + ("; replaces the whole list" if replaces else "")
+    common = parser.add_argument_group(COMMON_OPTIONS)
+    common.add_argument(
+        "--command",
+        help="shell command line to run; in a container, the program and its arguments, "
+        "without a shell",
+    )
+    common.add_argument("--script", metavar="FILE|-", help="script file, or - for standard input")
+    fields = {field.name: field for field in _FIELDS}
+    for name in _COMMON:
+        _add_option(common, fields.pop(name), new=new)
+    for section in (section for it in GROUPS for section in it.sections):
+        group = parser.add_argument_group(section.title.lower())
+        for field in section.fields:
+            if field.name in fields:
+                _add_option(group, field, new=new)
+        if section.key == "container" and not new:
             group.add_argument(
-                field.option, dest=field.name, help=about, **_argparse_options(field)
+                "--no-container",
+                action="store_true",
+                help="remove the image and all other container settings, so that the script runs on the host",
             )
+
+
+def _add_option(group: Any, field: JobField, *, new: bool) -> None:
+    replaces = not new and field.typed.kind in {Kind.LIST, Kind.CODES, Kind.OWN}
+    group.add_argument(
+        field.option,
+        *_ALIASES.get(field.name, ()),
+        dest=field.name,
+        help=field.about + ("; replaces the whole list" if replaces else ""),
+        **_argparse_options(field),
+    )
 
 
 def _argparse_options(field: JobField) -> dict[str, Any]:
     """Return the `add_argument` keyword arguments for a field."""
     kind, _, least = field.typed
-    if field.name == "container.command":
-        return {"type": option_type(parse_command), "metavar": field.value}
     if field.name in _ENTRIES or kind is Kind.OWN:
         return {"action": "append", "type": _ENTRIES.get(field.name), "metavar": field.value}
     if kind is Kind.TICK:
@@ -96,12 +127,14 @@ def _items(text: str) -> list[str]:
 def fields_of(args: argparse.Namespace) -> dict[str, Any]:
     """Return the fields that the options set, nested as in the API, including the script.
 
+    `replace_code` adds `--command`.
+
     Raises Invalid if the script cannot be read or options contradict each other.
     """
     fields: dict[str, Any] = {}
-    for field in FIELDS:
-        value = getattr(args, field.name, None)
-        if not field.option or value is None:
+    for field in _FIELDS:
+        value = getattr(args, field.name)
+        if value is None:
             continue
         if field.typed.kind is Kind.PAIRS:
             value = _once(field, value)
@@ -157,11 +190,32 @@ def set_field(fields: dict[str, Any], name: str, value: Any) -> None:
     fields[last] = value
 
 
-def replace_code(fields: dict[str, Any], job: Mapping[str, Any]) -> None:
-    """Extend a patch so that a new command replaces the job's script, or the reverse. Raises Invalid."""
+def uses_container(fields: Mapping[str, Any], job: Mapping[str, Any]) -> bool:
+    """Return whether the job runs in a container after the patch `fields`."""
+    return fields.get("container", {}) is not None and (has_image(fields) or has_image(job))
+
+
+def replace_code(fields: dict[str, Any], job: Mapping[str, Any], command: str | None) -> None:
+    """Extend a patch with `--command`, so that a command and a script replace each other.
+
+    Raises Invalid.
+    """
+    if command and command.strip() and fields.get("script", "").strip():
+        hint = "Use --command for one command line, or --script for a file."
+        raise Invalid([FieldError("--command", "cannot be combined with --script")], hint=hint)
+    if command is not None and uses_container(fields, job):
+        try:
+            set_field(fields, "container.command", parse_command(command))
+        except ValueError as error:
+            hint = "In a container, --command is the program to start. For a shell, use --script."
+            raise Invalid([FieldError("--command", str(error))], hint=hint) from None
+    elif command is not None and command.strip():
+        fields["script"] = _script_of(command)
+    elif command is not None and "script" not in fields:  # probably an unset shell variable
+        raise Invalid([FieldError("--command", "is empty")])
     if fields.get("container", {}) is None:
         if has_command(job) and "script" not in fields:
-            message = "would leave the job with nothing to run; add `--script FILE`"
+            message = "would leave the job with nothing to run; add --command or --script"
             raise Invalid([FieldError("--no-container", message)])
     elif has_command(fields):
         fields.setdefault("script", "")
@@ -169,10 +223,24 @@ def replace_code(fields: dict[str, Any], job: Mapping[str, Any]) -> None:
         set_field(fields, "container.command", [])
 
 
+def _script_of(command: str) -> str:
+    """Return the script that runs a command line, or the JSON array that a container would take."""
+    with contextlib.suppress(msgspec.DecodeError):
+        command = shlex.join(msgspec.json.decode(command, type=list[str]))
+    return command.removesuffix("\n") + "\n"
+
+
 def read_script(source: str) -> str:
     """Read a script from a file, or standard input for `-`, keeping its line endings.
 
     Raises Invalid if it is unreadable, too large or not text.
     """
-    data = read_bytes(source, at_most=2 * SCRIPT_BYTES_MAX)  # enough to detect an oversized script
+    try:
+        # This limit is enough to detect an oversized script.
+        data = read_bytes(source, at_most=2 * SCRIPT_BYTES_MAX)
+    except Invalid as error:
+        hint = (
+            "A script must be a file on this host. For a command line, use `--command 'COMMAND'`."
+        )
+        raise Invalid(error.errors, hint=hint) from None
     return decode_text(data, name_of(source))

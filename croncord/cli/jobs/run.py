@@ -232,16 +232,22 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
         verbs,
         "try",
         connected(try_job),
-        "start a test run of a script or job file without saving it, and stream the logs",
+        "start a test run of a script, command line or job file without saving it, and stream the logs",
         example=(
             "croncord job try sweep.sh\n"
+            "croncord job try --command 'df -h'\n"
             "croncord job try backup.sh --job backup   # use the settings of the job backup\n"
             "croncord job try new-job.toml --json   # the logs go to standard error"
         ),
     )
-    trying.add_argument(
-        "file", metavar="FILE", help="a script, or a .toml, .json or .yaml file with one job"
+    code = trying.add_mutually_exclusive_group(required=True)
+    code.add_argument(
+        "file",
+        nargs="?",
+        metavar="FILE",
+        help="a script, or a .toml, .json or .yaml file with one job",
     )
+    code.add_argument("--command", help="command line to run, as in `job create`")
     trying.add_argument(
         "--job", metavar="NAME", help="run the script with the settings of this job"
     )
@@ -264,12 +270,12 @@ async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if args.image == "":
         raise ConfigError("--image is empty", hint="Name an image, or omit --image.")
-    if not format_of(args.file):
+    if args.file is None or not format_of(args.file):
         job = (await get_job(client, args.job)).json if args.job else {}
-        patch = {"script": read_script(args.file)}
+        patch = {} if args.file is None else {"script": read_script(args.file)}
         if args.image:
             set_field(patch, "container.image", args.image)
-        replace_code(patch, job)
+        replace_code(patch, job, args.command)
         return dict(merge_patch(job, patch))
     if args.job or args.image:
         option = "--job" if args.job else "--image"

@@ -8,6 +8,7 @@ from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import Column, print_table, state_colour
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
+from croncord.domain.runs.status_style import look
 from croncord.operations import jobs as ops
 
 
@@ -27,11 +28,15 @@ def add_verb_tags(verbs: Verbs[Any]) -> None:
     )
 
 
+def _state(tag: ops.TagView) -> str:
+    return look("not_run").word.lower() if tag.state == "waiting" else fmt.cell(tag.state)
+
+
 async def list_tags(client: Transport, args: argparse.Namespace) -> None:
     columns: list[Column[ops.TagView]] = [
         Column("TAG", lambda it: fmt.cell(it.name)),
         Column("JOBS", lambda it: str(it.jobs)),
-        Column("WORST STATE", lambda it: fmt.cell(it.state), colour=state_colour),
+        Column("WORST STATE", _state, colour=state_colour),
         Column("IN THAT STATE", lambda it: str(it.jobs_in_state)),
     ]
     empty = "No tags match." if args.q or args.tag else "No job has a tag yet."

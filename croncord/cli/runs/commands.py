@@ -23,6 +23,7 @@ from croncord.cli.parser import (
     SingleValue,
     Verbs,
     add_noun,
+    add_old_name,
     add_verb,
     at_least_one,
     duration,
@@ -65,6 +66,7 @@ from croncord.operations.runs import (
 )
 
 _SHOWN = 30
+_EXAMPLE_ID = "06kh1v7qbs8n2g5m9k3d0r4c"
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,7 +88,10 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     verbs = add_noun(
-        nouns, "run", "inspect and control runs: logs, artifacts, workflows (DAGs) and approvals"
+        nouns,
+        "run",
+        "inspect and control runs: logs, artifacts, workflows (DAGs) and approvals",
+        basic=("list", "show", "logs", "kill", "rerun"),
     )
     listing = add_verb(
         verbs,
@@ -105,12 +110,33 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         example="croncord run show 06kh1v7qbs8n2g5m9k3d0r4c\ncroncord run show backup",
     )
     add_run_argument(show)
+    add_verb_kill(verbs, "run", _EXAMPLE_ID)
+    close = add_operation(
+        verbs,
+        "close",
+        RESOLVE_RUN,
+        lambda run: echo(f"Closed run {run.id} of {fmt.cell(run.job)} as {run.state}."),
+        "close a lost run by recording its actual result",
+        example="croncord run close 06kh1v7qbs8n2g5m9k3d0r4c --state succeeded --note 'dump is complete'",
+    )
+    close.add_argument(
+        "--state", required=True, choices=("succeeded", "failed"), help="the actual result"
+    )
+    close.add_argument("--note", metavar="TEXT", help="explanation, saved in the run record")
+    add_old_name(verbs, "ls", of="list")
+    add_verbs_approval(verbs)
+    add_verb_log(verbs, "run", _EXAMPLE_ID)
+    return verbs
+
+
+def add_verb_kill(verbs: Verbs[Any], noun: str, example: str) -> None:
+    """Add `kill` to `job` or `run`. `example` is the argument in the help."""
     kill = add_verb(
         verbs,
         "kill",
         connected(kill_run),
         "kill a running run and all its processes, or cancel a queued run",
-        example="croncord run kill 06kh1v7qbs8n2g5m9k3d0r4c --grace 30 --wait\ncroncord run kill backup --all",
+        example=f"croncord {noun} kill {example} --grace 30 --wait\ncroncord {noun} kill backup --all",
     )
     add_run_argument(kill, "active")
     scope = kill.add_mutually_exclusive_group()
@@ -129,21 +155,6 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         help="time between SIGTERM and SIGKILL; default: the job's grace period",
     )
     kill.add_argument("--wait", action="store_true", help="wait until the run has finished")
-    close = add_operation(
-        verbs,
-        "close",
-        RESOLVE_RUN,
-        lambda run: echo(f"Closed run {run.id} of {fmt.cell(run.job)} as {run.state}."),
-        "close a lost run by recording its actual result",
-        example="croncord run close 06kh1v7qbs8n2g5m9k3d0r4c --state succeeded --note 'dump is complete'",
-    )
-    close.add_argument(
-        "--state", required=True, choices=("succeeded", "failed"), help="the actual result"
-    )
-    close.add_argument("--note", metavar="TEXT", help="explanation, saved in the run record")
-    add_verbs_approval(verbs)
-    add_verb_log(verbs)
-    return verbs
 
 
 def add_run_filters(parser: argparse.ArgumentParser) -> None:

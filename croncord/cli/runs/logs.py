@@ -17,15 +17,15 @@ from croncord.client.waiting import wait_for_attempt_after
 from croncord.operations.runs import GET_RUN, LogQuery, RunQuery
 
 
-def add_verb_log(verbs: Verbs[Any]) -> None:
+def add_verb_log(verbs: Verbs[Any], noun: str, example: str) -> None:
+    """Add `logs` to `job` or `run`. `example` is the argument in the help."""
     log = add_verb(
         verbs,
         "logs",
         connected(show_log),
         "print the logs (stdout and stderr) of a run, unmodified",
         example=(
-            "croncord run logs 06kh1v7qbs8n2g5m9k3d0r4c > backup.out\n"
-            "croncord run logs -f --tail 20 backup"
+            f"croncord {noun} logs {example} > backup.out\ncroncord {noun} logs -f --tail 20 backup"
         ),
         prints_data=False,
     )

@@ -116,7 +116,9 @@ def _add_kind(verb: argparse.ArgumentParser) -> None:
         dest="kind",
         help="allow runs only during these times; default: block runs during these times",
     )
-    verb.add_argument("--tz", default="UTC", metavar="ZONE", help="time zone; default: UTC")
+    verb.add_argument(
+        "--tz", "--timezone", default="UTC", metavar="ZONE", help="time zone; default: UTC"
+    )
 
 
 def _print_list(calendars: ops.CalendarList) -> None:

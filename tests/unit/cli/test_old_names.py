@@ -15,12 +15,21 @@ RENAMED = [
     ("address create", "webhook create", "deploy ci --report --json"),
     ("address list", "webhook list", "deploy --json"),
     ("address withdraw", "webhook revoke", "deploy ci"),
+    ("job add", "job create", "a --command true"),
+    ("job get", "job show", "a"),
+    ("job log", "job logs", "a -f"),
+    ("job ls", "job list", "--tag prod"),
+    ("job rm", "job delete", "a --kill"),
+    ("job runs", "job history", "a"),
+    ("job update", "job edit", "a --timeout 1h"),
+    ("run ls", "run list", "--job a"),
     ("run files", "run artifacts", "r1 report.csv --to out --attempt 2 --json"),
     ("run flow", "run workflow", "r1 --json"),
     ("run log", "run logs", "r1 -f --tail 5 --attempt 2 --stream stderr"),
     ("run refuse", "run reject", "r1 --note no --json"),
 ]
 OLD_NAMES = {"address", "withdraw", "files", "flow", "log", "refuse"}
+ALIASES = {"add", "get", "ls", "rm", "runs", "update"}
 
 
 def printed(capsys, command):
@@ -127,4 +136,4 @@ def test_only_old_names_are_dropped_for_the_man_page_and_completion():
         dropped_here = set(names_in(parser))
         parser.drop_old_names()
         dropped |= dropped_here - set(names_in(parser))
-    assert dropped == OLD_NAMES
+    assert dropped == OLD_NAMES | ALIASES

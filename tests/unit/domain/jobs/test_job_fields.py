@@ -43,7 +43,8 @@ def test_every_field_can_be_set_on_the_command_line():
     parser = argparse.ArgumentParser()
     add_field_options(parser, new=True)
     options = {action.dest for action in parser._actions}
-    assert {field.name for field in FIELDS} - {"name"} <= options
+    assert {field.name for field in FIELDS} - {"name", "container.command"} <= options
+    assert "command" in options
 
 
 def test_what_is_not_as_usual_is_told_by_its_title():
