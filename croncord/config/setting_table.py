@@ -72,7 +72,7 @@ SETTING_GROUPS: Final = MappingProxyType({
         ),
         Setting("label", "KEY=VALUE", "node label that jobs can target"),
         Setting("max_runs", "N", "maximum number of concurrent runs on this node; 0 means no limit"),
-        Setting("run_jobs", "", "whether this member runs jobs; a worker does not start without it"),
+        Setting("run_jobs", "", "whether this member runs jobs; a worker does not start if this is off"),
         Setting(
             "output_bytes", "SIZE", "maximum disk space for run logs on this node, such as 20G",
             "0, which means half of the file system that holds the data directory",

@@ -173,7 +173,7 @@ class Origin(Value, frozen=True, kw_only=True):
     """The source of an imported job. A later import uses it to update the same job."""
 
     crontab: Text = ""
-    """Such as `/etc/cron.d/php on web1` or `systemd timers on web1`; empty for other sources."""
+    """The crontab, such as `/etc/cron.d/php on web1`, or `systemd timers on web1`; else empty."""
     line: Text = ""
     """The crontab line, or the job's identifier in the other scheduler."""
     imported: dict[Label, Label] = {}

@@ -7,6 +7,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from docs.generate.metrics import all_metrics
 from tests import ROOT
 from tests.support.nodes.fleet import wait_for
 from tests.support.nodes.tls_fleet import TlsFleet
@@ -37,6 +38,17 @@ def page(node):
     }
 
 
+def missing_from_reference(node):
+    """Return the metrics that the manual lacks, or lists with another type or other labels."""
+    text = node.call("GET", "/metrics").body.decode()
+    kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
+    served = {
+        (name, kinds[name], frozenset(dict(labels))) for name, labels in page(node) if name in kinds
+    }
+    served |= {(name, kind, frozenset()) for name, kind in kinds.items() if kind == "histogram"}
+    return served - {(it.name, it.kind, frozenset(it.labels)) for it in all_metrics()}
+
+
 def test_a_node_tells_all_that_rules_and_dashboard_ask_for(tmp_path):
     with TlsFleet(tmp_path) as fleet:
         node = fleet["n1"]
@@ -56,6 +68,7 @@ def test_a_node_tells_all_that_rules_and_dashboard_ask_for(tmp_path):
             ("croncord_runs_ended_total", frozenset({("state", "succeeded")})),
         ):
             wait_for(lambda key=counted: page(node).get(key, 0) > 0, what=f"{counted} above 0")
+        assert missing_from_reference(node) == set()
 
 
 def nodes_up(samples):

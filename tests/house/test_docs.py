@@ -1,6 +1,5 @@
 """The documents say what is so: pages that are made are current, links lead somewhere, tests exist."""
 
-import importlib.util
 import re
 import shlex
 from functools import cache
@@ -13,7 +12,6 @@ from croncord.web.manual.sources import Source, Sources
 from tests import ROOT
 from tests.support.command_lines import commands_in, is_refused
 from tests.support.releases import releases
-from tests.support.web import access_table
 
 DOCS = ROOT / "docs"
 PAGES = [
@@ -53,19 +51,6 @@ def anchors(page):
 
 def exists(page, anchor):
     return page.exists() and (not anchor or anchor in anchors(page))
-
-
-def test_the_page_of_the_api_is_as_its_script_makes_it():
-    spec = importlib.util.spec_from_file_location("make_api", DOCS / "make_api.py")
-    made = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(made)
-    assert (DOCS / "api.md").read_text() == made.page(), "run python docs/make_api.py"
-
-
-def test_who_may_do_what_is_told_as_it_is_tested():
-    assert access_table.table() in (DOCS / "access-control.md").read_text(), (
-        "run python -m tests.support.web.access_table"
-    )
 
 
 @pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md"], ids=name_of)
@@ -149,7 +134,10 @@ def test_modules_that_are_named_exist(page):
     assert {name for name in named if not any(m.endswith(f"/{name}") for m in modules)} == set()
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
+# The CLI reference has usage lines. tests/unit/cli/test_arguments.py tries its examples.
+@pytest.mark.parametrize(
+    "page", [it for it in PAGES if it.parent != DOCS / "reference/cli"], ids=name_of
+)
 def test_every_command_that_is_shown_can_be_typed(page, monkeypatch):
     monkeypatch.setattr(Path, "exists", lambda _path: True)  # the reader has the files
     refused = [shlex.join(words) for words in shown_commands(page) if is_refused(words)]

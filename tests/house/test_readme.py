@@ -8,16 +8,9 @@ import pytest
 
 from croncord.cli.jobs.files import read_jobs
 from croncord.config.settings import Settings
-from croncord.domain.model import JobSpec
-from croncord.net.proxies import PROXY_VARIABLES
-from croncord.tls.trust import CA_VARIABLES
 from tests import ROOT
 
 README = (ROOT / "README.md").read_text()
-JOBS = (ROOT / "docs/reference/job-fields.md").read_text()
-SETTINGS = (ROOT / "docs/operate/configuration.md").read_text()
-SECURITY = (ROOT / "docs/secure/threat-model.md").read_text()
-SSO = (ROOT / "docs/secure/sso.md").read_text()
 
 
 def toml_blocks(text):
@@ -29,27 +22,18 @@ JOB_FILES = [
     pytest.param(block, id=f"{page.name}-{number}")
     for page in sorted((ROOT / "docs").rglob("*.md"))
     for number, block in enumerate(toml_blocks(page.read_text()), 1)
-    if tomllib.loads(block).keys() - set(Settings.__struct_fields__)
+    if "jobs" in tomllib.loads(block)
 ]
 
 
-@pytest.mark.parametrize("setting", Settings.__struct_fields__)
-def test_every_setting_has_its_row(setting):
-    assert f"`{setting}`" in SETTINGS
-
-
 def test_every_setting_that_is_shown_exists():
-    shown = set(re.findall(r"^\| `(\w+)`", SETTINGS, re.MULTILINE))
-    for page in (SETTINGS, SECURITY, SSO):
-        for block in re.findall(r"```(?:toml)?\n((?: *#.*\n)* *\w+ = .*?)```", page, re.DOTALL):
-            shown.update(tomllib.loads(block))
-    assert shown >= {"name", "http", "tls_key", "oidc_group"}
-    assert shown - {*Settings.__struct_fields__, *PROXY_VARIABLES, *CA_VARIABLES} == set()
-
-
-@pytest.mark.parametrize("field", JobSpec.__struct_fields__)
-def test_every_field_of_a_job_is_explained(field):
-    assert re.search(rf"`{field}[`.]", JOBS)
+    shown = set()
+    for page in (ROOT / "docs").rglob("*.md"):
+        for block in toml_blocks(page.read_text()):
+            if "jobs" not in (keys := tomllib.loads(block)):
+                shown.update(keys)
+    assert shown >= {"http", "tls_key", "oidc_group"}
+    assert shown - set(Settings.__struct_fields__) == set()
 
 
 @pytest.mark.parametrize("shown", JOB_FILES)

@@ -391,7 +391,7 @@ FIELDS: Final = (
         "maximum size of the artifacts of a run", "limits",
         "Total size of the files that a run writes to $CRONCORD_FILES. Files over the limit are listed but not stored.",
     ),
-    JobField("umask", "Umask", "--umask", "MASK", "three octal digits; default 022", "limits", "Three octal digits."),
+    JobField("umask", "Umask", "--umask", "MASK", "file mode creation mask, as three octal digits; default 022", "limits", "Three octal digits."),
     JobField(
         "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root", "limits",
         "From -20 to 19; a higher value means a lower CPU priority. A negative value requires a node that runs as root.",

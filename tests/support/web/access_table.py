@@ -1,11 +1,9 @@
 """Who may do what over the API: each call stands here with what each kind of caller gets.
 
-`tests/unit/web/test_permissions.py` tries every line, and `docs/secure/roles.md` shows the table:
-
-    python -m tests.support.web.access_table
+`tests/unit/web/test_permissions.py` tries every line, and `docs/reference/permissions.md` is
+generated from the table.
 """
 
-import sys
 from typing import NamedTuple
 
 TEAM_VIEWER = [{"role": "viewer", "tags": ["team-a"]}]
@@ -264,14 +262,3 @@ def answer(caller, call, tag="team-a"):
     cell = ROW_OF[call].may.split()[[*CALLERS].index(caller)]
     own, _, other = cell.partition("/")
     return ANSWERS[other if other and tag != "team-a" else own]
-
-
-def table():
-    """Return the table as Markdown."""
-    lines = [["Action", *CALLERS], ["---", *[":-:"] * len(CALLERS)]]
-    lines += [[row.what, *(cell.replace("/", " / ") for cell in row.may.split())] for row in ROWS]
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
-
-
-if __name__ == "__main__":
-    sys.stdout.write(f"{table()}\n")

@@ -74,7 +74,7 @@ croncord_no_proxy: []         # domains, IP addresses and networks to connect to
 croncord_ssl_cert_file: ""    # PEM file of trusted CAs on the host, used instead of the system's file
 croncord_ssl_cert_dir: ""     # directory of trusted CAs on the host, used instead of the system's directory
 
-# Security policy of the members. See docs/operate/configuration.md.
+# Security policy of the members. See docs/reference/settings.md.
 croncord_password_sign_in: true    # false: users sign in only with single sign-on
 croncord_token_max_age_days: 0     # maximum age of API tokens; 0 means no limit
 croncord_webhook_rate_limit: null  # null: CronCord's default
