@@ -99,8 +99,7 @@ def option_text(action: argparse.Action) -> str:
     """Return an option with all its names and its value, or the name of a positional argument."""
     if not action.option_strings:
         return code(_value(action))
-    *others, last = action.option_strings
-    return codes([*others, f"{last} {_value(action)}".rstrip()])
+    return codes(f"{it} {_value(action)}".rstrip() for it in action.option_strings)
 
 
 def _value(action: argparse.Action) -> str:

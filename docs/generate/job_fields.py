@@ -9,7 +9,7 @@ from msgspec import inspect
 
 from croncord.domain.jobs import validation
 from croncord.domain.jobs.field_groups import GROUPS, Section
-from croncord.domain.jobs.field_table import JobField
+from croncord.domain.jobs.field_table import JobField, Kind
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec, Origin
 from croncord.domain.spellings import BYTES_SUFFIX, SECONDS_SUFFIX
 from croncord.logs.history.job_retention import RetentionLimits
@@ -140,8 +140,9 @@ def _options(field: JobField) -> str:
     actions = command_parser("job", "create")._actions
     options = _OTHER_OPTIONS.get(field.name, (field.option,))
     found = (it for option in options for it in actions if option in it.option_strings)
-    # The column of values has the choices.
-    return ", ".join(codes(it.option_strings) if it.choices else option_text(it) for it in found)
+    if field.typed.kind is Kind.CHOICE or field.name == "notify.on":  # the next column lists them
+        return code(field.option)
+    return ", ".join(map(option_text, found))
 
 
 def _values(name: str, kind: inspect.Type) -> str:
