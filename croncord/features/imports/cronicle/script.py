@@ -10,8 +10,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from croncord.features.imports.cronicle.export import Record
+from croncord.features.imports.cronicle.http import take_request
 from croncord.features.imports.source_job import Found, Refused, is_on
 
+_PROGRAMS = {"shellplug": "shell-plugin.js", "urlplug": "url-plugin.js"}
+"""The programs of the built-in plugins, for a file that does not list its plugins."""
 _VARIABLES = {
     "JOB_ID": "CRONCORD_RUN_ID",
     "JOB_EVENT": "CRONCORD_JOB_ID",
@@ -32,10 +35,16 @@ _CRONICLE_VARIABLE = re.compile(
 def take_script(event: Record, plugin: Record | None, fields: dict[str, Any], found: Found) -> None:
     """Import an event's script; `plugin` is None if the file lacks it. Raises Refused."""
     name = str(event.get("plugin") or "")
-    runs_shell = "shell-plugin.js" in str(plugin.get("command")) if plugin else name == "shellplug"
-    if not runs_shell:
+    program = str(plugin.get("command")) if plugin else _PROGRAMS.get(name, "")
+    if "url-plugin.js" in program:
+        own = event.get("params")
+        params = (own if isinstance(own, dict) else {}) | _params(event, plugin or {})
+        take_request(event, params, fields, found)
+        _take_environment(plugin or {}, {}, fields, found)
+        return
+    if "shell-plugin.js" not in program:
         raise Refused(
-            f"the event uses the plugin {name or '(none)'}; only shell scripts are imported"
+            f"the event uses the plugin {name or '(none)'}; only shell scripts and HTTP requests are imported"
         )
     params = _params(event, plugin or {})
     script = params.pop("script", None)

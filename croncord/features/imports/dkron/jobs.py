@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.errors import ConfigError
+from croncord.features.imports.dkron.http import HTTP_CONFIG, take_request
 from croncord.features.imports.dkron.schedule import fill_in, go_seconds, read_schedule
 from croncord.features.imports.source_job import Found, Refused, free_name, json_of, table, whole
 from croncord.features.imports.timing import Bounded, Once, WallTimes
@@ -21,7 +22,11 @@ _OVERLAPS = {"": "allow", "allow": "allow", "forbid": "skip", "replace": "replac
 _CONFIG = frozenset(
     {"shell", "command", "env", "cwd", "timeout", "su", "mem_limit", "mem_limit_kb"}
 )
-_EXECUTORS = {"shell": _CONFIG, "docker": frozenset({"image", "volumes", "command", "env"})}
+_EXECUTORS = {
+    "shell": _CONFIG,
+    "http": HTTP_CONFIG,
+    "docker": frozenset({"image", "volumes", "command", "env"}),
+}
 _OWN_TAGS = {"server": None, "role": "dkron", "region": "global"}
 """Tags that Dkron sets on its nodes, each with the value to ignore; None ignores any value."""
 _PIECE = re.compile(
@@ -130,7 +135,7 @@ def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
     executor = str(job.get("executor") or "")
     if executor not in _EXECUTORS:
         raise Refused(
-            f"the job uses the executor {executor or '(none)'}; only the shell and docker executors are supported"
+            f"the job uses the executor {executor or '(none)'}; only the shell, http and docker executors are supported"
         )
     config = table(job, "executor_config")
     unsupported = sorted(
@@ -138,7 +143,7 @@ def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
     )
     if unsupported:
         raise Refused(f"executor_config has unsupported fields: {', '.join(unsupported)}")
-    take = _take_container if executor == "docker" else _take_script
+    take = {"shell": _take_script, "http": take_request, "docker": _take_container}[executor]
     take(config, fields, found)
     _take_environment(config, fields, found)
 

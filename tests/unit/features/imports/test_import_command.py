@@ -33,9 +33,9 @@ def test_a_dry_run_shows_old_and_new_runs_and_why_something_is_refused(dry_run):
         "First weekday\n  not imported: the event requires both the day of the month and the weekday"
         in out
     )
-    assert "Fetch a page\n  not imported: the event uses the plugin urlplug" in out
+    assert "note: the HTTP request becomes a script that needs curl" in out
     assert "note: notify_fail (ops@example.net) is not imported" in out
-    assert "5 jobs, 3 with notes; 2 rejected." in out
+    assert "6 jobs, 4 with notes; 1 rejected." in out
 
 
 @pytest.mark.parametrize("options", [["--dry-run"], []])
@@ -102,7 +102,7 @@ def test_importing_again_changes_nothing_and_keeps_what_a_person_has_set(croncor
     croncord("job", "resume", "Business hours")
     croncord("job", "edit", "Business hours", "--nice", "5")
     _, out, _ = croncord("import", "cronicle", CRONICLE, "--paused")
-    assert "5 jobs, 5 unchanged" in out
+    assert "6 jobs, 6 unchanged" in out
     assert not node.job("Business hours").paused
     assert node.job("Business hours").nice == 5
 
@@ -155,7 +155,7 @@ def test_what_dkron_does_and_we_cannot_is_refused_by_name(dry_run):
     items = {item["old"]: item for item in json.loads(out)}
     refused = {name: item["refused"] for name, item in items.items() if item["refused"]}
     assert refused == {
-        "page": "the job uses the executor http; only the shell and docker executors are supported",
+        "page": "the job uses the executor grpc; only the shell, http and docker executors are supported",
         "after-page": "the job depends on page, which is not imported",
         "two": "Dkron runs the job on 2 of the matching nodes, but CronCord can run a job only on one node or on all matching nodes",
         "payload": "executor_config has unsupported fields: payload",

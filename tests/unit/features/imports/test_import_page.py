@@ -38,7 +38,7 @@ DKRON = json.dumps(
             "executor_config": {"command": "/opt/sweep", "shell": "true"},
             "disabled": True,
         },
-        {"name": "call", "schedule": "@daily", "executor": "http", "executor_config": {}},
+        {"name": "call", "schedule": "@daily", "executor": "grpc", "executor_config": {}},
     ]
 )
 TOML = """\
@@ -157,7 +157,7 @@ async def test_dkron_and_job_files_are_known_by_what_they_hold(backend):
         True,
     )
     assert found["sweep"].next == found["sweep"].old_next
-    assert "the job uses the executor http" in found["call"].refused
+    assert "the job uses the executor grpc" in found["call"].refused
     found = await took(backend, TOML)
     assert found["report"].done
     assert "script_file: beside.sh cannot be read here" in found["beside"].refused
