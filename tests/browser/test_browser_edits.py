@@ -25,6 +25,7 @@ async def test_a_change_is_reviewed_taken_back_and_saved_with_nothing_typed_agai
     await backend.job(name, schedule="0 3 * * *", script="echo one\n")
     await desk_window.go(f"/jobs/{name}/edit")
     await page.get_by_label("Script", exact=True).fill("echo two\n")
+    await page.locator("#section-what > summary").click()
     await page.get_by_label("Owner").fill("ops")
     await button(page, "Review changes").click()
     await expect(page.get_by_role("heading", level=1)).to_contain_text("Review changes")

@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import re
 from types import SimpleNamespace
 
 import pytest
 
 from croncord.domain.jobs.validation import read_job
+from croncord.web.pages.jobs.form import NEW_SCRIPT
 from croncord.web.pages.preferences import CommonRoutes
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.waiting import eventually
@@ -17,6 +19,13 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 def button(page, name):
     return page.get_by_role("button", name=name, exact=True)
+
+
+async def unfold(tab, selector):
+    """Open a group or section of the job form, unless it is open."""
+    if not await tab.run("document.querySelector(arguments[0]).open", selector):
+        summary = "document.querySelector(`${arguments[0]} > summary`).textContent.trim()"
+        await tab.click(await tab.run(summary, selector))
 
 
 async def test_the_preview_follows_the_typing_and_warns_of_clock_changes(desk_tab):
@@ -35,6 +44,7 @@ async def test_a_wrong_schedule_is_told_while_typing_and_when_saving_and_everyth
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo 'kept & <sound>'\n")
+    await unfold(desk_tab, "#section-what")
     await desk_tab.fill("Description", "also kept")
     await desk_tab.fill("Schedule", "0 25 * * *")
     await desk_tab.see("hour: 25 is not between 0 and 23")
@@ -73,6 +83,42 @@ async def test_a_script_is_written_as_in_an_editor(desk_tab):
     await desk_tab.press("Shift", "Tab")  # who only comes by goes on
     await desk_tab.until("!['script', 'script_file'].includes(document.activeElement.name)")
     await desk_tab.holds("Script", "if true\nthen\n    ls\necho 1")
+
+
+async def test_typing_continues_the_template_and_a_pasted_script_replaces_it(desk_tab):
+    await desk_tab.go("/jobs/new")
+    await desk_tab.until("document.activeElement.name === 'name'")
+    await desk_tab.run("document.getElementById('f-script').focus()")
+    await desk_tab.type("ls")
+    await desk_tab.holds("Script", f"{NEW_SCRIPT}ls")
+    await desk_tab.fill("Name", "#!/bin/sh")
+    for key in "ac":
+        await desk_tab.press("Control", key)
+    await desk_tab.fill("Script", NEW_SCRIPT)
+    await desk_tab.press("Control", "v")
+    await desk_tab.holds("Script", "#!/bin/sh")
+
+
+async def test_the_url_template_writes_the_script_and_can_be_undone(desk_window, backend):
+    page = desk_window.page
+    await desk_window.go("/jobs/new")
+    await page.get_by_label("Name", exact=True).fill("calls")
+    script = page.get_by_label("Script", exact=True)
+    await script.fill("echo mine")
+    await page.get_by_text("Call a URL").click()
+    for path in ("first", "second"):
+        await page.get_by_label("URL", exact=True).fill(f"http://localhost/{path}")
+        await button(page, "Write script").click()
+        await expect(script).to_have_value(re.compile(f"url='http://localhost/{path}'"))
+    await button(page, "Restore previous script").click()
+    await expect(script).to_have_value("echo mine")
+    await button(page, "Write script").click()
+    await expect(script).not_to_have_value("echo mine")
+    edited = f"{await script.input_value()}echo done\n"
+    await script.fill(edited)
+    await page.get_by_label("URL", exact=True).press("Enter")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("calls")
+    assert backend.replica.state.job_named("calls").spec.script == edited
 
 
 async def test_a_script_is_checked_while_it_is_typed(desk_tab):
@@ -178,6 +224,7 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo hours of work")
+    await unfold(desk_tab, "#group-resources")
     await desk_tab.click("Placement nodes, labels, every node")
     await desk_tab.click("n1")
     await desk_tab.click("Runs")
@@ -186,12 +233,13 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Script", "echo hours of work")
     await desk_tab.see("1 of 2 nodes matches: n1.")
+    await unfold(desk_tab, "#section-what")
     await desk_tab.fill("Description", "and more")  # the draft is that of the whole form
     await desk_tab.go("/jobs/new")
     await desk_tab.click("Restore draft")
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Description", "and more")
-    await desk_tab.see("Nodes: n1")
+    await desk_tab.holds("n1", True)
 
 
 async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, backend):
@@ -230,6 +278,7 @@ async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(
     name = f"shared in {desk_tab.name}"
     await backend.job(name, schedule="@manual")
     await desk_tab.go(f"/jobs/{name}/edit")
+    await unfold(desk_tab, "#section-what")
     await desk_tab.fill("Description", "mine")
     await desk_tab.click("Runs")
     await desk_tab.until("location.pathname === '/runs'")
@@ -261,6 +310,7 @@ async def test_leaving_during_a_poll_does_not_block_saving_after_back(
 ):
     try:
         await desk_tab.go("/jobs/crm-sync/edit")
+        await unfold(desk_tab, "#section-what")
         await desk_tab.fill("Description", "mine")
         await eventually(lambda: held_polls.count, "a poll")
         await desk_tab.click("Runs")
@@ -341,6 +391,7 @@ async def test_a_new_job_with_dependencies_gets_warnings_and_loses_the_default_s
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "dependent")
     await desk_tab.fill("Script", "true\n")
+    await unfold(desk_tab, "#group-workflows")
     await desk_tab.click("Dependencies run after other jobs")
     await desk_tab.fill("Upstream job", "etl-strat")
     await desk_tab.see("The hourly schedule was changed to @manual")
@@ -380,7 +431,6 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
     await page.get_by_label("Condition", exact=True).select_option("fails")
     await dependencies.click()
     await expect(dependencies).to_contain_text("nightly backup on failure")
-    await page.locator("#section-parameters > summary").click()
     parameter = page.get_by_role("group", name="Parameter 1")
     await expect(parameter.get_by_label("Choices")).to_be_hidden()
     await parameter.get_by_label("Type").select_option("Choice")
@@ -408,6 +458,7 @@ async def test_back_after_a_resubmitted_form_shows_the_form(desk_window):
     desk_window.expect_status(401)
     await desk_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("resubmitted")
+    await page.get_by_label("Script", exact=True).fill("true")
     await desk_window.context.clear_cookies()
     await button(page, "Save").click()
     await page.get_by_label("Username").fill("ada")

@@ -69,6 +69,7 @@ async def define_jobs(tab, folder):
     await save(page, "load-costs")
 
     await begin_job(tab, "report", "30 5 3B * *", record)
+    await page.locator("#group-workflows > summary").click()
     await page.locator("#section-business > summary").click()
     await page.locator("#section-business").get_by_label("holidays").check()
     await expect(page.locator("#preview time").first).to_have_attribute(

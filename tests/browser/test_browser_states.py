@@ -31,7 +31,7 @@ BELOW_A_PATH = [
     "/ | key Control+k | see nightly backup",
     "/jobs/new | fill Schedule: 99 * * * * | see is not between",
     "/jobs/new | fill Name: by hand | press Validate | see already exists",
-    "/jobs/crm-sync/edit | fill Owner: ops | press Review changes | press Save",
+    "/jobs/crm-sync/edit | open Description and tags | fill Owner: ops | press Review changes | press Save",
     "/runs/{live} | see Running",
     "/jobs | press crm-sync | press Run now",
     "/ | session ends | see Your session has expired",
@@ -197,7 +197,7 @@ async def test_a_form_without_a_leader_and_a_fault_of_ours_are_told(browser):
         await person.play("/")
         person.watched.expect_status(500, 503)
         person.backend.replica.state_of_things = NO_LEADER
-        kept = "/jobs/new | fill Name: kept | press Save | see Your input is preserved"
+        kept = "/jobs/new | fill Name: kept | fill Script: true | press Save | see Your input is preserved"
         again = "/jobs/resting | press Resume | see Try again"
         assert await faults_of(person, [kept, again]) == {}
         person.backend.replica.state_of_things = BROKEN

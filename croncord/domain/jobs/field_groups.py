@@ -49,8 +49,8 @@ GROUPS: Final = (
     )),
     Group("execution", "Execution", (
         Section(
-            "environment", "Timeout and environment", "timeout, user, directory, variables, secrets", "jobs/scripts",
-            "timeout_seconds user working_directory environment secrets",
+            "environment", "Timeout and environment", "timeout, user, variables, secrets, directory", "jobs/scripts",
+            "timeout_seconds user environment secrets working_directory",
         ),
         Section(
             "concurrency", "Concurrency", "overlapping runs, locks", "jobs/concurrency",

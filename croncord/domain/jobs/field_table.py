@@ -1,7 +1,7 @@
 """Labels, options and help texts of job fields, for the CLI and the web UI.
 
-A field with a `section` is rendered in that part of the job form according to its type. Its type,
-allowed values and nullability come from `JobSpec`.
+A field's type, allowed values and nullability come from `JobSpec`. Its place in the form and in
+`--help` comes from `field_groups.py`.
 """
 
 from collections.abc import Collection, Mapping
@@ -53,8 +53,6 @@ class JobField(NamedTuple):
     """Metavar of the option."""
     about: str = ""
     """Help text of the option, and description in the manual."""
-    section: str = ""
-    """The form card that shows it; empty if `edit.html` renders it separately."""
     hint: str = ""
     """Help text below the form field, or the label of a checkbox."""
     words: tuple[tuple[str, str], ...] = ()
@@ -91,42 +89,42 @@ FIELDS: Final = (
         "host path to mount in the container; the node must allow it; repeatable",
     ),
     JobField(
-        "container.pull", "Pull policy", "--pull", "", "when to pull the image; default missing", "container", "",
+        "container.pull", "Pull policy", "--pull", "", "when to pull the image; default missing", "",
         (("missing", "If the image is missing"), ("always", "Before every run"), ("never", "Never")),
     ),
     JobField(
-        "container.network", "Network", "--network", "", "network of the container; default bridge", "container", "",
+        "container.network", "Network", "--network", "", "network of the container; default bridge", "",
         (("bridge", "Bridge"), ("none", "None"), ("host", "Host")),
     ),
     JobField("schedule", "Schedule", "--schedule", "EXPR", "cron expression; repeatable; default @manual"),
     JobField("timezone", "Time zone", "--tz", "ZONE", "IANA time zone of the schedule; default UTC"),
     JobField(
-        "dst", "Daylight saving time", "--dst", "", "how to handle times that daylight saving time skips or repeats", "when",
+        "dst", "Daylight saving time", "--dst", "", "how to handle times that daylight saving time skips or repeats",
         "How to handle a scheduled time that a daylight saving change skips or repeats.",
         (("cron", "Same as cron"), ("once", "Run once"), ("skip", "Skip"), ("every", "Run each time")),
     ),
     JobField("tags", "Tags", "--tag", "TAG", "tag for filters and permissions; repeatable"),
     JobField(
-        "owner", "Owner", "--owner", "WHO", "person or team to contact about this job", "what",
+        "owner", "Owner", "--owner", "WHO", "person or team to contact about this job",
         "The person or team to contact about this job.",
     ),
     JobField(
         "approver", "Approval", "--approver", "", "role of the second user who must approve each manual run",
-        "approval", "Manual runs wait until a second user approves them. Scheduled runs need no approval.",
+        "Manual runs wait until a second user approves them. Scheduled runs need no approval.",
         (("none", "Not required"), ("operator", "By another operator"), ("admin", "By another admin")),
     ),
     JobField(
         "approve_in_workflow", "Approval in workflows", "--approve-in-workflow", "",
-        "require approval in every workflow run, even a scheduled or already approved one", "approval",
+        "require approval in every workflow run, even a scheduled or already approved one",
         "Require approval in every workflow run, even a scheduled or already approved one",
     ),
     JobField("target.nodes", "Nodes", "--node", "NAME", "node that may run the job; repeatable; default: any"),
     JobField(
         "target.labels", "Labels", "--label", "KEY=VALUE", "label that the node must have; repeatable",
-        "where", "Labels that the node must have, separated by commas. For example: disk=ssd, zone=eu.",
+        "Labels that the node must have, separated by commas. For example: disk=ssd, zone=eu.",
     ),
     JobField(
-        "target.strategy", "Node selection", "--strategy", "", "how to choose among the matching nodes", "where", "",
+        "target.strategy", "Node selection", "--strategy", "", "how to choose among the matching nodes", "",
         (
             ("least_loaded", "Least busy"), ("spread", "Spread evenly"),
             ("hash", "Always the same node"), ("random", "Random"),
@@ -134,17 +132,17 @@ FIELDS: Final = (
     ),
     JobField(
         "target.every_node", "Every node", "--every-node", "", "run on every matching node instead of one",
-        "where", "Run on every matching node instead of one",
+        "Run on every matching node instead of one",
     ),
     JobField(
         "target.on_join", "Run on join", "--on-join", "",
         "also run once on each matching node when it joins the cluster",
-        "where", "Also run once on a matching node when it joins the cluster",
+        "Also run once on a matching node when it joins the cluster",
     ),
     JobField(
         "target.on_boot", "Run at boot", "--on-boot", "",
         "also run once on each matching node when its host boots",
-        "where", "Also run once on a matching node when its host boots",
+        "Also run once on a matching node when its host boots",
     ),
     JobField(
         "for_each.items", "Items", "--for-each-items", "ITEM[,ITEM...]",
@@ -153,32 +151,32 @@ FIELDS: Final = (
     ),
     JobField(
         "for_each.from", "Items from job", "--for-each-from", "JOB",
-        "take the items from the `::item VALUE` lines of this upstream job", "rollout",
+        "take the items from the `::item VALUE` lines of this upstream job",
         "Instead of a fixed list: an upstream job that prints a line “::item VALUE” for each item.",
     ),
     JobField(
         "rollout.first", "Canary runs", "--rollout-first", "N",
-        "N runs of an every-node or for-each job must succeed before the others start", "rollout",
+        "N runs of an every-node or for-each job must succeed before the others start",
         "With items or “Every node”: this many runs must succeed before the others start.",
     ),
     JobField(
         "rollout.batch", "Batch size", "--rollout-batch", "N|PERCENT",
-        "maximum number of active runs of a rollout; 'none' for no limit", "rollout",
+        "maximum number of active runs of a rollout; 'none' for no limit",
         "Maximum number of active runs, such as 5 or 10%. Leave empty for no limit.",
     ),
     JobField(
         "rollout.pause_seconds", "Rollout pause", "--rollout-pause", "DURATION",
-        "time between the end of a run and the start of the next one in its place", "rollout",
+        "time between the end of a run and the start of the next one in its place",
         "Time between the end of a run and the start of the next one in its place.",
     ),
     JobField(
         "rollout.max_failures", "Tolerated failures", "--rollout-max-failures", "N|PERCENT",
-        "stop a rollout when more runs than this have failed; 'none' for no limit", "rollout",
+        "stop a rollout when more runs than this have failed; 'none' for no limit",
         "The rollout stops when more runs than this have failed, such as 0 or 5%. Leave empty to never stop.",
     ),
     JobField(
         "business_days.week", "Working week", "--business-week", "DAYS",
-        "weekdays that are business days; default MON-FRI", "business",
+        "weekdays that are business days; default MON-FRI",
         "Such as MON-FRI or SUN-THU. The schedule 0 6 3B * * runs at 06:00 on the third business day of each month.",
     ),
     JobField(
@@ -187,7 +185,7 @@ FIELDS: Final = (
     ),
     JobField(
         "day_starts_at", "Day starts at", "--day-starts-at", "HH:MM",
-        "time at which the business date changes; default 00:00", "business",
+        "time at which the business date changes; default 00:00",
         "A run that is scheduled before this time has the previous day as its business date.",
     ),
     JobField(
@@ -197,31 +195,31 @@ FIELDS: Final = (
     ),
     JobField(
         "wait_until", "Wait until", "--wait-until", "TIME",
-        "end of the wait: a time of day, or a duration after the scheduled time; default 24h", "wait",
+        "end of the wait: a time of day, or a duration after the scheduled time; default 24h",
         "A time of day such as 06:00, or a duration after the scheduled time. Default: 24h, or no limit with @after-end.",
     ),
     JobField(
-        "wait_expired", "If the wait expires", "--wait-expired", "", "what to do when --wait-until has passed", "wait", "",
+        "wait_expired", "If the wait expires", "--wait-expired", "", "what to do when --wait-until has passed", "",
         (("miss", "Record the run as missed"), ("skip", "Skip the run"), ("run", "Run anyway")),
     ),
     JobField(
         "exit_codes.success", "Success exit codes", "--exit-codes-success", "CODES",
-        "exit codes that mean success, such as 0,1 or 0-7; default 0", "exit_codes",
+        "exit codes that mean success, such as 0,1 or 0-7; default 0",
         "Separated by commas, or a range such as 0-7. A code that is in none of these lists is a failure.",
     ),
     JobField(
         "exit_codes.warning", "Warning exit codes", "--exit-codes-warning", "CODES",
-        "exit codes that mean success with a warning", "exit_codes",
+        "exit codes that mean success with a warning",
         "The run succeeds with a warning, such as 24 for rsync.",
     ),
     JobField(
         "exit_codes.nothing", "Nothing-to-do exit codes", "--exit-codes-nothing", "CODES",
-        "exit codes that mean that there was nothing to do", "exit_codes",
+        "exit codes that mean that there was nothing to do",
         "The run succeeds, but jobs that depend on its success do not start.",
     ),
     JobField(
         "exit_codes.no_retry", "No-retry exit codes", "--exit-codes-no-retry", "CODES",
-        "exit codes of failures that are not retried", "exit_codes", "The run fails and is not retried.",
+        "exit codes of failures that are not retried", "The run fails and is not retried.",
     ),
     JobField("calendars", "Calendars", "--calendar", "NAME", "calendar that allows or blocks automatic runs; repeatable"),
     JobField(
@@ -231,42 +229,42 @@ FIELDS: Final = (
     JobField(
         "after_mode", "Start after", "--after-mode", "",
         "'any' runs the job each time an upstream job finishes; 'all' runs it once, when all of them have finished",
-        "after", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
+        "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
         (("any", "Any of the jobs above"), ("all", "All of the jobs above")),
     ),
     JobField(
         "locks", "Locks", "--lock", "NAME[:N]",
-        "lock that a run must hold; with :N, up to N runs share it; repeatable", "when",
+        "lock that a run must hold; with :N, up to N runs share it; repeatable",
         "Lock names, separated by commas. Jobs that use the same lock do not run at the same time. "
         "disk:3 allows three runs at once.",
     ),
     JobField(
-        "jitter_seconds", "Jitter", "--jitter", "DURATION", "delay each run by a random time, up to this duration", "when",
+        "jitter_seconds", "Jitter", "--jitter", "DURATION", "delay each run by a random time, up to this duration",
         "Delay each run by a random time, up to this duration.",
     ),
     JobField(
-        "start_at", "Starts at", "--start-at", "TIME", "schedule no runs before this date or time", "when",
+        "start_at", "Starts at", "--start-at", "TIME", "schedule no runs before this date or time",
         "No runs are scheduled before this time, such as 2027-01-01 or 2027-01-01 09:00 in the job's time zone.",
     ),
     JobField(
-        "end_at", "Ends at", "--end-at", "TIME", "schedule no runs after this date or time", "when",
+        "end_at", "Ends at", "--end-at", "TIME", "schedule no runs after this date or time",
         "No runs are scheduled after this time. A date such as 2027-01-31 includes that whole day.",
     ),
     JobField(
-        "paused", "Paused", "--paused", "", "skip scheduled runs until the job is resumed", "when",
+        "paused", "Paused", "--paused", "", "skip scheduled runs until the job is resumed",
         "Paused: skip scheduled runs until the job is resumed",
     ),
     JobField(
-        "timeout_seconds", "Timeout", "--timeout", "DURATION", "kill a run that takes longer than this", "trouble",
+        "timeout_seconds", "Timeout", "--timeout", "DURATION", "kill a run that takes longer than this",
         "Kill a run that takes longer than this, such as 90s, 15m or 2h. Leave empty for no timeout.",
     ),
     JobField(
         "kill_grace_seconds", "Grace period, seconds", "--grace", "DURATION", "time between SIGTERM and SIGKILL",
-        "trouble", "How long a killed run has to exit after SIGTERM, before it gets SIGKILL.",
+        "How long a killed run has to exit after SIGTERM, before it gets SIGKILL.",
     ),
     JobField(
         "overlap", "Concurrency policy", "--overlap", "",
-        "concurrency policy: what to do when the previous run is still active", "trouble",
+        "concurrency policy: what to do when the previous run is still active",
         "What to do when a run is due and the previous run is still active. "
         "Workflow steps and runs with parameters wait instead of being skipped.",
         (
@@ -276,56 +274,55 @@ FIELDS: Final = (
     ),
     JobField(
         "delivery", "Safe to run twice?", "--delivery", "",
-        "whether to restart a run if its node fails: at_least_once restarts it, at_most_once does not", "trouble",
+        "whether to restart a run if its node fails: at_least_once restarts it, at_most_once does not",
         "If a node fails during a run, “at least once” starts the run again, so the script may run twice.",
         (("at_most_once", "No: at most once"), ("at_least_once", "Yes: at least once")),
     ),
     JobField(
         "misfire.policy", "Missed runs", "--misfire", "",
-        "misfire policy: how to catch up on missed runs", "trouble",
+        "misfire policy: how to catch up on missed runs",
         "What to do about runs that could not start on time, for example during an outage.",
         (("run_once", "Catch up once"), ("run_all", "Catch up on all"), ("skip", "Skip them")),
     ),
     JobField(
         "misfire.window_seconds", "Catch up within", "--misfire-window", "DURATION",
         "do not catch up on runs that are late by more than this duration",
-        "trouble", "A run that is late by more than this duration does not start and is recorded as missed.",
+        "A run that is late by more than this duration does not start and is recorded as missed.",
     ),
     JobField(
         "misfire.max_runs", "Catch up at most", "--misfire-max-runs", "N",
         "with --misfire run_all, catch up only on the newest N missed runs",
-        "trouble", "Maximum number of missed runs to catch up on. Only the newest are run. Leave empty for no limit.",
+        "Maximum number of missed runs to catch up on. Only the newest are run. Leave empty for no limit.",
     ),
     JobField(
         "misfire.per_minute", "Catch-up runs per minute", "--misfire-per-minute", "N",
         "start at most N catch-up runs per minute",
-        "trouble", "How many catch-up runs may start per minute. Leave empty for no limit.",
+        "How many catch-up runs may start per minute. Leave empty for no limit.",
     ),
-    JobField("retries.count", "Retries", "--retries", "N", "retry a failed run up to N times", "trouble"),
+    JobField("retries.count", "Retries", "--retries", "N", "retry a failed run up to N times"),
     JobField(
         "retries.delay_seconds", "Retry delay", "--retry-delay", "DURATION", "delay before the first retry",
-        "trouble",
     ),
     JobField(
         "retries.backoff", "Backoff factor", "--retry-backoff", "FACTOR",
-        "multiply the delay by this factor after each retry", "trouble",
+        "multiply the delay by this factor after each retry",
         "The retry delay is multiplied by this factor after each retry.",
     ),
     JobField(
         "retries.max_delay_seconds", "Maximum retry delay", "--retry-max-delay", "DURATION",
-        "maximum delay before a retry", "trouble",
+        "maximum delay before a retry",
     ),
     JobField(
         "retries.other_node", "Retry on another node", "--retry-other-node", "", "prefer another node for a retry",
-        "trouble", "Prefer another node for a retry",
+        "Prefer another node for a retry",
     ),
     JobField(
         "pause_after_failures", "Pause after failures", "--pause-after-failures", "N",
-        "pause the job after N consecutive failed runs", "trouble",
+        "pause the job after N consecutive failed runs",
         "Pause the job after this many consecutive failed runs. Leave empty to never pause.",
     ),
     JobField(
-        "recovery", "A failure is fixed by", "--recovery", "", "which success closes an open failure", "trouble",
+        "recovery", "A failure is fixed by", "--recovery", "", "which success closes an open failure",
         "A failure needs attention until then, or until you acknowledge it.",
         (
             ("auto", "A later success with the same inputs"), ("any_success", "Any later success"),
@@ -338,67 +335,67 @@ FIELDS: Final = (
     JobField("notify.channels", "Channels", "--notify-channel", "NAME", "channel to notify; repeatable"),
     JobField(
         "expect_within_seconds", "Missed-run alert after", "--expect-within", "DURATION",
-        "alert when no run has succeeded for this long", "notify",
+        "alert when no run has succeeded for this long",
         "Alert when no run has succeeded for this long, such as 26h. Leave empty for no alert.",
     ),
     JobField(
         "notify.too_long_seconds", "Long-run alert after", "--notify-too-long", "DURATION",
-        "alert when a run takes longer than this", "notify",
+        "alert when a run takes longer than this",
         "Alert when a run takes longer than this. The run is not killed. Leave empty for no alert.",
     ),
     JobField(
         "must_end_by", "Deadline (SLA)", "--must-end-by", "TIME",
-        "deadline (SLA) for each run to finish: a time of day, or a duration after the scheduled time", "notify",
+        "deadline (SLA) for each run to finish: a time of day, or a duration after the scheduled time",
         "A time of day such as 06:30, or a duration after the scheduled time such as 2h. You get an alert "
         "when a run is likely to miss the deadline, and when it has missed it.",
     ),
     JobField(
         "notify.ignore_unusual", "Ignore unusual runs", "--notify-ignore-unusual", "",
-        "do not alert on runs with an unusual duration or amount of logs", "notify",
+        "do not alert on runs with an unusual duration or amount of logs",
         "Do not alert on runs whose duration or amount of logs differs greatly from recent runs",
     ),
     JobField(
-        "notify.muted", "Muted", "--notify-muted", "", "send no notifications for this job", "notify",
+        "notify.muted", "Muted", "--notify-muted", "", "send no notifications for this job",
         "Muted: send no notifications for this job",
     ),
     JobField(
         "limits.memory_bytes", "Memory limit", "--memory-bytes", "SIZE",
         "kill a run that uses more memory than this, such as 512M or 2G",
-        "limits", "A run is killed if its processes together use more memory than this, such as 512M or 2G. Leave empty for no limit.",
+        "A run is killed if its processes together use more memory than this, such as 512M or 2G. Leave empty for no limit.",
     ),
     JobField(
-        "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit in percent; 100 is one core", "limits",
+        "limits.cpu_percent", "CPU limit, percent", "--cpu-percent", "N", "CPU limit in percent; 100 is one core",
         "100 percent is one CPU core. Requires nodes that can use cgroups. Leave empty for no limit.",
     ),
     JobField(
-        "limits.processes", "Process limit", "--processes", "N", "at most N processes and threads per run", "limits",
+        "limits.processes", "Process limit", "--processes", "N", "at most N processes and threads per run",
         "Maximum number of processes and threads per run. A run that exceeds the limit is killed. Leave empty for no limit.",
     ),
     JobField(
-        "limits.open_files", "Open files limit", "--open-files", "N", "at most N open files per process", "limits",
+        "limits.open_files", "Open files limit", "--open-files", "N", "at most N open files per process",
         "Maximum number of open files per process. Leave empty to use the node's limit.",
     ),
     JobField(
-        "limits.log_bytes", "Log size limit", "--log-bytes", "SIZE", "maximum size of the logs of a run", "limits",
+        "limits.log_bytes", "Log size limit", "--log-bytes", "SIZE", "maximum size of the logs of a run",
         "If a run prints more than this, the middle of its logs is dropped. The beginning and the end are stored.",
     ),
     JobField(
         "limits.on_limit", "At the log size limit", "--on-limit", "", "what to do when logs exceed --log-bytes",
-        "limits", "", (("truncate", "Truncate the logs"), ("kill", "Kill the run")),
+        "", (("truncate", "Truncate the logs"), ("kill", "Kill the run")),
     ),
     JobField(
         "limits.files_bytes", "Artifact size limit", "--files-bytes", "SIZE",
-        "maximum size of the artifacts of a run", "limits",
+        "maximum size of the artifacts of a run",
         "Total size of the files that a run writes to $CRONCORD_FILES. Files over the limit are listed but not stored.",
     ),
-    JobField("umask", "Umask", "--umask", "MASK", "file mode creation mask, as three octal digits; default 022", "limits", "Three octal digits."),
+    JobField("umask", "Umask", "--umask", "MASK", "file mode creation mask, as three octal digits; default 022", "Three octal digits."),
     JobField(
-        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root", "limits",
+        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root",
         "From -20 to 19; a higher value means a lower CPU priority. A negative value requires a node that runs as root.",
     ),
     JobField(
         "ionice", "I/O priority", "--ionice", "CLASS",
-        "I/O priority: none, idle, or best-effort:0 to best-effort:7", "limits", "",
+        "I/O priority: none, idle, or best-effort:0 to best-effort:7", "",
         (
             ("none", "Normal"), ("idle", "Only when the disk is idle"), ("best-effort:0", "Best effort 0 (highest)"),
             *((f"best-effort:{number}", f"Best effort {number}") for number in range(1, 7)),
@@ -406,20 +403,20 @@ FIELDS: Final = (
         ),
     ),
     JobField(
-        "retention.runs", "Runs to keep", "--keep-runs", "N", "retention: keep only the newest N runs", "limits",
+        "retention.runs", "Runs to keep", "--keep-runs", "N", "retention: keep only the newest N runs",
         "Older runs are deleted. The limit applies separately to runs that started and to skipped or missed runs. "
         "Default: 1,000.",
     ),
     JobField(
         "retention.failures", "Failed runs to keep", "--keep-failures", "N",
         "retention: also keep the newest N failed runs",
-        "limits", "Number of recent failed runs to keep in addition to “Runs to keep”. Default: 100.",
+        "Number of recent failed runs to keep in addition to “Runs to keep”. Default: 100.",
     ),
-    JobField("retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days", "limits"),
+    JobField("retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days"),
     JobField(
         "retention.bytes", "Logs to keep", "--keep-bytes", "SIZE",
         "retention: delete the oldest runs when the job's logs exceed this size",
-        "limits", "Maximum total size of the logs of all runs of this job. If the logs exceed it, the oldest runs are deleted.",
+        "Maximum total size of the logs of all runs of this job. If the logs exceed it, the oldest runs are deleted.",
     ),
     JobField("environment", "Variables", "--env", "KEY=VALUE", "environment variable for the script; repeatable"),
     JobField(
@@ -429,10 +426,9 @@ FIELDS: Final = (
     JobField("secrets", "Secrets", "--secret", "NAME", "secret to pass as an environment variable; repeatable"),
     JobField(
         "working_directory", "Working directory", "--working-directory", "DIR", "directory to run the script in",
-        "environment",
     ),
     JobField(
-        "user", "User", "--user", "NAME", "run as this user; the node must run as root", "environment",
+        "user", "User", "--user", "NAME", "run as this user; the node must run as root",
         "Unix user that runs the script. Leave empty for the user that CronCord runs as.",
     ),
 )  # fmt: skip
@@ -488,11 +484,6 @@ def value_of(job: Mapping[str, Any], name: str) -> Any:
             value = held[inner or group]
             return list(value) if isinstance(value, tuple) else value
     raise KeyError(name)
-
-
-def section(name: str) -> list[JobField]:
-    """Return the fields of a form card, in order."""
-    return [field for field in FIELDS if field.section == name]
 
 
 @cache

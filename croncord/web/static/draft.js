@@ -47,13 +47,19 @@ function offerDraft(form, key, stored) {
   });
 }
 
+function reveal(field) {
+  for (let it = field.closest("details"); it; it = it.parentElement.closest("details")) [it.open, it.hidden] = [true, false];
+}
+
 function restore(form, stored) {
+  const shown = new FormData(form);
   for (const box of form.querySelectorAll("[type=checkbox]")) box.checked = false;
   for (const [name, value] of JSON.parse(stored)) {
     for (const field of form.querySelectorAll(`[name="${CSS.escape(name)}"]:not([data-off])`)) {
       if (field.type === "checkbox") field.checked ||= field.value === value;
       else if (field.type === "radio") field.checked = field.value === value;
       else field.value = value;
+      if (!shown.getAll(name).includes(value)) reveal(field);
       field.dispatchEvent(new Event("input", { bubbles: true }));
     }
   }

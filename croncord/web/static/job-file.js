@@ -59,7 +59,7 @@ function jobOf(form, fields) {
     const holder = group ? (job[group] ??= {}) : job;
     holder[key] = !text && nullable ? null : (BY_NAME[name] ?? BY_KIND[kind] ?? String)(text);
   }
-  if (job.container?.command && job.script?.trim() === "#!/bin/bash") delete job.script;
+  if (job.script?.trim() === form.elements.script.dataset.template.trim()) delete job.script;
   const rows = (selector) => [...form.querySelectorAll(selector)].map((row) => rowOf(row, data)).filter((it) => !it.remove);
   const parameters = rows(".parameter").filter((it) => Object.keys(it).length > 1);
   const conditions = rows(".condition").filter((it) => it.job || it.file);

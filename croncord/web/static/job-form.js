@@ -6,6 +6,7 @@ import { setValue, startPickers } from "./job-pickers.js";
 import { startLogView } from "./log-view.js";
 import { startScriptBox } from "./script-box.js";
 import { tick } from "./times.js";
+import { startUrlTemplate } from "./url-template.js";
 
 const WAIT_MS = 150;
 
@@ -138,6 +139,7 @@ startScheduleSwitch(form);
 startSummaries(form);
 startScript(form);
 startScriptBox(form);
+startUrlTemplate(form);
 startPickers(form);
 startJobFile(form);
 startActions(form);

@@ -4,6 +4,7 @@ import { debounce, urlFor } from "./ask.js";
 import { tokenize } from "./script-colours.js";
 
 const CHECK_MS = 700;
+const ROWS_MAX = 24;
 const OVERSCAN = 30; // lines rendered beyond the viewport, for scrolling
 
 /** Replace a range as typing would, so Undo works. */
@@ -54,12 +55,25 @@ function startKeys(box) {
   });
 }
 
+// Typing continues the untouched template, and a pasted script with a shebang replaces it.
+function startTemplate(box) {
+  const isUntouched = () => box.value.trim() === box.dataset.template.trim();
+  if (isUntouched()) box.setSelectionRange(box.value.length, box.value.length);
+  box.addEventListener("paste", (event) => {
+    const pasted = event.clipboardData.getData("text").trimStart();
+    if (!isUntouched() || !pasted.startsWith("#!")) return;
+    event.preventDefault();
+    type(box, pasted.replaceAll("\r\n", "\n"), 0, box.value.length);
+  });
+}
+
 function startNumbers(box) {
   const numbers = box.previousElementSibling;
   let shown = 0;
   const count = () => {
     const lines = box.value.split("\n").length;
     if (lines !== shown) numbers.textContent = Array.from({ length: lines }, (_, i) => i + 1).join("\n");
+    box.rows = Math.max(box.rows, Math.min(lines, ROWS_MAX));
     shown = lines;
   };
   box.addEventListener("input", count);
@@ -142,6 +156,7 @@ function startFindings(box, errors, paint) {
 export function startScriptBox(form) {
   const box = form.elements.script;
   startKeys(box);
+  startTemplate(box);
   startNumbers(box);
   const errors = new Map(); // line → message
   startFindings(box, errors, startOverlay(box, errors));

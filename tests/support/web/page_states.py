@@ -8,7 +8,7 @@ import re
 
 JOB = "/jobs/nightly%20backup"
 BACKFILL = f"{JOB}/backfill | fill From: 2026-01-01 | fill Until: 2026-01-03 | press Preview"
-EDIT = "/jobs/crm-sync/edit | fill Owner: ops | fill Script: echo three"
+EDIT = "/jobs/crm-sync/edit | open Description and tags | fill Owner: ops | fill Script: echo three"
 NOTIFY = "/settings/notifications"
 
 STATES = {
@@ -44,7 +44,7 @@ STATES = {
         "/jobs?q=nothing",
         "/jobs?state=failed",
         "/jobs | as eve",
-        "/jobs/new | fill Name: mistake | press Save | press Delete | press Delete | see Undo",
+        "/jobs/new | fill Name: mistake | fill Script: true | press Save | press Delete | press Delete | see Undo",
     ],
     "GET /tags": ["/tags"],
     "GET /jobs/new": [
@@ -52,9 +52,10 @@ STATES = {
         "/jobs/new?after=crm-sync | press Add upstream job | see nightly backup",
         "/jobs/new | fill Schedule: 99 * * * * | see is not between",
         "/jobs/new | fill Name: by hand | press Validate | see already exists",
-        "/jobs/new | press Test run | see No logs yet",
+        "/jobs/new | fill Script: true | press Test run | see No logs yet",
         "/jobs/new | fill Script:  | press Test run | see Test run not started",
         "/jobs/new | fill Script:  #!/bin/sh | see is not at the very start",
+        "/jobs/new | open Call a URL | press Write script | see must begin with http",
         "/jobs/new | fill Name: lost? | rest | go /jobs/new | see unsaved draft",
     ],
     "GET /jobs/import": ["/jobs/import"],
@@ -82,7 +83,7 @@ STATES = {
     ],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
-        "/jobs/resting/edit | open Parameters | open Add parameter 6",
+        "/jobs/resting/edit | open Add parameter 6",
         "/jobs/crm-sync/edit?version=1",
     ],
     "POST /jobs/{job}/edit/review": [f"{EDIT} | fill Schedule: 0 3 * * * | press Review changes"],
@@ -95,7 +96,7 @@ STATES = {
     ],
     "POST /jobs/{job}/edit": [
         f"{EDIT} | fill Description: mine | others save crm-sync | press Save | see Conflicting changes",
-        "/ | source held | go /jobs/held-job/edit | fill Owner: ops | press Save | see Not saved",
+        "/ | source held | go /jobs/held-job/edit | open Description and tags | fill Owner: ops | press Save | see Not saved",
     ],
     "GET /jobs/{job}/run": [
         f"{JOB}/run",

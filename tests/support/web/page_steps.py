@@ -73,7 +73,9 @@ class Player:
         await self.page.wait_for_load_state()
 
     async def _open(self, summary):
-        await self.page.get_by_text(summary, exact=True).click()
+        title = self.page.get_by_text(summary, exact=True).first
+        if not await title.evaluate("(it) => it.closest('details')?.open"):
+            await title.click()
 
     async def _tick(self, label):
         await self._labelled(label).check()

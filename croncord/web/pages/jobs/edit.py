@@ -8,6 +8,8 @@ from aiohttp import web
 from msgspec import to_builtins
 
 from croncord.domain.calendars import business_calendar, closed_by
+from croncord.domain.capabilities import CONTAINERS
+from croncord.domain.jobs.field_groups import GROUPS
 from croncord.domain.jobs.validation import SCHEDULES_MAX, tidy_script
 from croncord.domain.model import SCRIPT_BYTES_MAX, BusinessDays, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
@@ -35,12 +37,13 @@ from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.jobs import form_sections, parameter_rows, wait_rows
+from croncord.web.pages.jobs import form_sections, parameter_rows, url_template, wait_rows
 from croncord.web.pages.jobs.diff import compare
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
     NEW_SCRIPT,
     Typed,
+    apply_templates,
     errors_by_field,
     fields_from,
     listed,
@@ -258,6 +261,8 @@ class JobEditor:
 
     async def check(self, request: web.Request) -> web.Response:
         """Validate the form without saving. Without JavaScript, show the form again."""
+        if request.headers.get("X-Croncord-Live") == "url":
+            return await _url_script(request)
         typed = await read_form(request)
         caller = _overriding(auth.caller(request), typed)
         if request.headers.get("X-Croncord-Live") == "summaries":
@@ -387,7 +392,12 @@ class JobEditor:
             "listed": listed,
             "parameter_rows": parameter_rows,
             "wait_rows": wait_rows,
+            "groups": GROUPS,
             "form_sections": form_sections,
+            "runs_containers": any(CONTAINERS in node.capabilities for node in nodes),
+            "url_template": url_template,
+            "more_titles": url_template.TITLES,
+            "new_script": NEW_SCRIPT,
             "job_file_fields": JOB_FILE_FIELDS,
             "channels": self._channels(auth.caller(request)),
             "kinds": JOB_KINDS,
@@ -484,7 +494,19 @@ async def read_form(request: web.Request) -> Typed:
             typed.problems.append(FieldError("script_file", message))
         else:
             load_script_file(typed, upload.data, upload.filename)
+    apply_templates(typed)
     return typed
+
+
+async def _url_script(request: web.Request) -> web.Response:
+    """Return the script for the fields of the URL template, or their errors."""
+    post = await form_of(request)
+    typed = typed_from_post((k, v) for k, v in post.items() if isinstance(v, str))
+    try:
+        return web.json_response({"script": url_template.script_from(typed.values)})
+    except Invalid as error:
+        errors = (f"{url_template.TITLES[it.field]}: {it.message}." for it in error.errors)
+        return web.json_response({"error": " ".join(errors)})
 
 
 def _overriding(caller: Caller, typed: Typed) -> Caller:

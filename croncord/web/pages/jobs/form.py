@@ -39,7 +39,7 @@ from croncord.text.parsing import (
     quoted,
     size_text,
 )
-from croncord.web.pages.jobs import parameter_rows, wait_rows
+from croncord.web.pages.jobs import parameter_rows, url_template, wait_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)
 SPANS = fields_of_kind(Kind.SPAN)
@@ -63,7 +63,8 @@ _HIDDEN = (
     "next",  # the page to show after a new job is saved
     "draft",  # the key of a prefilled form's draft in the browser
 )
-NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN, ["override"])
+_CALL = (*url_template.TITLES, url_template.WRITTEN)
+NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN, _CALL, ["override"])
 _FIRST = (
     "",
     "name",
@@ -77,8 +78,9 @@ _FIRST = (
 )
 _ORDER = dict.fromkeys((*_FIRST, *sorted(NAMES)))
 
-NEW_SCRIPT = "#!/bin/bash\n"
-"""The script of a new form. Left unchanged, it gives way to `container.command`."""
+NEW_SCRIPT = "#!/bin/bash\nset -euo pipefail\n\n"
+"""The template in a new form. Left unchanged, it is not a script."""
+_NO_COMMANDS = ("", "#!/bin/bash", NEW_SCRIPT.strip())
 _WHEN_EMPTY = {name: value_of({}, name) for name in ("business_days.week", "day_starts_at")}
 _CONDITIONS = ("success", "failure", "always")
 
@@ -138,11 +140,11 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
     for name, value in pairs:
         is_in_row = parameter_rows.is_field(name) or wait_rows.is_field(name)
         if is_in_row or name.removeprefix("keep.") in NAMES:
-            text = value if name in {"script", "environment"} else value.strip()
+            text = value if name in {"script", "environment", "call.body"} else value.strip()
             values[name] = f"{values[name]}, {text}" if name in values and text else text
     # Browsers send every line break in a text area as CRLF.
     areas = ("script", "schedule", "environment", "target.labels", "description", "after")
-    for name in (*areas, "container.volumes", "for_each.items"):
+    for name in (*areas, "container.volumes", "for_each.items", "call.headers", "call.body"):
         if name in values:
             values[name] = values[name].replace("\r\n", "\n")
     return Typed(values)
@@ -170,6 +172,36 @@ def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
     typed.values["script"] = tidy
 
 
+def apply_templates(typed: Typed) -> None:
+    """Settle the script as the browser does if it runs JavaScript."""
+    script, template = typed.get("script"), NEW_SCRIPT.strip()
+    rest = script.removeprefix(template).lstrip()
+    # A stored script stays as it is.
+    if not typed.get("job_id") and script.startswith(template) and rest.startswith("#!"):
+        typed.values["script"] = rest
+        typed.notes.append("The script has its own shebang, so it replaced the template.")
+    has_call = any(typed.get(name) for name in url_template.TITLES if name != "call.method")
+    if has_call and not typed.get(url_template.WRITTEN):
+        _write_url_script(typed)
+    elif not _script(typed) and script.strip() and not typed.get("container.image"):
+        # Validation would call it empty.
+        typed.problems.append(FieldError("script", "has no commands; add them or upload a file"))
+
+
+def _write_url_script(typed: Typed) -> None:
+    try:
+        script = url_template.script_from(typed.values)
+    except Invalid as error:
+        typed.problems.extend(error.errors)
+        return
+    if typed.get("script").strip() not in (*_NO_COMMANDS, script.strip()):
+        message = "would replace the script in the editor; clear either the script or these fields"
+        typed.problems.append(FieldError("call.url", message))
+        return
+    typed.values = {name: text for name, text in typed.values.items() if name not in _CALL}
+    typed.values["script"] = script
+
+
 def fields_from(typed: Typed) -> dict[str, Any]:
     """Return the API fields. Unparsable ones are omitted and added to `typed.problems`."""
     fields: dict[str, Any] = {}
@@ -179,7 +211,7 @@ def fields_from(typed: Typed) -> dict[str, Any]:
             _put(fields, name, get[name] or _WHEN_EMPTY.get(name, ""))
     lines = [expr for _, expr in schedules(typed)]
     fields["schedule"] = lines[0] if len(lines) == 1 else lines or ""
-    fields["script"] = typed.get("script")
+    fields["script"] = _script(typed)
     fields["parameters"] = parameter_rows.read_rows(get)
     fields["wait_for"] = wait_rows.read_rows(get)
     for name in (*SPANS, *NUMBERS, *SHARES, *CODES, *TIMES):
@@ -196,9 +228,14 @@ def fields_from(typed: Typed) -> dict[str, Any]:
     return fields
 
 
+def _script(typed: Typed) -> str:
+    # A stored job may have a script without commands, and must stay editable.
+    is_stored = typed.get("job_id") and not typed.get("container.command")
+    script = typed.get("script")
+    return "" if script.strip() in _NO_COMMANDS and not is_stored else script
+
+
 def _command(typed: Typed, fields: dict[str, Any], text: str) -> None:
-    if text and fields["script"].strip() == NEW_SCRIPT.strip():
-        fields["script"] = ""
     try:
         _put(fields, "container.command", parse_command(text))
     except ValueError as error:

@@ -1,67 +1,25 @@
-"""The collapsible sections of the job form, and summaries of their values. No I/O."""
+"""Summaries of the values in the groups and sections of the job form. No I/O."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
-from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
+from croncord.domain.jobs.field_groups import GROUPS
+from croncord.domain.jobs.field_table import JobField, Kind
 from croncord.web.pages.jobs import parameter_rows, wait_rows
 from croncord.web.pages.jobs.form import DEFAULTS, Typed
 
 _VALUE_CHARACTERS: Final = 60
 
 
-class Section(NamedTuple):
-    title: str
-    contents: str
-    """Shown instead of the summary while all fields have their defaults."""
-    custom: tuple[str, ...] = ()
-    """The fields that the template renders itself. The field table assigns the others."""
-
-
-SECTIONS: Final = {
-    "what": Section("General", "description, tags, owner", ("description", "tags")),
-    "container": Section(
-        "Container",
-        "image, command, volumes, network",
-        ("container.image", "container.command", "container.volumes"),
-    ),
-    "after": Section("Dependencies", "run after other jobs", ("after",)),
-    "wait": Section(
-        "Waiting", "wait for files or for jobs with their own schedules", ("wait_for",)
-    ),
-    "business": Section(
-        "Business days", "working week, holidays, business date", ("business_days.calendars",)
-    ),
-    "where": Section("Placement", "nodes, labels, every node", ("target.nodes",)),
-    "rollout": Section(
-        "Fan-out and rollout", "one run per item, canary, batch size", ("for_each.items",)
-    ),
-    "trouble": Section("Timeouts and retries", "timeout, concurrency policy, missed runs, retries"),
-    "exit_codes": Section("Exit codes", "warning, nothing to do, no retry"),
-    "notify": Section(
-        "Notifications", "channels, missed-run alerts, deadlines", ("notify.channels", "notify.on")
-    ),
-    "environment": Section(
-        "Environment", "variables, secrets, directory, user", ("environment", "secrets")
-    ),
-    "parameters": Section(
-        "Parameters", "values that you enter when you start a run", ("parameters",)
-    ),
-    "approval": Section("Approvals", "a second user confirms a run"),
-    "when": Section("Advanced scheduling", "calendars, locks, start and end dates", ("calendars",)),
-    "limits": Section("Limits", "memory, CPU, processes, log size, priority, retention"),
-}
-
-
-def fields_in(section: str) -> list[JobField]:
-    return [it for it in FIELDS if it.section == section or it.name in SECTIONS[section].custom]
-
-
 def summaries(typed: Typed) -> dict[str, str]:
-    """Describe the values of each section that differ from the defaults."""
-    return {
-        section: " · ".join(filter(None, (_summary(it, typed) for it in fields_in(section))))
-        for section in SECTIONS
-    }
+    """Describe the values that differ from the defaults, by key of group or section."""
+    basics, *others = GROUPS
+    # The first section is never collapsed.
+    parts = [*basics.sections[1:], *others, *(it for group in others for it in group.sections)]
+    return {part.key: _summary_of(part.fields, typed) for part in parts}
+
+
+def _summary_of(fields: list[JobField], typed: Typed) -> str:
+    return " · ".join(filter(None, (_summary(field, typed) for field in fields)))
 
 
 def _summary(field: JobField, typed: Typed) -> str:

@@ -3,6 +3,7 @@ import pytest
 from croncord.domain.model import Container
 from croncord.operations.bulk_edit import BulkChanges, BulkEdit, BulkEditBody, BulkTarget
 from croncord.operations.jobs import JobFields
+from croncord.web.pages.jobs.form import NEW_SCRIPT
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 
@@ -15,7 +16,7 @@ SAVED = Container(image="tools:1", command=("tool", "<a b>"), volumes=("/a:/a", 
 async def page_client(backend):
     async with open_pages(backend) as page_client:
         await page_client.sign_in("operator")
-        typed = {"script": "#!/bin/bash\r\n", "container.volumes": "/a:/a\r\n/b:/b:ro"}
+        typed = {"script": NEW_SCRIPT, "container.volumes": "/a:/a\r\n/b:/b:ro"}
         assert (await page_client.post("/jobs/new", FORM | CONTAINER | typed)).status == 303
         yield page_client
 
@@ -76,7 +77,7 @@ async def test_script_check_does_not_assume_the_interpreters_of_the_host(backend
     assert (report.script.interpreter, report.script.findings) == ("/bin/sh", [])
 
 
-@pytest.mark.parametrize("script", ["", "#!/bin/bash\r\n", "#!/bin/sh\r\n\r\n"])
+@pytest.mark.parametrize("script", ["", NEW_SCRIPT, "#!/bin/sh\r\n\r\n"])
 async def test_image_without_anything_to_run_is_refused(page_client, backend, script):
     typed = {"name": "idle", "script": script, "container.image": "tools:1"}
     assert "ENTRYPOINT" in await (await page_client.post("/jobs/new", FORM | typed)).text()

@@ -4,12 +4,16 @@ import re
 from html.parser import HTMLParser
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.capabilities import CONTAINERS
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.state.tables.job_versions import VERSIONS_KEPT
+from croncord.web.pages.jobs.form import NEW_SCRIPT
 from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
+from tests.support.servers.url_target import run_script, url_target
 from tests.support.web.page_client import check_html, refused
 
 pytestmark = pytest.mark.heavy
@@ -71,7 +75,7 @@ async def test_a_workflow_step_is_prefilled_and_saved_at_once(admin, next_path, 
     await admin.backend.job("a", tags=["etl"], timezone="Asia/Tokyo")
     await admin.backend.job("b on failure")
     query = f"after=a&after=b on failure&after_mode=all&next={next_path}"
-    form = await form_at(admin, f"/jobs/new?{query}")
+    form = await form_at(admin, f"/jobs/new?{query}") | {"script": "true"}
     assert (await admin.post("/jobs/new", form | {"name": "a join"})).headers[
         "Location"
     ] == location
@@ -83,7 +87,7 @@ async def test_a_workflow_step_is_prefilled_and_saved_at_once(admin, next_path, 
 
 async def test_an_english_schedule_is_stored_as_cron_in_the_viewers_time_zone(admin):
     admin.client.session.cookie_jar.update_cookies({"croncord_zone": "Europe%2FBerlin"})
-    form = await form_at(admin, "/jobs/new") | {"name": "backup"}
+    form = await form_at(admin, "/jobs/new") | {"name": "backup", "script": "true"}
     page = await refused(await admin.post("/jobs/new", form | {"schedule": "daily at 8"}))
     assert "1 error to fix" in page
     assert "has no time of day" in page
@@ -93,13 +97,88 @@ async def test_an_english_schedule_is_stored_as_cron_in_the_viewers_time_zone(ad
     assert saved(admin).timezone == "Europe/Berlin"
 
 
-async def test_a_closed_section_has_a_summary_and_opens_on_errors(admin):
-    await admin.backend.job(timeout_seconds=90, retries={"count": 3})
+def opened(page):
+    return re.findall(r'id="(?:group|section)-(\w+)" open', page)
+
+
+async def test_sections_with_values_or_errors_are_open(admin):
+    assert opened(await admin.text("/jobs/new")) == ["execution", "environment"]
+    await admin.backend.job(timeout_seconds=90, retries={"count": 3, "backoff": 3})
     page = await admin.text(EDIT)
-    assert "Timeout: 90 s · Retries: 3" in page
-    assert re.findall(r'id="section-(\w+)" open', page) == ["what"]
-    page = await refused(await admin.post(EDIT, FormFields(page).values | {"nice": "x"}))
-    assert re.findall(r'id="section-(\w+)" open', page) == ["what", "limits"]
+    assert "Retries: 3 · Backoff factor: 3" in page
+    assert opened(page) == ["execution", "environment", "failures", "retries"]
+    form = FormFields(page).values | {"nice": "x", "approver": ""}
+    page = await refused(await admin.post(EDIT, form))
+    assert opened(page)[2:] == ["approval", "failures", "retries", "resources", "limits"]
+
+
+async def test_container_fields_are_shown_only_if_a_node_or_the_job_uses_them(admin):
+    hidden = 'id="section-container" hidden'
+    assert hidden in await admin.text("/jobs/new")
+    await admin.backend.job(container={"image": "tools:1"})
+    assert "container" in opened(await admin.text(EDIT))
+    nodes = admin.backend.replica.state.nodes
+    nodes["n1"] = replace(nodes["n1"], capabilities=(CONTAINERS,))
+    assert hidden not in await admin.text("/jobs/new")
+
+
+async def test_the_untouched_template_is_not_a_script(admin):
+    form = await form_at(admin, "/jobs/new") | {"name": "backup"}
+    assert "set -euo pipefail" in form["script"]
+    page = await refused(await admin.post("/jobs/new", form))
+    assert "1 error to fix" in page
+    assert "has no commands" in page
+
+
+@pytest.mark.parametrize(("typed", "start"), [("#!/bin/sh\nls\n", ""), ("ls\n", NEW_SCRIPT)])
+async def test_only_a_script_with_a_shebang_replaces_the_template(admin, typed, start):
+    script = (NEW_SCRIPT + typed).replace("\n", "\r\n")
+    await admin.post("/jobs/new", name="backup", schedule="@manual", script=script)
+    assert saved(admin).script == start + typed
+
+
+@pytest.mark.parametrize("script", [NEW_SCRIPT, f"{NEW_SCRIPT}#!/bin/sh\n"])
+async def test_a_stored_script_is_not_taken_for_the_template(admin, script):
+    await admin.backend.job(script=script)
+    await admin.post(EDIT, await form_at(admin, EDIT) | {"script": script, "owner": "ops"})
+    assert (saved(admin).script, saved(admin).owner) == (script, "ops")
+
+
+async def test_the_url_template_becomes_the_script_without_javascript(admin, tmp_path):
+    with url_target() as target:
+        call = {
+            "call.url": f"{target.url}/hook",
+            "call.method": "POST",
+            "call.headers": "Authorization: Bearer ${TOKEN}\r\nX-Price: $5 $HOME\r\n",
+            "call.body": '{"a":\r\n"${TOKEN}"}',
+            "call.statuses": "200, 3XX",
+            "call.expected_text": "fine",
+        }
+        await admin.post("/jobs/new", await form_at(admin, "/jobs/new") | {"name": "backup"} | call)
+        assert run_script(saved(admin).script, tmp_path, TOKEN="hush").returncode == 0
+    ((method, path, headers, body),) = target.requests
+    assert (method, path, body) == ("POST", "/hook", b'{"a":\n"${TOKEN}"}')
+    sent = [headers[it] for it in ("Authorization", "X-Price", "Content-Type")]
+    assert sent == ["Bearer hush", "$5 $HOME", "application/json"]
+
+
+@pytest.mark.parametrize(
+    ("field", "text", "error"),
+    [
+        ("call.url", "http://localhost", "would replace the script"),
+        ("call.url", "localhost", "must begin with http://"),
+        ("call.headers", "Accept", "header 1 must have the form"),
+        ("call.timeout", "soon", "soon"),
+    ],
+)
+async def test_the_url_template_reports_errors_and_keeps_a_typed_script(admin, field, text, error):
+    await admin.backend.job(script="echo mine")
+    page = await refused(await admin.post(EDIT, await form_at(admin, EDIT) | {field: text}))
+    assert re.search(
+        f'id="f-{field.replace(".", "-")}-error">(?:(?!</div>).)*{error}', page, re.DOTALL
+    )
+    assert 'id="url-template" open' in page
+    assert FormFields(page).values["script"] == saved(admin).script == "echo mine"
 
 
 async def test_pickers_offer_only_what_the_user_may_see(page_client):
