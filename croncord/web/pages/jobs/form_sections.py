@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from croncord.domain.jobs.field_groups import GROUPS
+from croncord.domain.jobs.field_groups import GROUPS, Group, Section
 from croncord.domain.jobs.field_table import JobField, Kind
 from croncord.web.pages.jobs import parameter_rows, wait_rows
 from croncord.web.pages.jobs.form import DEFAULTS, Typed
@@ -14,7 +14,8 @@ def summaries(typed: Typed) -> dict[str, str]:
     """Describe the values that differ from the defaults, by key of group or section."""
     basics, *others = GROUPS
     # The first section is never collapsed.
-    parts = [*basics.sections[1:], *others, *(it for group in others for it in group.sections)]
+    sections = [*basics.sections[1:], *(it for group in others for it in group.sections)]
+    parts: list[Group | Section] = [*others, *sections]
     return {part.key: _summary_of(part.fields, typed) for part in parts}
 
 
