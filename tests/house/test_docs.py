@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import tomllib
 from functools import cache
 from pathlib import Path
 
@@ -76,15 +77,16 @@ def test_the_manual_links_only_to_files_that_nodes_serve(page):
 
 
 def test_every_page_of_every_release_has_a_successor():
-    sources = Sources(ROOT)
+    moved = tomllib.loads((DOCS / "redirects.toml").read_text())
     old = {page.name for release in releases() for page in release.source.glob("docs/*.md")}
     assert "operations.md" in old
-    assert [name for name in old if sources.successor(name) not in sources.pages] == []
+    assert [name for name in old if not (DOCS / moved[name]).is_file()] == []
 
 
 def test_the_navigation_leads_to_every_page():
     sources = Sources(ROOT)
     listed = {entry.name for entry in sources.navigation}
+    assert [it for it in sources.navigation if it.label != sources.pages[it.name].title] == []
     assert [it for it in sources.pages if it and not listed & {it, it.rpartition("/")[0]}] == []
 
 

@@ -3,11 +3,13 @@
 import re
 import shlex
 from functools import cache
+from itertools import takewhile
 
 from croncord.__main__ import NOUNS
 from croncord.cli.main import noun_parser, root_parser
 
 _ENDS = {"|", "||", "&&", ";", "&"}
+_REDIRECTIONS = {">", "<<"}
 _parser_of = cache(noun_parser)
 
 
@@ -26,7 +28,7 @@ def commands_in(line):
         while command and re.match(r"[A-Z_]+=", command[0]):
             command.pop(0)
         if command[:1] == ["croncord"]:
-            found.append(command[1 : command.index(">") if ">" in command else None])
+            found.append(list(takewhile(lambda it: it not in _REDIRECTIONS, command[1:])))
         command = []
     return found
 

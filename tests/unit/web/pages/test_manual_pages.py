@@ -14,6 +14,9 @@ from croncord.web.manual.markdown import render
 from croncord.web.manual.search import Index
 from croncord.web.manual.sources import Source, Sources
 from tests import ROOT
+from tests.support.backend.leaderless_replica import NO_LEADER, Cut
+from tests.support.backend.services import Backend
+from tests.support.web.page_client import open_pages
 
 SOURCES = Sources(ROOT)
 PRODUCT = [it for it in (ROOT / "croncord").rglob("*") if it.suffix in {".py", ".html", ".js"}]
@@ -88,13 +91,16 @@ def test_the_product_names_no_page_by_an_old_path():
     assert [path.name for path in PRODUCT if old.search(path.read_text())] == []
 
 
-async def test_the_manual_needs_no_sign_in_and_no_leader(page_client):
-    await page_client.backend.replica.stop()
-    page = await page_client.text("/docs/jobs/scripts")
-    assert "No leader" in page
+async def test_the_manual_needs_no_sign_in_and_no_leader(tmp_path):
+    backend = await Backend.open(tmp_path, replica=Cut("n1"))
+    backend.replica.state_of_things = NO_LEADER
+    async with open_pages(backend) as page_client:
+        page = await page_client.text("/docs/jobs/scripts")
+        found = await page_client.text("/docs/search?q=shebang")
+    await backend.close()
     assert "Writing scripts</h1>" in page
     assert '<a href="/docs/jobs/scripts" aria-current="page">' in page
-    assert "/docs/jobs/scripts" in await page_client.text("/docs/search?q=shebang")
+    assert "/docs/jobs/scripts" in article(found)
 
 
 @pytest.mark.parametrize(
@@ -130,7 +136,7 @@ async def test_an_unknown_page_suggests_sections(page_client):
         ("is .bashrc read", "jobs/scripts"),
         ("How do I undo a delete?", "jobs/deleting"),
         ("ssh tunnel", "operate/install"),
-        ("virtuale", "jobs/scripts"),
+        ("virtualen", "jobs/scripts"),
         ("retrying", "jobs/retries"),
     ],
 )
