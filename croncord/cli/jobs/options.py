@@ -78,10 +78,12 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
     for name in _COMMON:
         _add_option(common, fields.pop(name), new=new)
     for section in (section for it in GROUPS for section in it.sections):
+        others = [it for it in section.fields if it.name in fields]
+        if not others:
+            continue
         group = parser.add_argument_group(section.title.lower())
-        for field in section.fields:
-            if field.name in fields:
-                _add_option(group, field, new=new)
+        for field in others:
+            _add_option(group, field, new=new)
         if section.key == "container" and not new:
             group.add_argument(
                 "--no-container",

@@ -68,9 +68,10 @@ async def read_object(
     if not data and optional:
         return {}
     if not _is_json(request, data):
+        found = f"has the content type {request.content_type!r}" if data else "is empty"
         raise UnsupportedMedia(
-            f"the request body has the content type {request.content_type!r}, not JSON",
-            hint="Send `Content-Type: application/json`."
+            f"the request body {found}, not JSON",
+            hint="Send a JSON object with `Content-Type: application/json`."
             + (" Or send a multipart form, as `curl -F` does." if allows_form else ""),
         )
     fields = await object_in(request, data)

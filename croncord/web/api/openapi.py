@@ -190,13 +190,14 @@ def _forms(operation: AnyOperation) -> Json:
         return {}
     text, file = {"type": "string"}, {"type": "string", "format": "binary"}
     if operation.form == "job":
-        # With `additionalProperties`, TypeScript would accept misspelled fields in a JSON body.
         job = {
             "type": "object",
             "description": "One part per field of the job, with dots in nested names such as "
             f"`retries.count`. Repeat a part for a list. `{JSON_PART}` may hold any fields as JSON.",
             "properties": dict.fromkeys(("name", "schedule", "timezone", JSON_PART), text)
             | {"script": file},
+            # Without this, TypeScript would take any mistyped JSON body for a form.
+            "additionalProperties": text,
         }
         return {MULTIPART: {"schema": job}}
     parts = {

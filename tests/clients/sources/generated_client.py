@@ -48,6 +48,13 @@ def save_jobs():
     apply(name="py", renamed_from="first", script=script, parameters=parameters)
 
 
+def save_one_job():
+    job = models.JobSpec(name="one", script="true")
+    assert call("post_jobs", body=job).version == 1
+    job.script = "false"
+    assert call("put_jobs_job", job="one", body=job).script == "false"
+
+
 def run_with_form():
     form = models.PostJobsJobRunFilesBody(run_json=models.RunBody(fire_dependents=False))
     form["REGION"] = File(BytesIO(b"eu"))
@@ -76,4 +83,5 @@ def read_everything(known):
 
 
 save_jobs()
+save_one_job()
 read_everything({"job": "py", "run": run_with_form().id, "node": "n1", "expr": "@daily", "q": "eu"})

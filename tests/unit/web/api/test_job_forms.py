@@ -140,3 +140,7 @@ async def test_json_labeled_as_a_form_is_accepted_only_with_a_token(api):
     assert (await saved(api, "POST", JOBS, data, headers=CURL_DATA))["script"] == "echo a+b%20&c"
     _, problem = await api.problem("POST", JOBS, data=b"name=a", headers=CURL_DATA)
     assert "curl -F" in problem["hint"]
+
+
+async def test_missing_body_is_reported_as_such(api):
+    assert "is empty" in (await api.problem("POST", JOBS))[1]["detail"]
