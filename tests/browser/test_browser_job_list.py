@@ -1,7 +1,8 @@
-"""The job list with 500 jobs on a phone: the tag bar and bulk edit."""
+"""The job list: its density, the tag bar and the bulk actions."""
 
 import pytest
 
+from tests.support.web.browser_window import expect
 from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
@@ -29,3 +30,39 @@ async def test_one_form_changes_the_timeout_of_40_jobs(browser):
         specs = [job.spec for job in person.backend.replica.state.jobs.values()]
         changed = [(it.tags, it.timeout_seconds) for it in specs if it.timeout_seconds]
         assert changed == [(("billing",), 600)] * 40
+
+
+async def test_fifteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
+    for number in range(12):
+        tags = ["demo", "sales", f"team-{number % 4}"]
+        await backend.job(f"month-end-close-{number}", tags=tags, schedule="*/15 6-18 * * 1-5")
+        await backend.ran(f"month-end-close-{number}")
+    page = desk_window.page
+    await page.set_viewport_size({"width": 1440, "height": 900})
+    await desk_window.go("/jobs")
+    for name in ("Tags", "State"):
+        await expect(page.get_by_role("navigation", name=name)).to_be_visible()
+    rows = page.locator("tbody tr")
+    await expect(rows.nth(14)).to_be_in_viewport(ratio=1)
+    expression = rows.get_by_text("*/15 6-18 * * 1-5").first
+    await expect(expression).to_be_in_viewport(ratio=1)
+
+
+@pytest.mark.parametrize("desk_window", [{}, {"java_script_enabled": False}], indirect=True)
+async def test_bulk_buttons_appear_after_a_selection_and_move_no_row(desk_window):
+    page = desk_window.page
+    delete, box = (
+        page.get_by_role("button", name="Delete…"),
+        page.get_by_label("by hand", exact=True),
+    )
+    box = box.and_(page.get_by_role("checkbox"))
+    for width in (390, 800, 1440):
+        await page.set_viewport_size({"width": width, "height": 900})
+        await desk_window.go("/jobs")
+        await expect(delete).to_be_hidden()
+        before = await box.bounding_box()
+        await box.press("Space")
+        await expect(delete).to_be_in_viewport(ratio=1)
+        assert await box.bounding_box() == before
+    await delete.press("Enter")
+    await expect(page.get_by_role("button", name="Delete 1 job")).to_be_visible()

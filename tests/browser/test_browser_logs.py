@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from tests.support.backend.services import STDERR
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -181,3 +182,12 @@ async def test_the_cause_of_a_failure_is_on_the_first_screen(desk_window, backen
         assert 0 < text["y"] + text["height"] <= box["y"] + box["height"] <= height
     await page.get_by_role("link", name="Show in logs").click()
     assert await page.locator(".log .hit").text_content() == "410no route\n"
+
+
+async def test_log_lines_are_on_the_first_screen_of_a_phone(desk_window, backend):
+    page = desk_window.page
+    await page.set_viewport_size({"width": 390, "height": 844})
+    succeeded = await backend.ran("nightly backup", b"dumped\n")
+    for run in (backend.run_ids["live"], backend.run_ids["failed"], succeeded):
+        await desk_window.go(f"/runs/{run}")
+        await expect(page.locator(".log a").first).to_be_in_viewport(ratio=1)

@@ -4,6 +4,7 @@ and all times are in one time zone.
 
 import pytest
 
+from croncord.web.pages.frame import ZONE
 from tests.support.backend.leaderless_replica import BROKEN, NO_LEADER, STALE
 from tests.support.backend.many_jobs import LONG, crowd
 from tests.support.backend.sample_data import fill, fill_corners
@@ -60,6 +61,9 @@ def section_of(route):
 async def faults_of(person, lines, **options):
     """Play each line and look at the page; returns the lines whose page has faults."""
     found = {}
+    # As after the sign-in page. Without it, the first page would start in UTC and then refresh.
+    zone = {"name": ZONE, "value": "Europe%2FBerlin", "url": person.watched.base}
+    await person.watched.context.add_cookies([zone])
     for line in lines:
         await person.play(line)
         found[line] = await faults_in(person.page, **options)

@@ -21,7 +21,7 @@ from croncord.service.lookup import find_job, seen_jobs
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Part, see_other
-from croncord.web.pages.jobs.detail import JOB_CARDS
+from croncord.web.pages.jobs.detail import JOB_CARDS, JOB_LINKS
 from croncord.web.pages.paging import shown
 from croncord.web.pages.runs.start_form import needs_values, retry_message
 from croncord.web.query import address, job_path, local_path
@@ -207,10 +207,12 @@ def _last_steps(steps: Sequence[WorkflowStep]) -> list[str]:
     return [name for name in reached if name not in followed]
 
 
-async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> Part:
+async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> Part | None:
     caller, state = auth.caller(request), frame.services.replica.state
     job = find_job(state, caller, shown_job.id)
     upstream, downstream = neighbors(state, caller, job)
+    if not (upstream or downstream):
+        return None
     at = workflow_path(job.name, job.id)
     return "workflow_card.html", {
         "job": job,
@@ -220,6 +222,15 @@ async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> 
     }
 
 
+async def job_link(frame: Frame, request: web.Request, job: JobAnswer) -> Part | None:
+    """Offer to start a workflow from a job that is in none."""
+    caller, state = auth.caller(request), frame.services.replica.state
+    is_step = any(neighbors(state, caller, find_job(state, caller, job.id)))
+    if is_step or not caller.may_some_job("edit"):
+        return None
+    return "workflow_link.html", {"at": workflow_path(job.name, job.id)}
+
+
 PAGES = (WorkflowListPage, WorkflowPage)
 LINKS = (("Workflows (DAGs)", "/workflows", "viewer", "pipelines dependencies graph"),)
-SLOTS = {JOB_CARDS: job_card}
+SLOTS = {JOB_CARDS: job_card, JOB_LINKS: job_link}

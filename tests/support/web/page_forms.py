@@ -39,7 +39,7 @@ FORMS = {
     "POST /jobs/{job}/resume": "/jobs/plain | press Resume | see Job plain resumed",
     "POST /jobs/bulk/{action}": "/jobs?q=plain | tick plain | press Pause… | press Pause 1 job | see 1 job was paused",
     "POST /jobs/bulk/edit": "/jobs?q=plain | tick plain | press Edit… | fill Retries: 2 | press Preview changes | press Change 1 job | see 1 job was changed",
-    "POST /jobs/bulk/export": "/jobs | press Export | see No jobs selected",
+    "POST /jobs/bulk/export": "/jobs | force Export | see No jobs selected",
     "POST /jobs/{job}/addresses": "/jobs/plain | press Webhooks and ping URLs | fill Name: gitlab | press Create URL | see Copy the URL now",
     "POST /jobs/{job}/addresses/{address}/withdraw": "/jobs/plain/addresses | press Revoke: gitlab | see URL revoked",
     "POST /jobs/{job}/delete": "/jobs/plain | press Delete | press Delete | see Job plain deleted",

@@ -41,6 +41,7 @@ STATES = {
     "GET /jobs": [
         "/jobs",
         "/jobs | press Kill: by hand",
+        "/jobs | tick crm-sync",
         "/jobs?q=nothing",
         "/jobs?state=failed",
         "/jobs | as eve",
@@ -127,9 +128,9 @@ STATES = {
         "/jobs | tick Select all | press Edit… | fill Add tags: team-a | press Preview changes | see Nothing is saved yet",
         "/jobs?q=crm-sync | tick Select all | press Edit… | fill Retries: 7 | press Preview changes | others save crm-sync | press Change * | see edited after the preview",
     ],
-    "POST /jobs/bulk/export": ["/jobs | press Export | see No jobs selected"],
+    "POST /jobs/bulk/export": ["/jobs | force Export | see No jobs selected"],
     "POST /jobs/bulk/delete": [
-        "/jobs | press Delete…",
+        "/jobs | force Delete…",
         "/jobs | tick Select all | press Delete…",
         "/jobs | tick Select all | press Delete… | fill Type: 1 | press Delete *",
         "/jobs?q=stock | tick stock | press Delete… | see No job was deleted",

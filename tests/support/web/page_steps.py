@@ -72,6 +72,12 @@ class Player:
         await found.filter(visible=True).last.click()
         await self.page.wait_for_load_state()
 
+    async def _force(self, name):
+        """Press a button that the style sheet hides, as a browser without `:has()` can."""
+        button = self.page.get_by_role("button", name=name, exact=True, include_hidden=True)
+        async with self.page.expect_navigation():
+            await button.dispatch_event("click")
+
     async def _open(self, summary):
         title = self.page.get_by_text(summary, exact=True).first
         if not await title.evaluate("(it) => it.closest('details')?.open"):

@@ -10,7 +10,6 @@ from aiohttp import web
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.errors import NotFound
-from croncord.operations.job_definition import JobTarget
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
 from croncord.operations.runs import RunsQuery, RunView
 from croncord.service import Caller
@@ -27,6 +26,7 @@ from croncord.web.pages.jobs.diff import comparison_of
 from croncord.web.pages.jobs.durations import usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
+from croncord.web.pages.jobs.policies import policies
 from croncord.web.pages.jobs.trends import trends
 from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
 from croncord.web.pages.runs.start_form import needs_values
@@ -40,7 +40,7 @@ _SHOWN = 25
 JOB_CARDS = Slot[JobAnswer]()
 """Cards between the job's definition and its versions."""
 JOB_LINKS = Slot[JobAnswer]()
-"""Links above the job's actions."""
+"""Entries of the card "More", for features that need no card of their own."""
 DELETION_NOTE = Slot[str]()
 """In the dialog that deletes the job with this ID."""
 
@@ -107,7 +107,7 @@ class JobPage:
                 await jobs.checks.warnings(caller, JobQuery(job=job.id, stale="allow"))
             ).warnings,
             "versions": (await jobs.versions(caller, JobRef(job=job.id))).items,
-            "target": describe_target(job.target),
+            "policies": policies(job),
             "default_user": self._default_user(find_job(state, caller, job.id).spec),
             "needs_values": needs_values,
             "external_secrets": external_secrets(state, job.secrets),
@@ -184,12 +184,3 @@ async def _back(request: web.Request, job: JobAnswer, note: str) -> web.Response
     post = await form_of(request)
     page = job_path(job.name, job.id)
     return see_other(local_path(str(post.get("next", "")), page), note)
-
-
-def describe_target(target: JobTarget) -> str:
-    """Describe the nodes on which a job may run."""
-    labels = ", ".join(f"{name}={value}" for name, value in target.labels.items())
-    where = ", ".join(target.nodes) or ("any node" if not labels else "nodes")
-    if labels:
-        where += f" labeled {labels}"
-    return f"every matching node ({where})" if target.every_node else where

@@ -1,6 +1,7 @@
 """The job list: search, state filters, history strips, and run and pause buttons."""
 
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import NamedTuple
 
 import msgspec
@@ -31,6 +32,8 @@ from croncord.web.query import (
 
 _SORTS = ("name", "next_run", "last_run")
 _STRIP = 30
+_NAME_COLUMN = 35
+"""The characters of a name and its tags that fit on one line."""
 _TERMS_MAX = 8
 """Each suggestion for a search without results costs a pass over all jobs."""
 
@@ -40,6 +43,7 @@ class Row(NamedTuple):
 
     job: JobAnswer
     at: str
+    tags_shown: int
     strip: Markup
     takes: TypicalDuration | None
     running_now: list[RunSummary]
@@ -125,6 +129,12 @@ def _tags_as_parameters(request: web.Request, search: JobSearch) -> Pairs:
     ]
 
 
+def _tags_that_fit(job: JobAnswer) -> int:
+    """Return how many tags to show, at least one. A tag's padding is as wide as two characters."""
+    ends = accumulate(len(tag) + 2 for tag in job.tags)
+    return max(1, sum(len(job.name) + end <= _NAME_COLUMN for end in ends))
+
+
 def _row(
     job: JobAnswer,
     recent: Sequence[RunSummary],
@@ -134,6 +144,7 @@ def _row(
     return Row(
         job=job,
         at=job_path(job.name, job.id),
+        tags_shown=_tags_that_fit(job),
         strip=charts.strip(strip),
         takes=usual(recent),
         running_now=[row for row in recent if row["state"] == "running"],

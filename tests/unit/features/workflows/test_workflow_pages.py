@@ -167,6 +167,10 @@ async def test_steps_are_added_from_the_graph(backend, page_client):
     assert not re.search("Add a step|Run workflow", await page(page_client, "/workflows/start"))
 
 
+def retry_actions(text):
+    return set(re.findall(r'action="(/runs/\w+/continue)"', text))
+
+
 @ALL_LEVELS
 async def test_a_workflow_is_run_and_retried_from_its_page(backend, page_client):
     await diamond(backend)
@@ -174,7 +178,7 @@ async def test_a_workflow_is_run_and_retried_from_its_page(backend, page_client)
     path = (await page_client.post("/workflows/start/run")).headers["Location"]
     assert "waiting for left, right" in await page(page_client, path)
     await drain(backend, "left")
-    (retry,) = re.findall(r'action="(/runs/\w+/continue)"', await page(page_client, path))
+    (retry,) = retry_actions(await page(page_client, path))
     assert (await page_client.post(retry, next=path)).headers["Location"] == path
     await drain(backend)
     assert "waited 5 s for left" in await page(page_client, path)
@@ -290,9 +294,7 @@ async def test_a_workflow_can_continue_after_its_lost_step_is_closed(backend, pa
     await backend.lose(run.id)
     await page_client.sign_in()
     await page_client.post(f"/runs/{run.id}/resolve", state="succeeded")
-    (retry,) = re.findall(
-        r'action="(/runs/\w+/continue)"', await page(page_client, "/workflows/start")
-    )
+    (retry,) = retry_actions(await page(page_client, "/workflows/start"))
     await page_client.post(retry)
     await drain(backend)
     assert (await workflow(backend)).status.summary == "3 of 3 steps succeeded"
@@ -335,3 +337,17 @@ async def test_start_with_nothing_to_do_does_not_hide_a_failed_step(backend):
         await execute(backend, "start", failing=step)
         await execute(backend, "start", failing="start")
         assert (await workflow(backend)).status.outcome == "failed"
+
+
+async def test_retry_is_beside_the_error_and_the_newest_run_is_last(page_client, backend):
+    await diamond(backend)
+    await page_client.sign_in()
+    for failing in ((), ("left",)):
+        run = await backend.run("start")
+        await drain(backend, *failing)
+    for path in ("/workflows/start", f"/flows/{run.id}"):
+        above_graph = (await page_client.text(path)).partition('id="picture"')[0]
+        assert len(retry_actions(above_graph.partition("Stopped at")[2])) == 1
+    for path in ("/workflows", "/workflows/start"):
+        text = await page_client.text(path)
+        assert re.findall(r'wf-cell t-(\w+)" href="[^"]+\?run=', text) == ["ok", "bad"]

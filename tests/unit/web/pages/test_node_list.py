@@ -1,5 +1,7 @@
 import re
 
+from msgspec.structs import replace
+
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.web.page_client import check_html
 
@@ -85,3 +87,28 @@ async def test_who_is_no_admin_drains_nothing(page_client, backend):
     assert "Drain all" not in await page_client.text("/nodes?q=n2")
     assert (await page_client.post("/nodes/drain", q="n2")).status == 403
     assert draining(backend) == []
+
+
+def row_of(page, name):
+    return re.search(f'<tr id="node-{name}.*?</tr>', page)[0]
+
+
+async def test_a_row_has_the_address_and_no_usage_if_the_node_is_down(page_client, backend):
+    crowd_of_nodes(backend, 3)
+    await page_client.sign_in()
+    page = await page_client.text("/nodes")
+    down, up = row_of(page, "web-000"), row_of(page, "web-001")
+    assert ">web-000.fra.shop.example:8470<" in down
+    for label in ("CPU of", "Memory of", "Disk of", " ms<"):
+        assert label in up
+        assert label not in down
+
+
+async def test_rows_have_a_version_only_if_the_versions_differ(page_client, backend):
+    crowd_of_nodes(backend, 3)
+    await page_client.sign_in()
+    assert "0.2.0" in row_of(await page_client.text("/nodes"), "web-001")
+    nodes = backend.replica.state.nodes
+    for name, node in list(nodes.items()):
+        nodes[name] = replace(node, version="0.2.0")
+    assert (await page_client.text("/nodes")).count("0.2.0") == 1

@@ -57,7 +57,7 @@ async def test_failing_nodes_come_first(count, times):
         finally:
             await backend.close()
     assert list(rows)[:3] == ["n9", "n8", "n1"]
-    assert rows["n9"] == [runs["n9", 12 - age] for age in range(times)]
+    assert rows["n9"] == [runs["n9", 12 - age] for age in reversed(range(times))]
     assert f"1 of {count} nodes failing" in page
     assert f"Showing 20 of {count} nodes" in page
     assert len(page) < 150_000

@@ -1,0 +1,63 @@
+"""The pages of a job and of its runs show a feature only if the job uses it."""
+
+import re
+
+import pytest
+
+from tests.support.backend.services import ADMIN
+
+
+def cards(page):
+    return re.findall(r'<section class="card" aria-labelledby="(\w+)"', page)
+
+
+async def test_a_plain_job_has_no_card_for_an_unused_feature(page_client, backend):
+    await backend.job("backup", schedule="0 3 * * *")
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/backup")
+    assert cards(page)[-4:] == ["script", "runs", "definition", "more"]
+    used, _, more = page.partition('aria-labelledby="more"')
+    for feature in ("Start a workflow", "Backfill", "Webhooks", "Timeout", "Retries", "Misfire"):
+        assert feature in more
+        assert feature not in used
+
+
+async def test_a_job_shows_the_features_that_it_uses(page_client, backend):
+    await backend.job("backup", timeout_seconds=60, overlap="allow")
+    await backend.services.jobs.patch(ADMIN, "backup", {"retries": {"count": 2}})
+    await backend.job("upload", after=["backup"])
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/backup")
+    assert cards(page)[-4:] == ["definition", "workflow", "versions", "more"]
+    used, _, more = page.partition('aria-labelledby="more"')
+    for feature in ("Timeout", "Retries", "Concurrency policy", "workflow"):
+        assert feature in used
+        assert feature not in more
+
+
+@pytest.mark.parametrize(
+    ("fields", "date", "is_shown"),
+    [
+        ({}, "", False),
+        ({}, "2026-01-31", True),
+        ({"script": "load $CRONCORD_BUSINESS_DATE"}, "", True),
+        ({"day_starts_at": "06:00"}, "", True),
+        ({"business_days": {"week": "MON-SAT"}}, "", True),
+        ({"recovery": "same_date"}, "", True),
+        ({"wait_for": [{"file": "/srv/{date}.csv"}]}, "", True),
+    ],
+)
+async def test_the_business_date_is_shown_if_it_matters(
+    page_client, backend, fields, date, is_shown
+):
+    await backend.job("load", **fields)
+    run = await backend.services.jobs.run(ADMIN, "load", business_date=date)
+    await page_client.sign_in()
+    assert ("Business date" in await page_client.text(f"/runs/{run.id}")) == is_shown
+
+
+async def test_the_business_date_is_shown_if_another_job_waits_for_it(page_client, backend):
+    await backend.job("load")
+    await backend.job("report", wait_for=[{"job": "load"}])
+    await page_client.sign_in()
+    assert "Business date" in await page_client.text(f"/runs/{await backend.ran('load')}")
