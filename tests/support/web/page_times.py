@@ -10,7 +10,10 @@ from tests.support.web.page_client import VOID
 
 _USERS_TEXT = {"pre", "code", "textarea"}
 _CLOCK = re.compile(r"(?<![\d:])\d\d:\d\d")
-_WITH_ZONE = re.compile(r"\d\d:\d\d(?::\d\d)?(?:\.\d+)?(?:(Z)| (UTC[-+\d]*|[A-Z]{2,3}T))\b")
+_WITH_ZONE = re.compile(
+    r"\d\d:\d\d(?::\d\d)?(?:\.\d{3})?(?:(?<=\.\d{3})(Z)| (UTC[-+\d]*|[A-Z]{2,3}T))\b"
+)
+"""A timestamp without milliseconds is an example of the input format."""
 
 
 def times_in_other_zones(html):
