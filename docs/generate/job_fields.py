@@ -22,7 +22,7 @@ INTRODUCTION: Final = """
 These fields have the same names in job files and in the HTTP API. A dot stands for a nested field, and `[]` for the
 entries of a list. The options are those of `job create` and `job edit`; in `job edit`, an option for a list replaces
 the whole list. A duration is a number of seconds or text such as `90s` or `1h30m`. A size is a number of bytes or text
-such as `512M`.
+such as `512M`: `K`, `M`, `G`, `T` and `KiB`, `MiB` and so on are powers of 1,024, and `kB`, `MB` and so on powers of 1,000.
 """
 _RETENTION: Final = RetentionLimits()
 _IMPLIED: Final = {

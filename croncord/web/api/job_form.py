@@ -80,6 +80,13 @@ async def _read_parts(request: web.Request) -> dict[str, list[str]]:
 
 
 def _text(name: str, value: str | Upload) -> str:
+    if isinstance(value, str) and name == "script":
+        # curl ends the text of `-F script=a;b` at the semicolon, which would drop commands unnoticed.
+        raise Invalid(
+            [FieldError(name, "must be sent as a file in a form")],
+            hint="Use `-F script=@FILE`, or pipe the script into `curl -F script=@-`. "
+            """For one command, you can also send JSON: -d '{"name": "NAME", "script": "COMMAND"}'""",
+        )
     if isinstance(value, str):
         # Some charsets that a part may declare can produce lone surrogates.
         return decode_text(value.encode(errors="surrogatepass"), name)

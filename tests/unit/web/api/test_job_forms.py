@@ -94,6 +94,13 @@ async def test_invalid_form_saves_nothing(api, texts, script, status, said):
     assert not api.backend.replica.state.jobs
 
 
+async def test_script_as_text_is_rejected_because_curl_may_have_cut_it(api):
+    status, problem = await api.problem("POST", JOBS, data=form("name=a", "script=echo a"))
+    assert status == 422
+    assert "-F script=@FILE" in problem["hint"]
+    assert not api.backend.replica.state.jobs
+
+
 @pytest.mark.parametrize(
     "part",
     [
