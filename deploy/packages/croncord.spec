@@ -12,7 +12,7 @@ Summary:        Distributed, highly available cron scheduler
 License:        Apache-2.0
 AutoReqProv:    no
 Requires:       python%{wanted_python}, shadow-utils
-Suggests:       git-core, openssh-clients
+Suggests:       curl, git-core, openssh-clients
 
 %description
 CronCord runs scheduled jobs on a cluster of Linux hosts, with automatic
