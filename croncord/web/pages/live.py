@@ -22,6 +22,8 @@ from croncord.web.stream import Event, send_events
 
 INDEX_HEADER: Final = "X-Croncord-Index"
 """The Raft log index of the change that made a page refresh."""
+ZONE_HEADER: Final = "X-Croncord-Zone"
+"""The time zone of the page's charts. A refresh omits them, unless the zone has changed."""
 SHARED_SECONDS: Final = 1.0
 """Cache lifetime. Pages also show data without a log index, such as the time and node load."""
 SHARED_MAX: Final = 100
@@ -93,7 +95,10 @@ class SharedPages:
         caller = auth.caller(request)
         anonymous = replace(caller, name="", address="", csrf=self._csrf_placeholder, session=None)
         choices = tuple(vars(self._frame.choices(request)).values())
-        rendering = self._rendering((request.path_qs, anonymous, choices, visit_of(request)))
+        drawn_in = request.headers.get(ZONE_HEADER, "")
+        rendering = self._rendering(
+            (request.path_qs, anonymous, choices, drawn_in, visit_of(request))
+        )
         index, fresh_since = self._index_needed(request), self._clock.monotonic() - SHARED_SECONDS
         body = None
         with contextlib.suppress(CronCordError):  # rendered again below, with the caller's name

@@ -67,7 +67,8 @@ function show(fresh, apply = update) {
 }
 
 async function fetchPage(url, signal, headers) {
-  const response = await fetch(url, { headers: { "X-Croncord-Live": "1", ...headers }, signal });
+  const zone = document.querySelector("[data-drawn-in]")?.dataset.drawnIn ?? "";
+  const response = await fetch(url, { headers: { "X-Croncord-Live": "1", "X-Croncord-Zone": zone, ...headers }, signal });
   lastReply = Date.now();
   if (response.status === 503) notBefore = lastReply + 1000 * response.headers.get("Retry-After");
   if (response.url.startsWith(urlFor("/login"))) {

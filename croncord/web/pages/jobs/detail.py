@@ -28,6 +28,7 @@ from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
 from croncord.web.pages.jobs.policies import policies
 from croncord.web.pages.jobs.trends import trends
+from croncord.web.pages.live import ZONE_HEADER
 from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.runs.waiting import waiting_runs
@@ -115,7 +116,7 @@ class JobPage:
         return await self._frame.page(request, "job.html", context)
 
     async def _trends(self, request: web.Request, job: Job, zone: str) -> dict[str, Any] | None:
-        if is_refresh(request):
+        if is_refresh(request) and request.headers.get(ZONE_HEADER, "") in ("", zone):
             return None
         services = self._frame.services
         return await trends(services.ledger, job, request.query, services.clock.now(), zone)

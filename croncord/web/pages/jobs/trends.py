@@ -147,6 +147,7 @@ def _chart(buckets: Sequence[Bucket], name: str) -> Chart | None:
     bars = [Bar.of(it.succeeded.get(name, ()), it.failed.get(name, ())) for it in buckets]
     if not any(bars):
         return None
+    words: Callable[[float], str]
     if name == DURATION:
         words, plot = duration, bar_chart.plot(bars, _short_duration, [*_TIME_UNITS])
     else:

@@ -120,8 +120,12 @@ async def test_page_draws_metrics_as_text_and_a_live_refresh_reads_none(page_cli
         check_html(page)
         assert "<code>&lt;b&gt;rows</code>" in page
         assert ("failed runs" in page, "<i>" in page) == (True, False)
+    headers = {"X-Croncord-Live": "1", "X-Croncord-Zone": "Asia/Tokyo"}
+    in_new_zone = await page_client.get("/jobs/backup?days=7", headers=headers)
+    assert 'data-drawn-in="UTC"' in await in_new_zone.text()
     monkeypatch.delattr(service, "_newest_first")
-    refresh = await page_client.get("/jobs/backup?days=7", headers={"X-Croncord-Live": "1"})
+    headers["X-Croncord-Zone"] = "UTC"
+    refresh = await page_client.get("/jobs/backup?days=7", headers=headers)
     assert (refresh.status, "Trends" in await refresh.text()) == (200, False)
 
 
