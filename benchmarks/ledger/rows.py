@@ -24,9 +24,9 @@ from functools import partial
 from pathlib import Path
 
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
-from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention

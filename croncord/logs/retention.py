@@ -22,9 +22,9 @@ from croncord.clock import Clock
 from croncord.clock.pacing import paced
 from croncord.domain import model
 from croncord.domain.model import Job
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.keys import first_id
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.output.disk_budget import EARLY

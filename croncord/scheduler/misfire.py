@@ -10,9 +10,9 @@ import msgspec
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, Misfire
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
-from croncord.logs.history.job_retention import RetentionLimits
 
 _RECORDS_MAX: Final = 5000
 """Maximum run records for missed ticks, regardless of retention: writing them delays the job's next

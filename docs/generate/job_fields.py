@@ -11,8 +11,8 @@ from croncord.domain.jobs import validation
 from croncord.domain.jobs.field_groups import GROUPS, Section
 from croncord.domain.jobs.field_table import JobField, Kind
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec, Origin
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.spellings import BYTES_SUFFIX, SECONDS_SUFFIX
-from croncord.logs.history.job_retention import RetentionLimits
 from croncord.text.parsing import size_text
 from docs.generate.cli import command_parser, option_text
 from docs.generate.docstrings import describe

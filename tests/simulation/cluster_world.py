@@ -13,10 +13,10 @@ from datetime import datetime
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import Node
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
-from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.retention import oldest_kept
 from croncord.node.agent.agent import Agent

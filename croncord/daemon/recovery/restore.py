@@ -35,10 +35,10 @@ from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.node_model import Node
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, ScheduleError, StoreError
 from croncord.features.backups.cli import described, print_backup
-from croncord.logs.history.job_retention import RetentionLimits
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names

@@ -16,9 +16,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from croncord.domain.retention import stored_bytes
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
-from croncord.logs.history.keys import day_ids, day_of_id, stored_bytes, unpack_run
+from croncord.logs.history.keys import day_ids, day_of_id, unpack_run
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.output.keys import with_check, without_check
 from croncord.logs.store import Reading, Writing

@@ -14,13 +14,11 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-import msgspec
-
-from croncord.domain import model
+from croncord.domain.retention import RetentionLimits, stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.logs.history.counts import ROWS, job_counts
-from croncord.logs.history.keys import PAIR, index_prefix, stored_bytes, unpack_run
+from croncord.logs.history.keys import PAIR, index_prefix, unpack_run
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.store import Reading
 
@@ -28,30 +26,6 @@ _TIME_CHARACTERS: Final = 9
 """This much of a run ID depends only on the scheduled time."""
 _NEVER_STARTED: Final = (RunState.SKIPPED, RunState.MISSED)
 _STARTED: Final = tuple(state for state in RunState if state not in _NEVER_STARTED)
-
-
-class RetentionLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Retention limits. The defaults apply to a job that sets none."""
-
-    days: int = 90
-    runs_per_job: int = 1000
-    """Applies separately to runs that started and to runs that never started."""
-    failures_per_job: int = 100
-    """Failed runs that are kept even if newer runs fill `runs_per_job`."""
-    bytes_per_job: int = 10 * 1024**3
-    """Bytes of logs and artifacts, before compression."""
-
-    def of(self, override: model.Retention | None) -> "RetentionLimits":
-        """Return these limits with a job's overrides applied."""
-        if override is None:
-            return self
-        failures = override.failures
-        return RetentionLimits(
-            days=override.days or self.days,
-            runs_per_job=override.runs or self.runs_per_job,
-            failures_per_job=self.failures_per_job if failures is None else failures,
-            bytes_per_job=override.bytes or self.bytes_per_job,
-        )
 
 
 def excess_records(

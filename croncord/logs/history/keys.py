@@ -97,13 +97,6 @@ def _decode(decoder: "msgspec.msgpack.Decoder[T]", data: bytes) -> T:
         raise DamagedError(f"a run record is corrupted: {error}") from error
 
 
-def stored_bytes(run: Run) -> int:
-    """Return the size of a run's logs, artifacts and input files across all attempts."""
-    earlier = sum(attempt.log.bytes + attempt.files.bytes for attempt in run.attempts)
-    given = run.given.files.bytes if run.given else 0
-    return run.log.bytes + run.files.bytes + earlier + given
-
-
 def index_prefix(value: str) -> bytes:
     """Return the index key prefix for a field value."""
     encoded = value.encode()

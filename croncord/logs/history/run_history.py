@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from croncord.clock.pacing import checkpoint
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary
 from croncord.errors import FieldError, Invalid
@@ -38,7 +39,7 @@ from croncord.logs.history.counts import (
     stored_parts,
 )
 from croncord.logs.history.day_store import DayStore
-from croncord.logs.history.job_retention import RetentionLimits, excess_records
+from croncord.logs.history.job_retention import excess_records
 from croncord.logs.history.keys import (
     INDEXED,
     PAIR,

@@ -10,10 +10,11 @@ from itertools import groupby
 from typing import Final
 
 from croncord.clock import Clock
+from croncord.domain.retention import stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NotFound
-from croncord.logs.history.keys import day_ids, stored_bytes
+from croncord.logs.history.keys import day_ids
 from croncord.logs.history.peer_sync import PeerSync
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.peers import Peers

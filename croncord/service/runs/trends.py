@@ -8,11 +8,10 @@ from typing import Final, Literal, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
+from croncord.domain.retention import RetentionLimits, stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
-from croncord.logs.history.job_retention import RetentionLimits
-from croncord.logs.history.keys import stored_bytes
 from croncord.protocol.ports import RunFilter, RunHistory
 
 RECORDS_MAX: Final = 30_000

@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 from croncord.domain import model
+from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
-from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.output.disk_budget import Budget

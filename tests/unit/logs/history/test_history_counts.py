@@ -10,13 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain import model
+from croncord.domain.retention import RetentionLimits, stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs.history import run_history as ledger_module
 from croncord.logs.history.counts import COUNTS, ROWS, is_complete
-from croncord.logs.history.job_retention import RetentionLimits
-from croncord.logs.history.keys import day_of_id, stored_bytes
+from croncord.logs.history.keys import day_of_id
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.retention import SOON, Retention
