@@ -116,9 +116,8 @@ _EXITS = MappingProxyType(
 _MESSAGE_TIME = re.compile(
     r"""
     \d{4}-\d\d-\d\d\ \d\d:\d\d (?::\d\d)? (?:\.\d{3})? (?:\ UTC | (?=\ to\ [\d: -]{19}\ UTC))
-    # Only after these words: elsewhere it is a user's value, as in the schedule `@at TIME`.
-    | (?:(?<=\ at\ ) | (?<=^at\ ) | (?<=\bon\ ) | (?<=\bto\ ) | (?<=\bfrom\ ) | (?<=\buntil\ ) | (?<=\())
-      \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z
+    # Not users' values, such as NAME=TIME or the schedule `@at TIME`.
+    | (?<=[ (]) (?<!@at\ ) \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z
     """,
     re.VERBOSE,
 )

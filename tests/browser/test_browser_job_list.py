@@ -46,6 +46,10 @@ async def test_fifteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
     await expect(rows.nth(14)).to_be_in_viewport(ratio=1)
     expression = rows.get_by_text("*/15 6-18 * * 1-5").first
     await expect(expression).to_be_in_viewport(ratio=1)
+    for width in (730, 1010):
+        await page.set_viewport_size({"width": width, "height": 900})
+        name = await page.get_by_role("link", name="month-end-close-0").bounding_box()
+        assert name["height"] < 30, "the other columns leave no room for the name"
 
 
 @pytest.mark.parametrize("desk_window", [{}, {"java_script_enabled": False}], indirect=True)

@@ -53,6 +53,7 @@ def test_times_carry_the_letters_of_their_zone():
     [
         ("until 2026-11-25 01:30 UTC", "until {}"),
         ("at 2026-11-25T01:30:00.000Z", "at {}"),
+        ("expires 2026-11-25T01:30:00.000Z; role worker", "expires {}; role worker"),
         ("the backup (2026-11-25T01:30:00.000Z)", "the backup ({})"),
         ("from 2026-11-25T01:30:00.000Z to 2026-11-25T01:30:00.000Z", "from {0} to {0}"),
         ("from 2026-11-25 01:30:00 to 2026-11-25 01:30:00 UTC", "from {0} to {0}"),

@@ -6,10 +6,7 @@ from aiohttp import web
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.fields import read_fields
-from croncord.domain.model import BusinessDays
-from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import OPEN_STATES
-from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.operations.jobs import JobAnswer
@@ -28,7 +25,6 @@ from croncord.operations.runs import (
 )
 from croncord.protocol.artifacts import Listing
 from croncord.service.runs.context import RunContextService
-from croncord.state.state import ClusterState
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import sentence
@@ -36,6 +32,7 @@ from croncord.web.forms import form_of
 from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.runs.date_use import run_uses_date
 from croncord.web.pages.runs.group_progress import group_progress
 from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
@@ -112,9 +109,7 @@ class RunPage:
             "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
             "job": job,
-            "has_business_date": _has_business_date(
-                state, services.runs.row(state, caller, run.id)
-            ),
+            "has_business_date": run_uses_date(state, services.runs.row(state, caller, run.id)),
             "is_open": is_open,
             "may_release": services.approvals.may_release(caller, run.id),
             "may_approve": services.approvals.may_approve(caller, run.id),
@@ -190,25 +185,6 @@ class RunPage:
             return await self._frame.services.jobs.get(auth.caller(request), run.job_id, stale=True)
         except NotFound:
             return None
-
-
-def _has_business_date(state: ClusterState, run: Run) -> bool:
-    """Whether the date matters. Every run has one, but few jobs use it."""
-    job = state.jobs.get(run.job_id)
-    if run.business_date is None or job is None:
-        return False
-    spec = job.spec
-    is_chosen = run.is_date_given or bool(run.backfill) or run.inherited.is_backfill
-    return (
-        is_chosen
-        or run.business_date != date_for_command(state.level, spec, run.nominal_time)
-        or bool(spec.wait_for)
-        or state.has_waiters(spec.name)
-        or spec.business_days != BusinessDays()
-        or spec.day_starts_at != "00:00"
-        or spec.recovery == "same_date"
-        or "CRONCORD_BUSINESS_DATE" in spec.script
-    )
 
 
 def _failure(run: RunView, shown: int) -> Failure | None:

@@ -15,11 +15,13 @@ from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import find_job
 from croncord.service.runs.input_files import Files
 from croncord.web import auth
 from croncord.web.forms import files_of, form_of
 from croncord.web.pages.auth.resubmit import LACKS, SECRET
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.runs.date_use import job_uses_dates
 from croncord.web.pages.time_range import for_job
 from croncord.web.query import job_path
 
@@ -181,6 +183,7 @@ class StartFormPage:
             earlier = await services.runs.get(auth.caller(request), part or like, stale=True)
             kept = earlier.given
             kept_secrets = earlier.secrets if earlier.job_id == job.id else []
+        state = services.replica.state
         is_submitted = request.method == "POST"
         valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)
@@ -201,6 +204,7 @@ class StartFormPage:
             "when": when,
             "when_zone": when_zone,
             "day": day,
+            "uses_dates": job_uses_dates(state, find_job(state, auth.caller(request), job.id).spec),
             "is_date": not day or _is_local_time(f"{day}T00:00"),
             "part": part,
             "like": like,
