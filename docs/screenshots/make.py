@@ -74,8 +74,6 @@ async def _shoot(browser: Browser, link: str) -> None:
     await page.goto("/")
     await page.get_by_role("link", name="extract-stock:").click()
     await _save(page, "run")
-    await page.get_by_role("link", name="Why?").click()
-    await _save(page, "why")
 
     await page.goto("/jobs/disk-check")
     await _save(page, "node-grid")
