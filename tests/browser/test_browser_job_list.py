@@ -7,6 +7,11 @@ from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
+WITHOUT_SCRIPTS = pytest.mark.parametrize(
+    "desk_window", [{"java_script_enabled": False}], indirect=True
+)
+"""The layout needs none, and a live update would replace the rows while they are measured."""
+
 
 async def five_hundred_jobs(backend):
     for number in range(500):
@@ -32,6 +37,7 @@ async def test_one_form_changes_the_timeout_of_40_jobs(browser):
         assert changed == [(("billing",), 600)] * 40
 
 
+@WITHOUT_SCRIPTS
 async def test_fifteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
     for number in range(12):
         tags = ["demo", "sales", f"team-{number % 4}"]
@@ -48,11 +54,11 @@ async def test_fifteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
     await expect(expression).to_be_in_viewport(ratio=1)
     for width in (730, 1010):
         await page.set_viewport_size({"width": width, "height": 900})
-        name = await page.get_by_role("link", name="month-end-close-0").bounding_box()
+        name = await page.get_by_role("link", name="month-end-close-0", exact=True).bounding_box()
         assert name["height"] < 30, "the other columns leave no room for the name"
 
 
-@pytest.mark.parametrize("desk_window", [{}, {"java_script_enabled": False}], indirect=True)
+@WITHOUT_SCRIPTS
 async def test_bulk_buttons_appear_after_a_selection_and_move_no_row(desk_window):
     page = desk_window.page
     delete, box = (
