@@ -27,6 +27,7 @@ from croncord.operations.runs import (
 OUTAGE_SECONDS = 60
 """How long to keep waiting while no node responds."""
 _KNOWN_STATES = frozenset(RunState)
+_DECISION_SECONDS = (0.01, 0.04, 0.2)
 _FIRST_CHECK_SECONDS = 0.75
 _FIRST_PAUSE_SECONDS = 0.2
 _LONGEST_PAUSE_SECONDS = 2.0
@@ -65,6 +66,15 @@ async def with_wait_begun(client: Transport, run: RunView) -> RunView:
     await asyncio.sleep(_FIRST_CHECK_SECONDS)
     query = RunQuery(run=run.id)
     return (await client.call(GET_RUN, query, retry_unreachable_seconds=OUTAGE_SECONDS)).value
+
+
+async def with_start_decided(client: Transport, run: RunView) -> RunView:
+    """Return a new run after the leader has had time to start or skip it."""
+    for seconds in _DECISION_SECONDS:
+        if run.state == RunState.PENDING:
+            await asyncio.sleep(seconds)
+            run = (await client.call(GET_RUN, RunQuery(run=run.id))).value
+    return run
 
 
 async def wait_for_all_nodes(client: Transport, run_id: str) -> Reply[RunWithOutcome]:

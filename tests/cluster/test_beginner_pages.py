@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from croncord.__main__ import main
+from croncord.client import waiting
 from tests.support.manual import DOCS
 from tests.support.nodes.fleet import Fleet, wait_for
 from tests.support.prerequisites import needs
@@ -72,3 +74,14 @@ def test_api_with_curl(fleet, tmp_path):
     status, output = follow(fleet, [blocks[0], mistake], tmp_path)
     assert status == 22
     assert "404\n" in output
+
+
+def test_a_second_run_is_skipped_and_not_called_started(fleet, capsys, monkeypatch):
+    (node,) = fleet.nodes
+    node.post("/api/v1/jobs", {"name": "slow", "script": "sleep 600"})
+    node.post("/api/v1/jobs/slow/run", {})
+    wait_for(lambda: node.get("/api/v1/runs?state=running")["items"], what="the first run")
+    monkeypatch.setattr(waiting, "_DECISION_SECONDS", [0.01] * 6000)  # however busy the host is
+    token = fleet.token_file.read_text().strip()
+    assert main(["job", "run", "slow", "--url", node.url, "--token", token]) == 0
+    assert re.fullmatch(r"Run \w+ of slow was skipped: .*still active\.\n", capsys.readouterr().out)

@@ -26,11 +26,12 @@ from croncord.client.waiting import (
     outcome_of,
     wait_for_all_nodes,
     wait_until_ended,
+    with_start_decided,
     with_wait_begun,
 )
 from croncord.domain.fields import merge_patch, write_compatible
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.errors import ConfigError
+from croncord.errors import ConfigError, CronCordError
 from croncord.jobfiles.formats import format_of
 from croncord.operations import Json
 from croncord.operations import jobs as ops
@@ -172,7 +173,7 @@ async def run_job(client: Transport, args: argparse.Namespace) -> int:
         if args.json:
             print_json(reply.json)
         else:
-            echo(waits or f"Started run {run.id} of {fmt.cell(run.job)}.")
+            echo(waits or await _start_message(client, run))
         return 0
     if waits:
         note(waits)
@@ -288,6 +289,15 @@ async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
             f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
         )
     return write_compatible(jobs[0])
+
+
+async def _start_message(client: Transport, run: RunView) -> str:
+    """Say that a run has started, unless the leader has skipped it."""
+    with contextlib.suppress(CronCordError):  # the run exists, so the command must not fail
+        run = await with_start_decided(client, run)
+    if run.state != RunState.SKIPPED:
+        return f"Started run {run.id} of {fmt.cell(run.job)}."
+    return f"Run {run.id} of {fmt.cell(run.job)} was skipped: {fmt.cell(run.detail or run.reason)}."
 
 
 def _wait_message(run: RunView) -> str:
