@@ -79,10 +79,14 @@ def cell(value: Any) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):
-        return printable(" ".join(f"{k}={v}" for k, v in value.items()))
+        return printable(" ".join(f"{k}={_nested(v)}" for k, v in value.items()))
     if isinstance(value, list):
         return printable(", ".join(str(v) for v in value))
     return printable(str(value))
+
+
+def _nested(value: Any) -> Any:
+    return cell(value) if value is None or isinstance(value, bool) else value
 
 
 _CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}

@@ -30,6 +30,11 @@ _INTERVAL: Final = re.compile(
     r"(?:^|[ ,])every (?:(\d+) ?)?(seconds?|secs?|minutes?|mins?|hours?|hrs?|[smh])"
     r"(?: at :([0-5]\d))?(?:$|[ ,])"
 )
+_HOURS: Final = re.compile(r"\d ?(?:[ap]m)?-\d|between \d|(?:working|business|office) hours")
+_FOR_HOURS: Final = (
+    "a range of hours needs a cron expression: `*/15 9-16 * * MON-FRI` runs every 15 minutes "
+    "from 09:00 to 16:45 on weekdays"
+)
 _MONTHLY: Final = re.compile(r"(?:every )?(.+) of (?:every )?month|(?:monthly|every month)[ ,](.+)")
 
 
@@ -43,6 +48,8 @@ def to_cron(text: str) -> str:
     words = _simplify(text)
     if words in {"manual", "manually", "never"}:
         return "@manual"
+    if _INTERVAL.search(words) and _HOURS.search(words):
+        raise _refusal(_FOR_HOURS)
     found = _TIMES.search(words) or _INTERVAL.search(words)
     if found is None:
         raise _refusal(
@@ -67,12 +74,14 @@ def to_cron(text: str) -> str:
 
 
 def reject_english(expr: object) -> None:
-    """Raise a ScheduleError that names the cron expression, if `expr` translates to one."""
+    """Raise a ScheduleError that names the cron expression, if `expr` is English."""
     if not isinstance(expr, str):
         return
     try:
         cron = to_cron(expr)
     except ScheduleError:
+        if expr.lower().startswith("every "):  # no mistyped cron expression begins like this
+            raise
         return  # the cron parser reports it
     if cron != expr:
         raise ScheduleError(f"{expr!r} is not a cron expression; write `{cron}`")

@@ -227,7 +227,7 @@ def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:
     if deleted is not None and caller.may_job("edit", deleted.job.spec.tags):
         return (
             f"The job was deleted. To undo that, run `croncord job restore {shlex.quote(ref)}` "
-            "(API: `POST /api/v1/deleted-jobs:restore`)."
+            '(API: `POST /api/v1/deleted-jobs:restore` with {"jobs": ["NAME"]}).'
         )
     names = [job.name for job in seen_jobs(state, caller)]
     part = search_key(ref)

@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import os
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
@@ -9,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from croncord.cli.format import printable
 from croncord.cli.output import note
 from croncord.cli.parser import (
     COMMON_OPTIONS,
@@ -213,6 +215,7 @@ def replace_code(fields: dict[str, Any], job: Mapping[str, Any], command: str | 
             raise Invalid([FieldError("--command", str(error))], hint=hint) from None
     elif command is not None and command.strip():
         fields["script"] = _script_of(command)
+        _warn_of_local_file(command.strip())
     elif command is not None and "script" not in fields:  # probably an unset shell variable
         raise Invalid([FieldError("--command", "is empty")])
     if fields.get("container", {}) is None:
@@ -223,6 +226,15 @@ def replace_code(fields: dict[str, Any], job: Mapping[str, Any], command: str | 
         fields.setdefault("script", "")
     elif "script" in fields and has_command(job):
         set_field(fields, "container.command", [])
+
+
+def _warn_of_local_file(command: str) -> None:
+    """Warn if the command is the relative path of a file here, which was probably meant for upload."""
+    if not command.startswith("/") and os.path.isfile(command):  # noqa: PTH113 - `Path` raises for long text
+        note(
+            "warning: --command does not upload the file in this directory, and jobs start in "
+            f"another one. Use --script {printable(shlex.quote(command))}, or an absolute path."
+        )
 
 
 def _script_of(command: str) -> str:

@@ -6,6 +6,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
+from croncord.cli.jobs.changes import describe_changes
 from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.edit import print_saved
 from croncord.cli.output import Column, echo, print_json, print_table
@@ -93,3 +94,6 @@ async def restore_version(client: Transport, args: argparse.Namespace, version: 
     is_saved = job.value.version != before.value.version
     done = f"Restored version {version} of" if is_saved else "No changes to"
     await print_saved(client, job, done, as_json=args.json)
+    if not args.json:
+        for line in describe_changes(before.json, job.json):
+            echo(f"  {line}")

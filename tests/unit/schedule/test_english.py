@@ -50,7 +50,9 @@ REFUSALS = {
     "daily 8:00 UTC": "nothing else",
     "mon 8:00, tue 9:00": "nothing else",
     "weekdays except friday 8:00": "not a day",
-    "every 5 minutes 9:00-17:00": "not a day",
+    "every 5 minutes 9:00-17:00": "range of hours",
+    "every 15 minutes from 9 to 17 on weekdays": "range of hours",
+    "every hour between 9am and 5pm": "range of hours",
     "32nd of the month 8:00": "from 1 to 31",
 }
 

@@ -172,7 +172,9 @@ class JobEditor:
             warnings = (
                 await self._frame.services.jobs.checks.warnings(caller, JobQuery(job=job.id))
             ).warnings
-            more = f" The job's page shows {count(len(warnings), 'warning')}." if warnings else ""
+            more = ""
+            if warnings:
+                more = f" The job's page shows {count(len(warnings), 'warning')}: {warnings[0]}"
             if needs_values(job):
                 page = f"{job_path(job.name, job.id)}/run"
                 return see_other(page, _saved(job, typed) + more)

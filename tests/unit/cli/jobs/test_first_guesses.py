@@ -103,3 +103,22 @@ def test_logs_of_a_job_are_found_also_after_its_deletion(job, croncord, node):
     job("rm", "backup")
     assert "job backup is deleted" in job("logs", "backup")
     assert "The job was deleted" in job("restore", "backup", "1", status=5)
+
+
+def test_a_local_file_as_the_command_names_the_script_option(job, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "long.sh").write_text("sleep 600\n")
+    assert "Use --script ./long.sh" in job("create", "a", "--command", "./long.sh")
+    assert "--script" not in job("create", "b", "--command", str(tmp_path / "long.sh"))
+
+
+def test_restoring_a_version_lists_every_setting_that_it_rolls_back(job):
+    job("create", "backup", "--command", LINE)
+    job("edit", "backup", "--keep-days", "365")
+    assert "None" not in job("versions", "backup", "2")
+    assert "retention.days: 365 -> none" in job("restore", "backup", "1")
+
+
+def test_an_english_range_of_hours_names_a_cron_expression(job):
+    typed = "every 15 minutes from 9 to 17 on weekdays"
+    assert "*/15 9-16" in job("create", "a", "--command", LINE, "--schedule", typed, status=2)
