@@ -310,6 +310,6 @@ NO_PAGES = {
 PAGES = [
     lines[0]
     for route, lines in STATES.items()
-    if route.startswith("GET") and not re.search("[|{]", lines[0])
+    if route.startswith("GET") and not re.search("[|{]|^/docs", lines[0])
 ]
-"""The address of each page that needs no more than a job named `nightly backup`."""
+"""The address of each page that needs a sign-in, and no more than a job named `nightly backup`."""

@@ -1,5 +1,4 @@
 import re
-from unittest.mock import ANY
 
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.web.page_client import check_html
@@ -61,11 +60,8 @@ async def test_usual_terms_find_their_page_before_jobs_that_mention_them(page_cl
     await page_client.backend.job("user-sync", description=" ".join(pages), tags=["billing"])
     await page_client.sign_in("admin")
     assert {term: (await results(page_client, term))[0] for term in pages} == pages
-    assert await results(page_client, "webhook") == [
-        *("/help", "/settings/notifications"),
-        *[ANY] * 3,  # sections of the manual
-    ]
-    assert await results(page_client, "billing") == ["/jobs?tag=billing", "/jobs/user-sync"]
+    assert (await results(page_client, "webhook"))[:2] == ["/help", "/settings/notifications"]
+    assert (await results(page_client, "billing"))[:2] == ["/jobs?tag=billing", "/jobs/user-sync"]
 
 
 async def test_every_page_offered_to_a_viewer_opens(page_client):

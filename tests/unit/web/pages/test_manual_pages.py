@@ -3,12 +3,14 @@
 import ast
 import html
 import re
+from datetime import UTC, datetime
 
 import pytest
 from yarl import URL
 
 from croncord.domain.runs.lifecycle import Reason
 from croncord.protocol.capability_faults import FAULT_CHECKS
+from croncord.state.notifications.channels import SetPublicUrl
 from croncord.text.manual import check_link, installed_file, reason_link
 from croncord.web.manual.markdown import render
 from croncord.web.manual.search import Index
@@ -103,6 +105,17 @@ async def test_the_manual_needs_no_sign_in_and_no_leader(tmp_path):
     assert "/docs/jobs/scripts" in article(found)
 
 
+async def test_links_stay_below_the_public_path(backend):
+    url = "https://cron.example/tools/cron"
+    await backend.replica.propose(SetPublicUrl(at=datetime.now(UTC), by="node:n1", url=url))
+    async with open_pages(backend) as page_client:
+        path = "/tools/cron/docs/start/web-ui"
+        page = await (await page_client.get(path, headers={"Host": "localhost"})).text()
+    links = {URL(path).join(URL(it)).path for it in links_in(page)}
+    assert "/tools/cron/docs/screenshots/jobs.png" in links
+    assert [it for it in links if not it.startswith("/tools/cron/")] == []
+
+
 @pytest.mark.parametrize(
     ("old", "new"),
     [
@@ -135,6 +148,9 @@ async def test_an_unknown_page_suggests_sections(page_client):
         ("What replaces MAILTO?", "start/coming-from-cron"),
         ("is .bashrc read", "jobs/scripts"),
         ("How do I undo a delete?", "jobs/deleting"),
+        ("read only user", "secure/users"),
+        ("get previous script back", "jobs/editing"),
+        ("forgot admin password", "secure/users"),
         ("ssh tunnel", "operate/install"),
         ("virtualen", "jobs/scripts"),
         ("retrying", "jobs/retries"),

@@ -24,7 +24,7 @@ async def page_client(backend):
 @pytest.mark.parametrize(("own", "named"), [("Europe/Berlin", "UTC"), ("UTC", "Europe/Berlin")])
 async def test_list_names_each_time_zone_that_is_not_the_viewers(page_client, own, named):
     response = await page_client.get("/jobs", cookies={"croncord_zone": own})
-    assert re.findall(r"</code> (\S+) · ", await response.text()) == [named]
+    assert re.findall(r"</code>\s+(\S+) · ", await response.text()) == [named]
 
 
 async def test_export_equals_the_file_that_the_cli_writes(page_client):
