@@ -104,9 +104,9 @@ def _day_labels(buckets: Sequence[Bucket], span: Range, zone: str) -> list[tuple
 
 def _run_labels(buckets: Sequence[Bucket], zone: str) -> list[tuple[float, str]]:
     is_short = buckets[-1].since - buckets[0].since < timedelta(days=_LATEST_LABELS)
-    places = {int((it + 0.5) * len(buckets) / _LATEST_LABELS) for it in range(_LATEST_LABELS)}
+    step = math.ceil(len(buckets) / _LATEST_LABELS)
     labels = []
-    for place in sorted(places):
+    for place in range(step // 2, len(buckets) - step // 2, step):
         at = buckets[place].since.astimezone(zone_info(zone))
         text = f"{_day(at)} {at:%H:%M}" if is_short else _day(at)
         labels.append((round(100 * (place + 0.5) / len(buckets), 1), text))
