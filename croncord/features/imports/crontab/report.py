@@ -120,6 +120,7 @@ def print_next_steps(items: Sequence[ImportedLine]) -> None:
     else:
         echo("Cron still runs the same commands. Remove them from the crontabs, or disable cron")
         echo(f"(`{off}`).")
+    echo("Disabling cron also stops every crontab that you have not imported.")
 
 
 def as_json(item: ImportedLine) -> dict[str, Any]:
