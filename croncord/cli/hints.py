@@ -99,6 +99,8 @@ def noun_hint(words: Sequence[str], nouns: Mapping[str, str], parser_of: ParserO
     for noun in ("job", "run", "cluster"):
         if verb := _verb_by_meaning([noun, *words], parser_of(noun)):
             return _question(f"croncord {noun} {verb}")
+    if verb := _verb_by_meaning(["job", word], parser_of("job")):  # with wrong arguments
+        return f"Run `croncord job {verb} --help` to see how to do that with a job."
     if close := _by_spelling(word, nouns):
         return _question(nouns[close[0]])
     return "Run `croncord --help` to list the commands."
@@ -181,7 +183,9 @@ def _option_hint(
     for name in _similar_options(command, word):
         if is_fixed_by(f"--{name}{equals}{value}"):
             return _question(f"--{name}")
-    return ""
+    names = (name for it in _actions(command) for name in it.option_strings)
+    family = [f"`{it}`" for it in names if it.startswith(f"{option}-")]
+    return f"Similar options: {', '.join(family)}." if len(family) > 1 else ""
 
 
 def _similar_options(command: argparse.ArgumentParser, word: str) -> Iterator[str]:

@@ -38,6 +38,8 @@ def output(capsys, line, status):
         ("job status", "`list`"),
         ("token delete ci", "`revoke`"),
         ("kill hello", "`croncord job kill`"),
+        ("add a '*/5 * * * *' 'echo hi'", "`croncord job create --help`"),
+        ("job edit a --exit-codes nothing=1", "`--exit-codes-nothing`"),
         ("jobs", "`job list`"),
         ("job create a --memory 512M", "`--memory-bytes`"),
         ("job create a --cwd=/srv", "`--working-directory`"),
