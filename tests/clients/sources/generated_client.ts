@@ -38,6 +38,6 @@ expect((await client.GET("/api/v1/jobs/{job}", { params: { path: { job: "ts" } }
 const shortForms = { jobs: [{ name: "short", script: "true", retries: 2, timeout: "5 min" }] };
 expect(dataOf(await client.POST("/api/v1/jobs:apply", { body: shortForms })).applied, true);
 
-expect(dataOf(await client.POST("/api/v1/jobs", { body: { name: "one", script: "true", tags: ["a"] } })).tags, ["a"]);
+expect(dataOf(await client.POST("/api/v1/jobs", { body: { name: "ts-one", script: "true", tags: ["a"] } })).tags, ["a"]);
 // @ts-expect-error The multipart form does not make a JSON body of wrong types valid.
 expect((await client.POST("/api/v1/jobs", { body: { name: "two", script: "true", tags: 1 } })).error?.status, 422);
