@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from tests import ROOT
 from tests.recording.surface_of_release import surface
 from tests.support.released_surface import losses
 from tests.support.releases import releases
@@ -101,3 +102,10 @@ def test_a_public_function_keeps_its_parameters_and_may_gain_optional_ones():
     parameters[0][0] = "expression"
     (loss,) = losses(was, now)
     assert loss.startswith(f"the Python function {NEXT_TIMES} takes other parameters")
+
+
+def test_the_package_s_configuration_file_is_that_of_the_last_release():
+    path = "deploy/packages/croncord.toml"
+    assert (ROOT / path).read_bytes() == (releases()[-1].source / path).read_bytes(), (
+        "After any change, even to a comment, dpkg stops the upgrade to ask which version to keep."
+    )
