@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import pytest
 from yarl import URL
 
+from croncord.domain.jobs.field_groups import GROUPS
 from croncord.domain.runs.lifecycle import Reason
 from croncord.protocol.capability_faults import FAULT_CHECKS
 from croncord.state.notifications.channels import SetPublicUrl
@@ -84,7 +85,10 @@ async def test_every_link_from_the_product_leads_to_its_section(page_client):
     checks = check_names()
     assert {"quorum", "grants", "job users", "versions"} <= checks
     links = {*named, *map(reason_link, Reason), *map(check_link, checks)}
-    assert await broken(page_client, links) == []
+    await page_client.sign_in("operator")
+    in_form = {it for it in links_in(await page_client.text("/jobs/new")) if "/docs/" in it}
+    assert {f"/docs/{it.page}" for group in GROUPS for it in group.sections} <= in_form
+    assert await broken(page_client, links | in_form) == []
     assert installed_file("/docs/secure/tls#replacing-the-ca").is_file()
 
 
