@@ -159,13 +159,12 @@ def _print_report(checks: Sequence[HealthCheck], urls: Sequence[URL]) -> None:
     if not worst:
         echo("All checks passed.")
         return
-    links = dict.fromkeys(check_link(it.check) for it in worst)
+    links = [*dict.fromkeys(check_link(it.check) for it in worst)]
     ports = (it for it in checks if it.check == "port")
-    is_open = {url: port.verdict == "ok" for url, port in zip(urls, ports, strict=True)}
-    node = next(filter(is_open.get, urls), None)
-    if node is None or any(it.check == "answer" for it in worst):
-        echo(f"manual: {installed_file(next(iter(links)))}")
-    else:
+    open_urls = [url for url, port in zip(urls, ports, strict=True) if port.verdict == "ok"]
+    if open_urls and all(it.check != "answer" for it in worst):
         for link in links:
-            echo(f"manual: {str(node).rstrip('/')}{link}")
+            echo(f"manual: {str(open_urls[0]).rstrip('/')}{link}")
+    else:
+        echo(f"manual: {installed_file(links[0])}")
     echo(f"{len(worst)} of {len(checks)} checks need attention.")
