@@ -2,14 +2,15 @@
 
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from markdown_it import MarkdownIt
-from markdown_it.token import Token
 from markupsafe import Markup
 
 from croncord.text.manual import anchor_of
 from croncord.web.manual.sources import Sources
+
+if TYPE_CHECKING:
+    from markdown_it.token import Token
 
 
 class Rendered(NamedTuple):
@@ -20,6 +21,8 @@ class Rendered(NamedTuple):
 
 def render(sources: Sources, name: str) -> Rendered:
     """Render a page. Its links are relative, so that they work below any path prefix."""
+    from markdown_it import MarkdownIt  # noqa: PLC0415 - it would slow down every start of a node
+
     parser = MarkdownIt("commonmark", {"html": False}).enable("table")
     # Boxes that scroll must be reachable by keyboard.
     parser.add_render_rule("table_open", lambda *_: '<div class="table" tabindex="0"><table>')
@@ -34,7 +37,7 @@ def render(sources: Sources, name: str) -> Rendered:
     return Rendered(Markup(html), headings)  # noqa: S704 - the parser escapes all HTML
 
 
-def _add_anchors(tokens: Sequence[Token]) -> tuple[tuple[str, str], ...]:
+def _add_anchors(tokens: Sequence["Token"]) -> tuple[tuple[str, str], ...]:
     """Give an ID to each heading, and to each table row that begins with a name in code font."""
     headings = []
     named: list[tuple[Token, str]] = []
@@ -55,7 +58,7 @@ def _add_anchors(tokens: Sequence[Token]) -> tuple[tuple[str, str], ...]:
     return tuple(headings)
 
 
-def _prepare_cells(tokens: Sequence[Token]) -> None:
+def _prepare_cells(tokens: Sequence["Token"]) -> None:
     """Name each cell's column for narrow screens, and replace inline styles, which the CSP forbids."""
     labels: list[str] = []
     cells = 0
@@ -71,7 +74,7 @@ def _prepare_cells(tokens: Sequence[Token]) -> None:
             token.attrSet("class", "num")
 
 
-def _relink(token: Token, sources: Sources, name: str) -> None:
+def _relink(token: "Token", sources: Sources, name: str) -> None:
     attribute = "src" if token.type == "image" else "href"
     path, mark, anchor = str(token.attrs.get(attribute, "")).partition("#")
     if not path or "://" in path:

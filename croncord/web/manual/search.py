@@ -1,7 +1,6 @@
 """Full-text search in the manual, with an SQLite FTS5 index in memory."""
 
 import re
-import sqlite3
 import weakref
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -41,6 +40,8 @@ class Index:
     """The sections of all pages. Only one thread at a time may use it."""
 
     def __init__(self, sources: Sources) -> None:
+        import sqlite3  # noqa: PLC0415 - a node must start on a Python that was built without it
+
         self._database = sqlite3.connect(":memory:", check_same_thread=False)
         weakref.finalize(self, self._database.close)
         self._database.execute(
