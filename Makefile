@@ -31,7 +31,7 @@ ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
-        pages slow linearizability go soaks test-containers chromium browser-tools client-tools \
+        pages slow linearizability go soaks test-containers ansible-lint chromium browser-tools client-tools \
         wheel wheelhouse deb rpm clean help
 
 help:  ## show this list
@@ -101,6 +101,10 @@ lint: $(VENV)/.tested  ## style only
 
 types: $(VENV)/.tested  ## types only
 	$(BIN)/mypy
+
+# ansible-lint finds Ansible's programs on the PATH.
+ansible-lint: $(VENV)/.ansible-lint  ## check deploy/ansible with ansible-lint's production profile
+	cd deploy/ansible && PATH="$(abspath $(BIN)):$$PATH" ansible-lint --offline
 
 # $(call need,PROGRAMS,PACKAGES): as root, install the packages if a program is missing; else say what to install.
 need = for it in $(1); do \
@@ -185,6 +189,11 @@ $(addprefix $(VENV)/.,installed tested fuzzing packaged measured): \
     pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | version-stamp
 	$(PIP) install -e '.$(EXTRAS)'
 	@touch $@ $(VENV)/.installed $(INCLUDES)
+
+# This does not install the checkout again, so that .ci/run can run it beside the other checks.
+$(VENV)/.ansible-lint: $(LOCK) | $(VENV)/bin/python
+	$(PIP) install ansible-lint
+	@touch $@
 
 clean:  ## remove what was set up and built
 	rm -rf $(VENV) build dist wheelhouse *.egg-info croncord/editable-version.txt
