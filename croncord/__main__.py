@@ -17,6 +17,10 @@ RUNS_NODES = find_spec("fcntl") is not None
 """False on Windows, which has no `fcntl`. Only the client subcommands work there."""
 NODE_NOUNS = {
     "join": Noun("croncord.daemon.setup.join", "add this host to a cluster and start the service"),
+    "service": Noun(
+        "croncord.daemon.setup.service_command",
+        "show or change the user that runs this host's node",
+    ),
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
     "demo": Noun("croncord.daemon.demo", "run a local demo cluster with sample jobs"),
 }

@@ -57,7 +57,7 @@ _SECTIONS = {
     "basic commands": ("job", "run", "failure", "node", "doctor"),
     "getting started": ("demo", "crontab", "import", "completion"),
     "more job commands": ("schedule", "notification", "secret", "workflow", "calendar", "webhook"),
-    "cluster commands": ("cluster", "join", "serve"),
+    "cluster commands": ("cluster", "join", "service", "serve"),
     "access commands": ("user", "token", "setup-link", "audit"),
 }
 """The order of `croncord --help`. Other commands are added to "more job commands"."""

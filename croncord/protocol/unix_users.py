@@ -17,8 +17,8 @@ class UserFault(NamedTuple):
 
 _NOT_ROOT: Final = UserFault(
     "the daemon does not run as root",
-    "Run the daemon as root (`systemctl edit croncord`, add `User=root` under `[Service]`, then "
-    "`systemctl restart croncord`; see /docs/automate/import#running-jobs-as-other-users in the manual), or change the job's user or target.",
+    "Run the daemon as root (`croncord service --run-as root` on that host; see "
+    "/docs/operate/systemd#service-user in the manual), or change the job's user or target.",
 )
 _NOT_PERMITTED: Final = UserFault(
     "the daemon is not permitted to switch users",

@@ -82,7 +82,7 @@ def test_an_every_node_job_fails_on_the_other_node_and_the_remedy_is_named(fleet
     for command in (["job", "why", "each"], ["doctor"], ["job", "edit", "each", "--tag", "a"]):
         printed = " ".join(croncord(*command)[1].split())
         assert NOT_ROOT in printed
-        assert "User=root" in printed
+        assert "--run-as root" in printed
 
 
 def test_a_job_whose_user_exists_nowhere_fails(fleet, croncord):
@@ -113,7 +113,7 @@ def test_an_import_advises_switching_over_only_if_its_jobs_can_run(
         status, printed = croncord(*command, "--node", "w1", *options)
         assert status == 1
         assert NOT_ROOT in printed
-        assert "User=root" in printed
+        assert "--run-as root" in printed
         assert "--now" not in printed
     status, printed = croncord(*command, "--node", "n1", "--paused")
     assert (status, "--now" in printed) == (0, True), printed

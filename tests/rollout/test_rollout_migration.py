@@ -40,7 +40,7 @@ def wait_until_run_by(host, scheduler):
 def test_cron_keeps_running_if_the_first_step_is_skipped(host):
     for step in blocks("automate/import-cron.md", "Importing crontabs")[:2]:
         done = host(step, status=1)
-        assert "User=root" in done.stdout + done.stderr
+        assert "--run-as root" in done.stdout + done.stderr
     host("systemctl is-active cron")
     wait_until_run_by(host, "cron")
 

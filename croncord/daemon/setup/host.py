@@ -3,7 +3,6 @@
 import argparse
 import contextlib
 import os
-import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -21,6 +20,8 @@ from croncord.daemon.auto_tls import certificate_hosts, has_ca
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of, write_private
 from croncord.daemon.renewal import node_tls
+from croncord.daemon.setup import accounts, service_unit, systemd_service, user_change
+from croncord.daemon.setup.file_transfer import FileTransfer, NodeFiles, check_transferable
 from croncord.daemon.setup.ownership import acting_as, owner_of
 from croncord.daemon.setup.stopped_node import SERVICE_CONFIG
 from croncord.daemon.setup.systemd_service import SystemdService
@@ -60,6 +61,12 @@ def add_setup_options(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="do not use systemd; print the command that starts the node instead",
     )
+    add(
+        "--run-as",
+        metavar="USER",
+        help="user that runs the node and its jobs; a missing user is created (default: the current "
+        "service user, at first croncord with a package and otherwise root)",
+    )
     add("--json", action="store_true", help="print the result as JSON")
     add = parser.add_argument_group("TLS").add_argument
     add(
@@ -89,8 +96,33 @@ class HostSetup:
         """The settings in the file."""
         self.data_dir = self._find_data_dir()
         self.node_dir = DataDir(self.data_dir)
-        self.service = None if args.no_service else SystemdService(self.config_file, self.data_dir)
+        self.service = None
+        if not args.no_service:
+            self.service = SystemdService(self.config_file, self.data_dir, run_as=args.run_as)
         self.user = self.service.user if self.service else owner_of(self.data_dir)
+        self._was_running = self.is_running
+        if args.run_as is not None:
+            self._check_run_as(args.run_as)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the service runs or is about to restart."""
+        return self.service is not None and not systemd_service.is_stopped()
+
+    def _files(self) -> NodeFiles:
+        return NodeFiles.of(self.present, self.data_dir, self.config_file)
+
+    def _check_run_as(self, name: str) -> None:
+        if self.service is not None:
+            user_change.check_change(name, self._files())
+        elif os.geteuid() == 0:
+            check_transferable(self.data_dir)
+            accounts.check_account(name, service_unit.program(), self.data_dir)
+        elif name != self.user.pw_name:
+            raise ConfigError(
+                f"only root can set up a node for the user {name}",
+                hint="Run the command as root, or omit --run-as.",
+            )
 
     def _read_config(self) -> dict[str, Any]:
         with _explaining_os_errors():
@@ -144,7 +176,9 @@ class HostSetup:
         """Return the settings that were given as options."""
         names = (*_SETTING_OPTIONS, *CERTIFICATE_FILES)
         changes = {name: value for name in names if (value := getattr(self._args, name))}
-        if "data_dir" in changes or not self.present:
+        # The default data directory depends on the user.
+        needs_path = self._args.run_as and not str(self.present.get("data_dir")).startswith("/")
+        if "data_dir" in changes or not self.present or needs_path:
             changes["data_dir"] = str(self.data_dir)
         if "tls_cert" in changes:
             changes |= {"tls_auto": None, "tls_host": changes.get("tls_host")}
@@ -187,7 +221,7 @@ class HostSetup:
             return
         self.check_can_save()
         if self.service is not None:
-            self.service.stop()
+            systemd_service.stop()
         with _explaining_os_errors():
             for path, content in copies.items():
                 if path.exists():
@@ -215,7 +249,7 @@ class HostSetup:
                 f"{self.config_file.parent} is not writable",
                 hint="Run the command as root, or choose another file with --config.",
             )
-        if self.service is None or self.service.is_stopped:
+        if not self.is_running:
             with self.stopped_node():  # fails if another process holds the lock
                 pass
 
@@ -231,19 +265,19 @@ class HostSetup:
     def stopped_node(self) -> Iterator[None]:
         """Stop the service, lock the data directory, and act as the node's user."""
         if self.service is not None:
-            self.service.stop()
+            systemd_service.stop()
         with _explaining_os_errors():
             self._chown_data_dir()
             with acting_as(self.user), prepare_data_dir(self.data_dir):
                 yield
 
     def _chown_data_dir(self) -> None:
-        """Create the data directory if needed, and chown root's files in it to the node's user."""
+        """Create the data directory if needed. If it is root's or unused, give it to the node's user."""
         self.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if os.geteuid() == owner_of(self.data_dir).pw_uid == 0 and self.user.pw_uid != 0:
-            owner = f"{self.user.pw_uid}:{self.user.pw_gid}"
-            command = ["chown", "-hR", "--from=0", owner, f"{self.data_dir}/"]
-            subprocess.run(command, check=True)  # noqa: S603
+        owner = owner_of(self.data_dir).pw_uid
+        is_available = owner == 0 or not self.node_dir.was_used
+        if os.geteuid() == 0 and self.user.pw_uid not in (0, owner) and is_available:
+            FileTransfer(self._files(), {owner}, self.user).apply()
 
     def local_client(self) -> Transport:
         """Return a client for this host's node, which must be running."""
@@ -252,15 +286,28 @@ class HostSetup:
 
     def start(self) -> str:
         """Start the service and return its status once the node is ready; empty without a service."""
+        run_as = self._args.run_as
         if self.service is None:
+            if run_as is not None:
+                self.user = user_change.change_owner(run_as, self._files())
             return ""
-        if self.service.is_stopped:
+        if not self.is_running:
             self.check_can_save()
-        return self.service.start()
+        self.service.install()
+        systemd_service.enable()
+        if run_as is not None:
+            user_change.change_user(run_as, self._files(), was_started=self._was_running)
+            self.user = systemd_service.existing_user()
+        return systemd_service.start()
 
     def report(self, result: Mapping[str, Any], lines: list[str]) -> None:
         """Print the result: the fields for --json, otherwise the lines."""
-        common = {"user": self.user.pw_name, "config": str(self.config_file)}
+        meaning = accounts.meaning(self.user)
+        common = {
+            "user": self.user.pw_name,
+            "user_meaning": meaning,
+            "config": str(self.config_file),
+        }
         if self._args.json:
             print_json({**result, **common, "started": self.service is not None})
             return
@@ -268,8 +315,12 @@ class HostSetup:
         echo(first)
         if self.service is None:
             echo(f"Start it as {self.user.pw_name}: croncord serve --config {self.config_file}")
+            echo(meaning)
+            echo("To change the user, stop the node and repeat this command with --run-as USER.")
         else:
-            echo(f"croncord.service starts at boot. It runs jobs as the user {self.user.pw_name}.")
+            echo(f"croncord.service starts at boot and runs as the user {self.user.pw_name}.")
+            echo(meaning)
+            echo(accounts.HOW_TO_CHANGE)
         for line in others:
             echo(line)
 

@@ -194,7 +194,7 @@ def _check_nothing_is_lost(host: HostSetup) -> None:
 async def _contents(host: HostSetup) -> str:
     """Return why a single-member cluster counts as used; empty if it is unused."""
     unknown = "and it is not running, so its contents cannot be checked"
-    if host.service is None or host.service.is_stopped:
+    if not host.is_running:
         return unknown
     try:
         async with host.local_client() as client:

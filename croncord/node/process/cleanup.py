@@ -15,13 +15,14 @@ async def end_runs(runs: Path, *, grace_seconds: int) -> int:
 
     Call it after the directory's runner has stopped. Returns once the shims have exited.
     """
-    handles = await asyncio.to_thread(_living, runs)
+    handles = await asyncio.to_thread(running_shims, runs)
     await asyncio.gather(*(_end(handle, grace_seconds) for handle in handles))
     await asyncio.to_thread(remove_home, runs)
     return len(handles)
 
 
-def _living(runs: Path) -> list[ShimHandle]:
+def running_shims(runs: Path) -> list[ShimHandle]:
+    """Blocks."""
     keyed = ((launch_spec.key_of(directory.name), directory) for directory in runs.glob("*"))
     handles = [ShimHandle(key, directory) for key, directory in keyed if key is not None]
     return [handle for handle in handles if handle.process() is not None]

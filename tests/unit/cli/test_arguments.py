@@ -180,7 +180,7 @@ def test_from_windows_every_command_that_asks_a_node_works():
     """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert done.stdout.split() == [
-        *(it for it in NOUNS if it not in ("join", "serve", "demo")),
+        *(it for it in NOUNS if it not in ("join", "service", "serve", "demo")),
         "2",
     ]
     assert "nodes run on Linux" in done.stderr

@@ -160,7 +160,7 @@ def test_joining_drops_the_settings_of_the_previous_cluster(tmp_path, url, has_p
         'tls_cert = "c"\ntls_key = "k"\ntls_ca = "a"\n'
     )
     options = Namespace(
-        config=tmp_path / "croncord.toml", data_dir=tmp_path / "data", no_service=True
+        config=tmp_path / "croncord.toml", data_dir=tmp_path / "data", no_service=True, run_as=None
     )
     host = HostSetup(options)
     token = Invitations(CLUSTER_SECRET).make().token + f".{ca_fingerprint('CA')}" * has_pin

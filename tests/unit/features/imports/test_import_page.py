@@ -233,7 +233,7 @@ async def test_job_whose_user_no_node_can_use_gets_the_remedy_and_no_stop_advice
     form = {"text": text, "timezone": "UTC", "paused": "true", "job": item.job, "then": "make"}
     page = await (await page_client.post("/jobs/import", form)).text()
     assert "1 job cannot run</h1>" in page
-    assert page.count("User=root") == 1
+    assert page.count("--run-as root") == 1
     assert not re.search("stop the old scheduler|--now", page)
 
 

@@ -1,0 +1,76 @@
+"""Messages about what a change of the service user has done to jobs."""
+
+import asyncio
+import pwd
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from croncord.client.connection import find_connection
+from croncord.client.http import Transport
+from croncord.config.data_files import JOB_HOME
+from croncord.daemon.data_dir import DataDir
+from croncord.daemon.setup.file_transfer import NodeFiles, job_home_owner
+from croncord.errors import CronCordError
+from croncord.operations.jobs import LIST_JOBS, JobsQuery
+
+_NAMES_SHOWN: Final = 10
+
+
+def about_files(
+    files: NodeFiles, previous: pwd.struct_passwd, user: pwd.struct_passwd, skipped: list[Path]
+) -> Iterator[str]:
+    if skipped:
+        yield (
+            f"warning: files with hard links elsewhere kept their owner: {len(skipped)}, "
+            f"such as {str(skipped[0])!r}"
+        )
+    if files.has_containers and user.pw_uid != previous.pw_uid:
+        yield (
+            f"warning: container jobs need a runtime that {user.pw_name} can use. "
+            "See /docs/operate/container-runtime in the manual."
+        )
+    data_dir = files.data_dir
+    before, after = _job_home(previous, data_dir), _job_home(user, data_dir)
+    if before == after or not (data_dir / "runs").exists():
+        return
+    owner = job_home_owner(data_dir) if before == data_dir / JOB_HOME else None
+    yield (
+        f"Jobs that name no user now start in {after}. Their earlier files, and the SSH keys and "
+        f"other settings of {previous.pw_name}, are still in {before}"
+        + (f" and belong to {owner.pw_name}." if owner else ".")
+    )
+
+
+def _job_home(user: pwd.struct_passwd, data_dir: Path) -> Path:
+    home = Path(user.pw_dir)
+    return data_dir / JOB_HOME if home.resolve() == data_dir.resolve() else home
+
+
+def about_jobs(data_dir: Path, user: pwd.struct_passwd) -> Iterator[str]:
+    """Ask a ready member for the jobs that it can no longer run. A worker has no API."""
+    if user.pw_uid == 0 or DataDir(data_dir).is_worker_dir:
+        return
+    try:
+        names = asyncio.run(_jobs_of_others(data_dir, user.pw_name))
+    except CronCordError as error:
+        yield f"warning: cannot check which jobs name another user: {error.message}"
+        return
+    if names:
+        more = f" and {len(names) - _NAMES_SHOWN} more" if len(names) > _NAMES_SHOWN else ""
+        yield (
+            "warning: these jobs name another user and can no longer run on this node: "
+            f"{', '.join(names[:_NAMES_SHOWN])}{more}"
+        )
+
+
+async def _jobs_of_others(data_dir: Path, user: str) -> list[str]:
+    node, cursor = DataDir(data_dir).place().identity.name, ""
+    names: list[str] = []
+    connection = find_connection(None, None, {"CRONCORD_DATA_DIR": str(data_dir)})
+    async with Transport(connection) as client:
+        while True:
+            page = (await client.call(LIST_JOBS, JobsQuery(node=(node,), cursor=cursor))).value
+            names += [job.name for job in page.items if job.user not in ("", user)]
+            if not (cursor := page.next_cursor or ""):
+                return names
