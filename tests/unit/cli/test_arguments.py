@@ -75,6 +75,7 @@ def test_wrong_arguments_end_with_status_2_and_say_why(arguments, said, capsys):
 
 ASKS_NO_NODE = (
     ["join"],
+    ["service"],
     ["completion"],
     ["cluster", "init"],
     ["schedule", "preview"],
