@@ -11,7 +11,7 @@ HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "in
 MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls")
 """Files and directories that only a member has."""
 SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
-OTHER_FILES: Final = (
+_OTHER_FILES: Final = (
     "runs",
     "agent.journal",
     "agent.new",
@@ -21,12 +21,17 @@ OTHER_FILES: Final = (
     "node.json",
     RESTORING,
 )
+REPLACED_FILES: Final = (
+    *(name for name in (*MEMBER_FILES, *_OTHER_FILES) if name not in SIGNS_OF_USE),
+    *SIGNS_OF_USE,
+)
+"""In this order the directory still counts as used if moving them aside is interrupted."""
 _HOST_FILES: Final = ("lock", "last-failure.json", "lost+found", JOB_HOME, JOB_HOME_RECORD)
 """These stay when the node's data is replaced."""
 
 _ALL: Final = frozenset(
     spelling
-    for name in (*MEMBER_FILES, *SIGNS_OF_USE, *OTHER_FILES, *_HOST_FILES)
+    for name in (*REPLACED_FILES, *_HOST_FILES)
     for spelling in (name, f"{name}.new", f".{name}.new")
 )
 

@@ -49,11 +49,8 @@ def load_settings(
 
     `place_of` reads the node identity stored in a data directory, which supplies defaults.
     """
-    given = read_config_file(config_file, Settings.__struct_fields__) if config_file else {}
-    given |= _from_environment(environment)
-    given |= {key: value for key, value in flags.items() if value is not None}
-    given = {key: v.strip() if isinstance(v, str) else v for key, v in given.items()}
-    data_dir = _absolute_path(Path(str(given.get("data_dir", default_data_dir(environment)))))
+    given = _given(flags, environment, config_file)
+    data_dir = _data_dir(given, environment)
     known = place_of(data_dir)
     _check_owner(given.get("name"), known.identity.name, data_dir)
     merged = {"name": known.identity.name or socket.gethostname(), "data_dir": str(data_dir)}
@@ -64,6 +61,26 @@ def load_settings(
         raise ConfigError(f"settings: {_setting_error(merged) or error}") from None
     check(settings)
     return settings
+
+
+def configured_data_dir(
+    flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None
+) -> Path:
+    """Return the data directory of `load_settings` without reading it. Raises ConfigError."""
+    return _data_dir(_given(flags, environment, config_file), environment)
+
+
+def _given(
+    flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None
+) -> dict[str, Any]:
+    given = read_config_file(config_file, Settings.__struct_fields__) if config_file else {}
+    given |= _from_environment(environment)
+    given |= {key: value for key, value in flags.items() if value is not None}
+    return {key: v.strip() if isinstance(v, str) else v for key, v in given.items()}
+
+
+def _data_dir(given: Mapping[str, Any], environment: Mapping[str, str]) -> Path:
+    return _absolute_path(Path(str(given.get("data_dir", default_data_dir(environment)))))
 
 
 def _check_owner(given: str | None, owner: str, data_dir: Path) -> None:

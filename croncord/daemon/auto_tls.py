@@ -54,6 +54,11 @@ def has_ca(node_dir: DataDir) -> bool:
     return (node_dir.tls_dir / _CA_FILE).exists()
 
 
+def encrypted_ca(node_dir: DataDir) -> bytes:
+    """Return what `store_ca` stored; empty if there is no CA."""
+    return (node_dir.tls_dir / _CA_FILE).read_bytes() if has_ca(node_dir) else b""
+
+
 def load_ca(settings: Settings, node_dir: DataDir, vault: SecretVault) -> Authority | None:
     """Return the cluster's CA, or None if this node may create one. Raises ConfigError."""
     directory = node_dir.tls_dir

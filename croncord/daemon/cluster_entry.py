@@ -74,7 +74,7 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
         # Not an error: a node that was recovered as a single node may keep its command line.
         log.warning(
             "ignoring --join: this node already has its own cluster in the data directory %s. To discard that "
-            "cluster and join another one, stop the node, move the data directory away and start the node again",
+            "cluster and join another one, run `croncord join URL --token TOKEN --replace-data`",
             settings.data_dir,
         )
     if secret is None and others:
@@ -111,8 +111,8 @@ async def _check_token_is_usable(settings: Settings, node_dir: DataDir) -> None:
         raise ConfigError(
             f"this node cannot join {settings.join[0]}: it has already run as a cluster of its own "
             f"with the data in {settings.data_dir}",
-            hint="To join, run `croncord join URL --token TOKEN`, or move that directory away and start "
-            "the node again. To keep its own cluster, remove the join settings.",
+            hint="To join, run `croncord join URL --token TOKEN --replace-data`. To keep its own cluster, "
+            "remove the join settings.",
         )
 
 
@@ -135,7 +135,7 @@ async def _check_same_cluster(
                     f"--join points to {url}, a node of {cluster}, but {settings.data_dir} belongs to cluster "
                     f"{record.cluster_id or '(created on this node)'}",
                     hint="To stay in the current cluster, omit --join. To discard this node's data and join the "
-                    f"other cluster, move {settings.data_dir} away and start the node again.",
+                    "other cluster, run `croncord join URL --token TOKEN --replace-data`.",
                 )
     finally:
         await peers.stop()

@@ -26,7 +26,7 @@ import msgspec
 from croncord.config.data_files import (
     HISTORY_FILES,
     MEMBER_FILES,
-    OTHER_FILES,
+    REPLACED_FILES,
     REPLACED_PREFIX,
     RESTORING,
     SIGNS_OF_USE,
@@ -120,8 +120,8 @@ class DataDir:
         raise NodeRemoved(
             f"{note.name} was removed from its cluster (recorded on {iso_utc(note.at)}) and cannot rejoin with this "
             "data directory",
-            hint=f"To join as a new node, move {self._data_dir} away, run `croncord cluster join-token` on a member, "
-            "and start this node with --join.",
+            hint="To join as a new node, run `croncord cluster join-token` on a member, and the `croncord join` "
+            "command that it prints on this host.",
         )
 
     def secret(self) -> bytes | None:
@@ -135,7 +135,7 @@ class DataDir:
         """Return the stored cluster secret, generating it on first use."""
         known = self.secret()
         if known is None:
-            known = secrets.token_urlsafe(32).encode()
+            known = new_cluster_secret()
             self.store_cluster_secret(known)
         return known
 
@@ -152,7 +152,7 @@ class DataDir:
         except (OSError, msgspec.MsgspecError) as error:
             raise ConfigError(
                 f"{self._key_file}: {error}",
-                hint=f"If the file is damaged, move {self._data_dir} away and join with a new join token.",
+                hint="If the file is damaged, run `croncord join --replace-data` with a new join token.",
             ) from None
 
     def store_worker_key(self, key: OwnKey | None) -> None:
@@ -279,9 +279,7 @@ class DataDir:
 
     def move_aside(self, at: datetime) -> Path:
         """Move the node's files into a new subdirectory and return its path. Other files stay."""
-        # In this order the directory still counts as used if the move is interrupted.
-        others = [name for name in (*MEMBER_FILES, *OTHER_FILES) if name not in SIGNS_OF_USE]
-        return self._move((*others, *SIGNS_OF_USE), at)
+        return self._move(REPLACED_FILES, at)
 
     def replace_history(self, at: datetime) -> Path:
         """Move the data of the node's own cluster aside. Its name and credentials stay."""
@@ -289,8 +287,12 @@ class DataDir:
         self.store_cluster_record(msgspec.structs.replace(self.record(), replaces_history=False))
         return target
 
+    def replaced_dir(self, at: datetime) -> Path:
+        """Return the subdirectory for the data that is replaced at that time."""
+        return self._data_dir / f"{REPLACED_PREFIX}{at:%Y%m%dT%H%M%S.%fZ}"
+
     def _move(self, names: Iterable[str], at: datetime) -> Path:
-        target = self._data_dir / f"{REPLACED_PREFIX}{at:%Y%m%dT%H%M%S.%fZ}"
+        target = self.replaced_dir(at)
         target.mkdir(mode=0o700)
         for name in names:
             with contextlib.suppress(FileNotFoundError):
@@ -310,6 +312,10 @@ class DataDir:
                 path.unlink()
         with contextlib.suppress(FileNotFoundError):
             shutil.rmtree(self.tls_dir)
+
+
+def new_cluster_secret() -> bytes:
+    return secrets.token_urlsafe(32).encode()
 
 
 def cluster_secret(settings: Settings, node_dir: DataDir) -> bytes | None:
@@ -348,7 +354,12 @@ def write_private(
         file.flush()
         os.fsync(file.fileno())
     temporary.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    sync_directory(path.parent)
+
+
+def sync_directory(path: Path) -> None:
+    """Make the changes to a directory's entries durable."""
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(directory)
     finally:

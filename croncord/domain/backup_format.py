@@ -144,6 +144,8 @@ class BackupReader:
         self._kind = 0
         self.frames = 0
         self.items: dict[str, int] = {}
+        self.restored_bytes = 0
+        """Estimate of the disk space that the frames need. Only logs stay compressed there."""
         self.header: Header | None = None
         self.end: End | None = None
 
@@ -196,6 +198,7 @@ class BackupReader:
         if frame.kind == "header":
             self._read_header(frame.body)
         self.items[frame.kind] = self.items.get(frame.kind, 0) + items
+        self.restored_bytes += length if frame.kind == "output" else len(frame.body)
         return frame
 
     def _take(self, size: int) -> None:

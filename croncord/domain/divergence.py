@@ -9,8 +9,8 @@ CHECK = "consistency"
 
 def recovery_advice(name: str) -> str:
     return (
-        f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, move its "
-        "data directory away, and join it to the cluster again. If the other voters are permanently too few for a quorum, "
+        f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, and run "
+        "`croncord join --replace-data` there with a new join token. If the other voters are permanently too few for a quorum, "
         "first run `croncord cluster recover` on one of them. See "
         "/docs/operate/recovery#recovering-a-diverged-node in the manual. Do this before you restart or upgrade another node, and before other advice."
     )

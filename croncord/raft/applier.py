@@ -226,8 +226,8 @@ class Applier:
             raise Unappliable(
                 f"This node's replicated state differs from the leader's at Raft entry {index}",
                 hint="This is a bug in CronCord or a memory fault. If every follower has stopped with this error, "
-                "the leader's state is wrong. Otherwise, move this node's data directory away and keep it for a "
-                "bug report. Then start the node again to copy the leader's state.",
+                "the leader's state is wrong. Otherwise, run `croncord join --replace-data` with a new join token "
+                "to copy the leader's state. Keep the data that it moves aside for a bug report.",
             )
 
     async def reach(self, index: int) -> None:

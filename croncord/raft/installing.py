@@ -27,7 +27,7 @@ def install(
     if (directory / "journal").exists() or (directory / "snapshot").exists():
         raise Conflict(
             f"{data_dir} already contains the data of a node",
-            hint="A restore needs an empty data directory. Move the existing data directory away first.",
+            hint="To replace this node's data, add --replace-data.",
         )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     meta = SnapshotMeta(index=index, term=term, previous_term=term, members={name: address})

@@ -50,14 +50,16 @@ def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
     old_run = old[1].json("run list")[0]["id"]
     files = {name: old[1].get(name) for name in ("croncord.backup", "cluster.secret")}
     ca = old[1].get("/var/lib/croncord/cluster-ca.pem")
-    for shell in (*old, worker):
-        shell("systemctl stop croncord")
 
-    install, _move_away, restore, init = blocks("operate/backup.md", "Restore the first member")
+    install, check, restore = blocks("operate/backup.md", "Restore on a new host")
     first = new[0]
     first.install(install)
     for name, content in files.items():
         first.put(name, content)
+    first(check)
+    for shell in (*old, worker):
+        shell("systemctl stop croncord")
+    restore, init = restore.splitlines()
     printed = first(restore).stderr
     first.twice(init)
     *members, of_worker = re.findall(r"^  (croncord cluster join-token .*)$", printed, re.MULTILINE)

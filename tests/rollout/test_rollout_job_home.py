@@ -78,11 +78,9 @@ def test_removing_and_installing_again_keeps_them(host):
     check_files(host)
 
 
-def test_the_manual_brings_them_back_after_a_restore(host):
+def test_a_restore_leaves_them_in_place(host):
     host(blocks("operate/backup.md", "Create a backup")[0])
-    host(blocks("operate/backup.md", "Back up the cluster secret separately")[0])
-    _install, move_away, restore, init = blocks("operate/backup.md", "Restore the first member")
-    for step in (move_away, restore, *blocks("operate/install.md", "Home directory of jobs"), init):
+    for step in blocks("operate/backup.md", "Restore on an existing member"):
         host(step)
     check_files(host)
 

@@ -7,65 +7,86 @@ run from the backup is started; see `Restoring`.
 import argparse
 import asyncio
 import json
-import os
 import secrets
 import shlex
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime
-from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
-
-import msgspec
+from typing import Any, BinaryIO
 
 from croncord.cli.format import plural, printable
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
 from croncord.clock import SystemClock, to_milliseconds
-from croncord.config.data_files import RESTORING
-from croncord.config.loading import load_settings
-from croncord.config.settings import Settings, read_secret
+from croncord.config.data_files import REPLACED_PREFIX
+from croncord.config.settings import Settings
 from croncord.daemon.auto_tls import store_ca
-from croncord.daemon.data_dir import DataDir
-from croncord.daemon.recovery.unpack import Unpacking, check_backup, clean, open_backup, used_parts
-from croncord.daemon.setup.ownership import checked_place_of, service_user
-from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
+from croncord.daemon.data_dir import DataDir, write_private
+from croncord.daemon.disk_space import explaining_file_errors
+from croncord.daemon.recovery.replacement import is_interrupted, roll_back, transaction
+from croncord.daemon.recovery.restore_plan import (
+    SETTING_OPTIONS,
+    Backup,
+    Inputs,
+    Plan,
+    find_data_dir,
+    plan_restore,
+    read_inputs,
+    secrets_in_backup,
+    unreadable_secrets,
+)
+from croncord.daemon.recovery.unpack import Unpacking, check_backup, open_backup
+from croncord.daemon.setup.ownership import service_user
+from croncord.daemon.setup.stopped_node import CONFIG_HELP, editing, inspecting
 from croncord.domain.audit.entry import AuditEntry
-from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
+from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.node_model import Node
 from croncord.domain.retention import RetentionLimits
-from croncord.domain.workers import WORKER_KEY_SEAL
-from croncord.errors import ConfigError, Conflict, ScheduleError, StoreError
+from croncord.errors import CronCordError, ScheduleError
 from croncord.features.backups.cli import described, print_backup
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names
 from croncord.state.restoring import BY, RestoreParameters, Restoring
-from croncord.state.secrets import SealedValue, put_sealed, sealed_values
+from croncord.state.secrets import put_sealed
 from croncord.state.state import ClusterState
 
 _EXAMPLE = """examples:
   croncord cluster restore croncord.backup --dry-run
-      verify the backup and show its contents without changing anything
+      verify the backup file and show its contents without changing anything
+  croncord cluster restore croncord.backup --replace-data --dry-run
+      check that this restore can succeed, while the node is still running
+  croncord cluster restore croncord.backup --replace-data
+      restore on a stopped member, which keeps its name, addresses and cluster secret
   croncord cluster restore croncord.backup --old-secret-file cluster.secret
-      restore on only ONE stopped node with an empty data directory; the command prints how to start
-      that node and how to add the others
+      restore on a new host
 
-If you run the command as root, it creates all files as the user that runs the node.
+Restore on only ONE node. The command prints how to start that node and how to add the others.
+If you run it as root, it creates all files as the user that runs the node.
 
 Runs that were scheduled between the backup and the restore are recorded as skipped and do not
 start. Runs that were active at the time of the backup are marked as lost or skipped. All users
 must sign in again. API tokens stay valid.
 
 Never run the old cluster and the restored cluster at the same time: both would run the same jobs."""
+_RESTORE_OPTIONS = (
+    *SETTING_OPTIONS,
+    "config",
+    "replace_data",
+    "old_secret_file",
+    "new_secret",
+    "without_secrets",
+    "catch_up",
+    "paused",
+)
 
 
 def add_restore(verbs: Verbs[Any]) -> None:
     verb = verbs.add_parser(
         "restore",
-        help="restore a backup into a new cluster (run on a stopped node with an empty data directory)",
+        help="restore a backup into a new cluster (run on one stopped node)",
         description="Create the first node of a new cluster from a backup.",
         epilog=_EXAMPLE,
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -76,11 +97,21 @@ def add_restore(verbs: Verbs[Any]) -> None:
     add(
         "--dry-run",
         action="store_true",
-        help="verify the backup and show its contents without restoring",
+        help="check the restore with the other options and change nothing; without other options, "
+        "verify only the file",
+    )
+    add(
+        "--replace-data",
+        action="store_true",
+        help="move the existing data of this node to DATA_DIR/replaced-TIME, and put it back if the "
+        "restore fails",
     )
     add("--config", type=Path, metavar="FILE", help=CONFIG_HELP)
     add("--data-dir", metavar="DIR", help="data directory, same as in `croncord serve`")
-    add("--name", help="name of this node, same as in `croncord serve` (default: the host name)")
+    add(
+        "--name",
+        help="name of this node, same as in `croncord serve` (default: its last name, or the host name)",
+    )
     add("--http", metavar="HOST:PORT", help="HTTP listen address, same as in `croncord serve`")
     add("--raft", metavar="HOST:PORT", help="Raft listen address, same as in `croncord serve`")
     add(
@@ -104,7 +135,7 @@ def add_restore(verbs: Verbs[Any]) -> None:
     add(
         "--new-secret",
         action="store_true",
-        help="with --old-secret-file, generate a new cluster secret instead of copying the old one",
+        help="generate a new cluster secret instead of keeping the old one",
     )
     add(
         "--without-secrets",
@@ -127,148 +158,87 @@ def add_restore(verbs: Verbs[Any]) -> None:
 
 
 def restore(args: argparse.Namespace) -> int:
-    """Verify the whole backup, then create the node. Raises ConfigError, Conflict, StoreError."""
+    """Check everything, then create the node. Raises ConfigError, Conflict, StoreError."""
+    if not args.dry_run and is_interrupted(data_dir := find_data_dir(args)):
+        with explaining_file_errors(data_dir), editing(data_dir):
+            roll_back(data_dir)
     with Progress("backup") as progress:
         state, reader = check_backup(args.file, progress.tell)
-    header = reader.header
-    assert header is not None, "a file with an end has a header"
-    if args.dry_run:
-        _print_dry_run(args, header, reader)
+    assert reader.header is not None, "a file with an end has a header"
+    backup = Backup(reader.header, state, reader.restored_bytes)
+    if args.dry_run and not any(getattr(args, name) for name in _RESTORE_OPTIONS):
+        _print_file_check(args, backup, reader)
         return 0
-    settings = _settings(args)
-    given = _GivenSecrets(
-        own=read_secret(settings.secret_file) if settings.secret_file else None,
-        old=read_secret(args.old_secret_file, "--old-secret-file")
-        if args.old_secret_file
-        else None,
-    )
-    old_nodes = dict(state.nodes)
-    _load_schedules(state)
-    with open_backup(args.file) as file, editing(settings.data_dir):
-        if (settings.data_dir / RESTORING).exists():
-            clean(settings.data_dir)
-        _check_empty(settings.data_dir)
-        sealed = _with_readable_secrets(args, settings, state, given)
-        node_dir = DataDir(settings.data_dir)
-        keeps_old_secret = given.old is not None and given.old == (given.own or node_dir.secret())
-        (settings.data_dir / RESTORING).touch(mode=0o600)
-        try:
-            done = asyncio.run(_make(args, file, settings, state, header))
-        except BaseException:
-            clean(settings.data_dir)
-            raise
-        keeps_ca = _restore_ca(header, node_dir, given.own or node_dir.make_secret())
-        (settings.data_dir / RESTORING).unlink()
-    absent = (node for name, node in old_nodes.items() if name not in state.nodes)
-    done["join_token_commands"] = join_token_commands(absent)
-    if args.json:
-        print_json(
-            {**described(header, reader), **done, "secrets_readable": sealed, "keeps_ca": keeps_ca}
-        )
+    inputs = read_inputs(args)
+    data_dir = inputs.settings.data_dir
+    with explaining_file_errors(data_dir), inspecting(data_dir):
+        plan = plan_restore(args, inputs, backup)
+    if args.dry_run:
+        _print_dry_run(args, inputs.settings, backup.header, reader, plan)
     else:
-        _print_result(settings, header, reader, done)
-        where = settings.secret_file or node_dir.secret_file
-        note(
-            f"The cluster keeps its old secret, in {where}."
-            if keeps_old_secret
-            else f"The cluster secret is in {where}. Store a copy separately from your backups."
-        )
-        if header.encrypted_ca:
-            note(
-                "The cluster keeps its CA, so clients can keep their CA certificate."
-                if keeps_ca
-                else "With its new secret the cluster gets a new CA. Give clients the new CA certificate."
-            )
-        _print_first_start(args, settings, old_nodes.get(settings.name))
-        _print_other_nodes(settings, done)
+        _restore(args, inputs, backup, reader)
     return 0
 
 
-class _GivenSecrets(NamedTuple):
-    """Cluster secrets from the user's files, which may be readable only by root."""
-
-    own: bytes | None
-    old: bytes | None
-
-
-def _settings(args: argparse.Namespace) -> Settings:
-    names = ("data_dir", "name", "http", "raft", "peer", "secret_file")
-    flags = {name: getattr(args, name) for name in names}
-    load = partial(
-        load_settings,
-        environment=os.environ,
-        config_file=config_file(args.config, args.data_dir, os.environ),
-        place_of=checked_place_of,
+def _restore(
+    args: argparse.Namespace, inputs: Inputs, backup: Backup, reader: BackupReader
+) -> None:
+    settings, state, header = inputs.settings, backup.state, backup.header
+    data_dir, old_nodes = settings.data_dir, dict(state.nodes)
+    replaced = DataDir(data_dir).replaced_dir(SystemClock().now()) if args.replace_data else None
+    _load_schedules(state)
+    with open_backup(args.file) as file, explaining_file_errors(data_dir), editing(data_dir):
+        plan = plan_restore(args, inputs, backup)  # again, now that no node can change the files
+        for value in plan.reencrypted:
+            put_sealed(state, value)
+        with transaction(data_dir, replaced):
+            done = asyncio.run(_make(args, file, settings, state, header))
+            _store_node_files(settings, plan)
+    absent = (node for name, node in old_nodes.items() if name not in state.nodes)
+    done["join_token_commands"] = join_token_commands(absent)
+    leftovers = _leftovers(args, settings)
+    moved_to = str(replaced) if str(replaced) in leftovers else None
+    if args.json:
+        files = {"replaced_dir": moved_to, "leftovers": leftovers}
+        print_json({**described(header, reader), **done, **_plan_fields(plan), **files})
+        return
+    _print_result(settings, header, reader, done)
+    if moved_to:
+        note(f"Moved the previous data to {moved_to}.")
+    _print_credentials(settings, header, plan)
+    _print_first_start(args, settings, old_nodes.get(settings.name))
+    _print_other_nodes(settings, done)
+    note(
+        "These contain old data or a cluster secret. Delete them from this host when you no longer need them:"
     )
-    try:
-        return load(flags)
-    except ConfigError:
-        # The settings may lack only the secret that the restore is about to store. Other errors recur.
-        return msgspec.structs.replace(load(flags | {"secret_file": os.devnull}), secret_file=None)
+    for path in leftovers:
+        note(f"  {printable(path)}")
 
 
-def _check_empty(data_dir: Path) -> None:
-    if used := used_parts(data_dir):
-        move = shlex.join(["mv", "-T", str(data_dir), f"{data_dir}.old"])
-        raise Conflict(
-            f"the data directory {data_dir} is not empty: it contains {', '.join(used)}",
-            hint=f"A restore needs an empty data directory. To replace this node's data, run `{move}` "
-            "and restore again.",
-        )
-
-
-def _with_readable_secrets(
-    args: argparse.Namespace, settings: Settings, state: ClusterState, given: _GivenSecrets
-) -> bool:
-    """Give the node a cluster secret, and re-encrypt the backup's values if it is not the old one.
-
-    Raises ConfigError, before it stores a secret, if they cannot be decrypted.
-    """
+def _store_node_files(settings: Settings, plan: Plan) -> None:
     node_dir = DataDir(settings.data_dir)
-    own, old = given.own or node_dir.secret(), given.old
-    if own and args.new_secret:
-        raise ConfigError(
-            f"--new-secret cannot replace the secret in {settings.secret_file or node_dir.secret_file}",
-            hint="Put a new secret in that file, and omit --new-secret.",
-        )
-    readable = {SecretVault(secret).key_id for secret in (old, own) if secret}
-    unreadable = [
-        value.name
-        for value in sealed_values(state)
-        if value.key_id not in readable and not value.name.startswith(WORKER_KEY_SEAL)
-    ]
-    if unreadable and not args.without_secrets:
-        cause = "the one you specified does not match" if readable else "you did not specify it"
-        raise ConfigError(
-            f"cannot decrypt {plural(len(unreadable), 'secret')} in the backup ({', '.join(unreadable[:5])}): the old "
-            f"cluster's secret is required, and {cause}",
-            hint="Pass your copy of the old cluster's secret (DATA_DIR/cluster.secret or the secret_file of any "
-            "member) with --old-secret-file. If it is lost, use --without-secrets to restore everything else.",
-        )
-    if not own and old and not args.new_secret:
-        node_dir.store_cluster_secret(old)
-    own = own or node_dir.make_secret()
-    if old and old != own:
-        _reseal(state, SecretVault(old), SecretVault(own))
-    return not unreadable
+    if plan.identity:
+        node_dir.store_identity(plan.identity)
+    if plan.ca_certificate:
+        write_private(node_dir.authority_file, plan.ca_certificate)
+    if plan.ca:
+        store_ca(node_dir, SecretVault(plan.secret), plan.ca)
+    is_in_data_dir = _secret_file(settings).resolve() == node_dir.secret_file.resolve()
+    if is_in_data_dir and node_dir.secret() is None:
+        node_dir.store_cluster_secret(plan.secret)
 
 
-def _restore_ca(header: Header, node_dir: DataDir, secret: bytes) -> bool:
-    """Store the backup's CA if the cluster keeps its secret: the old secret reveals the CA's key."""
-    vault = SecretVault(secret)
-    try:
-        store_ca(node_dir, vault, vault.open(CA_SECRET_NAME, header.encrypted_ca))
-    except StoreError:
-        return False
-    return True
+def _secret_file(settings: Settings) -> Path:
+    return settings.secret_file or DataDir(settings.data_dir).secret_file
 
 
-def _reseal(state: ClusterState, old: SecretVault, own: SecretVault) -> None:
-    """Re-encrypt the values that use the old key. The user must set any others again."""
-    for name, sealed, key_id in list(sealed_values(state)):
-        if key_id == old.key_id:
-            again = own.seal(name, old.open(name, sealed))
-            put_sealed(state, SealedValue(name, again, own.key_id))
+def _leftovers(args: argparse.Namespace, settings: Settings) -> list[str]:
+    """Return the paths that hold data or a secret, and that the restored node does not use."""
+    paths = [*sorted(settings.data_dir.glob(f"{REPLACED_PREFIX}*")), args.file]
+    old = args.old_secret_file
+    if old and old.is_file() and not old.samefile(_secret_file(settings)):
+        paths.append(old)
+    return [str(path.absolute()) for path in paths]
 
 
 async def _make(
@@ -354,12 +324,79 @@ def _load_schedules(state: ClusterState) -> None:
             check_schedule(expression, "UTC")
 
 
-def _print_dry_run(args: argparse.Namespace, header: Header, reader: BackupReader) -> None:
+def _print_file_check(args: argparse.Namespace, backup: Backup, reader: BackupReader) -> None:
+    """Report an intact file. That is a success on any host, whatever a restore there would need."""
+    secret = _host_secret(args)
+    unreadable = unreadable_secrets(backup.state, [secret] if secret else [])
     if args.json:
-        print_json({"file": str(args.file), **described(header, reader)})
+        readable = None if unreadable and not secret else not unreadable
+        checks = {"checked": "file", "secrets_readable": readable}
+        print_json({"file": str(args.file), **described(backup.header, reader), **checks})
+        return
+    echo(f"The backup {args.file} is intact. Nothing was changed.")
+    print_backup(backup.header, reader)
+    if unreadable and secret:
+        note(
+            f"warning: this host's cluster secret cannot decrypt {printable(secrets_in_backup(unreadable))}. "
+            "A restore needs the secret from the time of the backup, in --old-secret-file."
+        )
+    unchecked = "the cluster secret, " if unreadable and not secret else ""
+    note(
+        f"Not checked: {unchecked}the settings, the data directory and the disk space. To check a restore, "
+        "add its options, such as --replace-data or --old-secret-file."
+    )
+
+
+def _host_secret(args: argparse.Namespace) -> bytes | None:
+    """Return the secret of this host's node; None if there is none that this user can read."""
+    try:
+        inputs = read_inputs(args)
+        with inspecting(inputs.settings.data_dir):
+            return inputs.configured_secret or DataDir(inputs.settings.data_dir).secret()
+    except (CronCordError, OSError):
+        return None
+
+
+def _print_dry_run(
+    args: argparse.Namespace, settings: Settings, header: Header, reader: BackupReader, plan: Plan
+) -> None:
+    if args.json:
+        checks = {"checked": "restore", **_plan_fields(plan)}
+        print_json({"file": str(args.file), **described(header, reader), **checks})
         return
     echo(f"The backup {args.file} is intact. Nothing was changed.")
     print_backup(header, reader)
+    echo(
+        f"It can be restored to {settings.data_dir} as {settings.name}. Stop every node of the old "
+        "cluster, then run this command without --dry-run."
+    )
+    _print_losses(header, plan)
+
+
+def _plan_fields(plan: Plan) -> dict[str, bool]:
+    return {"secrets_readable": plan.are_secrets_readable, "keeps_ca": plan.keeps_ca}
+
+
+def _print_credentials(settings: Settings, header: Header, plan: Plan) -> None:
+    where = _secret_file(settings)
+    if plan.keeps_secret:
+        note(f"The cluster keeps its old secret, in {where}.")
+    else:
+        note(f"The cluster secret is in {where}. Store a copy separately from your backups.")
+    if plan.keeps_ca:
+        note("The cluster keeps its CA, so clients can keep their CA certificate.")
+    _print_losses(header, plan)
+
+
+def _print_losses(header: Header, plan: Plan) -> None:
+    if not plan.are_secrets_readable:
+        note("Secrets in the backup cannot be decrypted, so you must set them again.")
+    if plan.keeps_ca or not header.encrypted_ca:
+        return
+    if plan.ca:
+        note("The cluster uses the CA of this node, not the one in the backup.")
+    else:
+        note("With its new secret the cluster gets a new CA. Give clients the new CA certificate.")
 
 
 def _print_result(
@@ -383,9 +420,12 @@ def _print_first_start(args: argparse.Namespace, settings: Settings, before: Nod
             f"Next, start {settings.name} with `croncord serve` or its service, with the same settings."
         )
     else:
-        secret = ["--secret-file", args.secret_file] if args.secret_file else []
+        command = ["croncord", "cluster", "init"]
+        for name in ("config", "name", "http", "raft", "secret_file"):
+            if value := getattr(args, name):
+                command += [f"--{name.replace('_', '-')}", str(value)]
         note(f"Next, start {settings.name} as the first member:")
-        note(f"  {shlex.join(['croncord', 'cluster', 'init', *secret])}")
+        note(f"  {shlex.join(command)}")
     if before is None:
         note(f"The backup has no node named {settings.name}, so this node replaces none of them.")
     elif old_settings := own_settings(before):

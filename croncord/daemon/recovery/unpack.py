@@ -2,14 +2,12 @@
 
 import asyncio
 import os
-import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
 import msgspec
 
-from croncord.config.data_files import RESTORING
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Frame, Header, OutputPiece, read_backup
 from croncord.domain.runs.record import Run
@@ -25,7 +23,6 @@ from croncord.state.state import ClusterState
 
 PARTS: Final = ("raft", "ledger", "logs", "audit")
 """The subdirectories that a restore creates."""
-OTHER_TRACES: Final = ("cluster.json", "removed.json", "introduced", "agent.journal", "runs")
 _SEALS_AT_ONCE: Final = 200
 
 _rows = msgspec.msgpack.Decoder(list[Run])
@@ -91,18 +88,6 @@ def _state_parts(frames: Iterable[Frame]) -> Iterator[bytes]:
             _entries.decode(frame.body)
         elif frame.kind == "output":
             _piece.decode(frame.body)
-
-
-def used_parts(data_dir: Path) -> list[str]:
-    """Return the entries that show that a node has used the data directory."""
-    return [name for name in (*PARTS, *OTHER_TRACES) if (data_dir / name).exists()]
-
-
-def clean(data_dir: Path) -> None:
-    """Delete the files of an interrupted restore."""
-    for name in PARTS:
-        shutil.rmtree(data_dir / name, ignore_errors=True)
-    (data_dir / RESTORING).unlink(missing_ok=True)
 
 
 class Unpacking:

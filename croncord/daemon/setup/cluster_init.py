@@ -76,7 +76,8 @@ def init(args: argparse.Namespace) -> int:
     if (record := host.node_dir.record()).role is not None and (record.urls or record.members):
         raise Conflict(
             f"this host has already joined cluster {record.cluster_id}",
-            hint=f"To create a new cluster instead, stop the service and move {host.data_dir} away.",
+            hint="To restore a backup here, run `croncord cluster restore --replace-data` first. To create an "
+            f"empty cluster, stop the service and move everything but job-home* and your own files out of {host.data_dir}.",
         )
     was_set_up = _is_set_up(host)
     changes = _changes(host, args, was_set_up=was_set_up)
@@ -119,6 +120,8 @@ def _changes(host: HostSetup, args: argparse.Namespace, *, was_set_up: bool) -> 
     changes: Changes = dict.fromkeys(("join", "join_token", "join_token_file"))
     if host.present.get("role") == "worker":
         changes["role"] = None
+        if "tls_cert" not in host.present:
+            changes["tls_ca"] = None  # it only verified the worker's previous cluster
     if args.no_tls:
         changes |= dict.fromkeys(("tls_auto", "tls_host", "tls_mode", *CERTIFICATE_FILES))
     elif not was_set_up and "tls_cert" not in host.present:
@@ -129,16 +132,20 @@ def _changes(host: HostSetup, args: argparse.Namespace, *, was_set_up: bool) -> 
     merged = host.present | changes
     has_address = _is_reachable(merged) or args.raft or (was_set_up and "raft" in merged)
     if args.host or not has_address:
-        addresses = _addresses(args.host or _default_host(merged), merged)
+        last = host.node_dir.place().identity.http
+        addresses = _addresses(args.host or _default_host(merged, last), merged)
         changes |= {key: value for key, value in addresses.items() if not getattr(args, key, None)}
     return changes
 
 
-def _default_host(settings: dict[str, Any]) -> str:
+def _default_host(settings: dict[str, Any], last_http: str) -> str:
     """Return the address that other hosts most likely use. Raises ConfigError."""
     listening = split_address(str(settings["http"]), "http")[0] if "http" in settings else ""
     if listening and not is_loopback(listening) and not is_wildcard(listening):
         return listening
+    last = split_address(last_http, "http")[0] if last_http else ""
+    if last and not is_loopback(last) and not is_wildcard(last) and is_own(last):
+        return last  # a node that has joined has no address in its configuration
     if routed := address_towards(_BEYOND_DEFAULT_ROUTE):
         return routed
     addresses = own_addresses()

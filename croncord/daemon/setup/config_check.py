@@ -2,7 +2,6 @@
 
 import contextlib
 import errno
-import os
 import socket
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -16,8 +15,13 @@ from croncord.daemon.auto_tls import certificate_hosts, load_ca
 from croncord.daemon.bootstrap import bootstrap_token
 from croncord.daemon.data_dir import DataDir, cluster_secret
 from croncord.daemon.renewal import node_tls
-from croncord.daemon.setup.ownership import acting_as, check_access, other_service_user
-from croncord.errors import ConfigError, CronCordError
+from croncord.daemon.setup.ownership import (
+    acting_as,
+    check_access,
+    check_writable,
+    other_service_user,
+)
+from croncord.errors import CronCordError
 from croncord.features.sso.oidc import OidcProvider
 from croncord.net.addresses import split_address
 from croncord.node.host.listeners import is_held_through
@@ -83,13 +87,7 @@ def _check_auto_tls(settings: Settings) -> None:
 
 
 def _check_data_dir(data_dir: Path) -> None:
-    nearest = next(path for path in (data_dir, *data_dir.parents) if path.exists())
-    if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK, effective_ids=True):
-        reason = "is not writable" if nearest.is_dir() else "is not a directory"
-        raise ConfigError(
-            f"data_dir: {data_dir}: {nearest} {reason}",
-            hint="Choose another directory with --data-dir, or run this command as the user that runs the node.",
-        )
+    check_writable(data_dir)
     DataDir(data_dir).check_not_removed()
 
 

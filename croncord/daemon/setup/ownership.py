@@ -125,6 +125,17 @@ def check_access(data_dir: Path) -> None:
             )
 
 
+def check_writable(data_dir: Path) -> None:
+    """Raise ConfigError if this user can neither write to the directory nor create it."""
+    nearest = next(path for path in (data_dir, *data_dir.parents) if path.exists())
+    if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK, effective_ids=True):
+        reason = "is not writable" if nearest.is_dir() else "is not a directory"
+        raise ConfigError(
+            f"data_dir: {data_dir}: {nearest} {reason}",
+            hint="Choose another directory with --data-dir, or run this command as the user that runs the node.",
+        )
+
+
 def checked_place_of(data_dir: Path) -> StoredIdentity:
     """Run `check_access`, then `place_of`: loading the settings already reads the directory."""
     check_access(data_dir)

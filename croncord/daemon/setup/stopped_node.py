@@ -7,7 +7,13 @@ from pathlib import Path
 from typing import Final
 
 from croncord.daemon.bootstrap import prepare_data_dir
-from croncord.daemon.setup.ownership import acting_as, check_access, owner_of, service_user
+from croncord.daemon.setup.ownership import (
+    acting_as,
+    check_access,
+    check_writable,
+    owner_of,
+    service_user,
+)
 
 SERVICE_CONFIG: Final = Path("/etc/croncord/croncord.toml")
 CONFIG_HELP: Final = (
@@ -36,3 +42,13 @@ def editing(data_dir: Path) -> Iterator[None]:
         check_access(data_dir)
         with prepare_data_dir(data_dir):
             yield
+
+
+@contextlib.contextmanager
+def inspecting(data_dir: Path) -> Iterator[None]:
+    """Check and act like `editing`, but change nothing, so a node may run. Raises ConfigError."""
+    user = service_user(data_dir) if os.path.lexists(data_dir) else None  # root would create it
+    with acting_as(user or owner_of(data_dir)):
+        check_access(data_dir)
+        check_writable(data_dir)
+        yield

@@ -315,7 +315,7 @@ class ConnectedWorker:
                 return InvalidKey(name)
             return Unauthenticated(
                 f"the cluster secret is no longer accepted from the worker {name}",
-                hint="This data directory is a copy, or has lost worker.key. Move it away and join "
+                hint="This data directory is a copy, or has lost worker.key. Run `croncord join --replace-data` "
                 "with a new join token.",
             )
         if self._sessions.replica.state.nodes[name].instance not in ("", self._greeting.instance):

@@ -317,7 +317,8 @@ async def test_restore_loads_no_module_while_it_acts_as_another_user(here):
         "sys.exit(main())"
     )
     words = ["cluster", "restore", file, "--data-dir", here / "data"]
-    await _in_thread(subprocess.check_call, [sys.executable, "-c", program, *words])
+    for options in ([], ["--replace-data", "--dry-run"], ["--replace-data"]):
+        await _in_thread(subprocess.check_call, [sys.executable, "-c", program, *words, *options])
     assert owners(here / "data") == {54321}
 
 
