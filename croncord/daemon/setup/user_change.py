@@ -25,6 +25,8 @@ from croncord.daemon.setup.file_transfer import (
 from croncord.daemon.setup.ownership import owner_of, unit_user
 from croncord.errors import ConfigError, Conflict, CronCordError
 from croncord.node.process.cleanup import running_shims
+from croncord.node.shim import rundir
+from croncord.node.shim.order import read_order
 from croncord.text.os_errors import os_error_text
 
 PENDING: Final = drop_ins.DROP_IN.with_suffix(".pending")
@@ -67,7 +69,7 @@ def change_user(name: str, files: NodeFiles, *, was_started: bool = False) -> bo
         pending = _begin(files, user, was_started=was_started)
         try:
             systemd_service.stop()
-            _wait_for_scripts(files.data_dir)
+            _wait_for_runs(files.data_dir, user)
             _switch(name, files, pending, previous)
         except BaseException:
             _start_again(pending, daemon_user)
@@ -87,7 +89,7 @@ def change_owner(name: str, files: NodeFiles) -> pwd.struct_passwd:
     if user and user.pw_uid == previous.pw_uid:
         return user
     with _explaining_os_errors(), _node_lock(files.data_dir):
-        _wait_for_scripts(files.data_dir)
+        _wait_for_runs(files.data_dir, user)
         user = user or accounts.create_account(name, files.data_dir)
         skipped = FileTransfer(files, {previous.pw_uid}, user).apply()
     for message in user_effects.about_files(files, previous, user, skipped):
@@ -127,21 +129,32 @@ def _begin(files: NodeFiles, user: pwd.struct_passwd | None, *, was_started: boo
     return pending
 
 
-def _wait_for_scripts(data_dir: Path) -> None:
-    """Raise Conflict if scripts keep running: another user could not supervise or kill them."""
+def _wait_for_runs(data_dir: Path, user: pwd.struct_passwd | None) -> None:
+    """Raise Conflict if the user could not supervise a run's script or store its artifacts."""
     deadline = time.monotonic() + SCRIPT_SECONDS
-    while True:
-        time.sleep(_POLL_SECONDS)  # first, because a shim may just be starting
-        if not (count := len(running_shims(data_dir / "runs"))):
-            return
+    time.sleep(_POLL_SECONDS)  # a shim may just be starting
+    while running_shims(data_dir / "runs"):
         if time.monotonic() > deadline:
-            node = DataDir(data_dir).place().identity.name or "NODE"
-            raise Conflict(
-                f"the user was not changed, because scripts are still running after "
-                f"{SCRIPT_SECONDS} s ({count} in all)",
-                hint=f"Run `croncord node drain {node} --wait` on a member, then this command again, "
-                f"then `croncord node undrain {node}`.",
-            )
+            raise _busy(data_dir, f"scripts are still running after {SCRIPT_SECONDS} s")
+        time.sleep(_POLL_SECONDS)
+    if user and user.pw_uid == 0:
+        return
+    readable = (None, user.pw_uid if user else None)
+    for file in data_dir.glob(f"runs/*/{rundir.ORDER}"):
+        order = read_order(str(file.parent))
+        if order.get("uid") in readable or file.with_name(rundir.PACKED).exists():
+            continue
+        if (artifacts := order.get("files")) and any(Path(artifacts).glob("*")):
+            raise _busy(data_dir, f"the artifacts of a run as {order['user']} were not stored yet")
+
+
+def _busy(data_dir: Path, cause: str) -> Conflict:
+    node = DataDir(data_dir).place().identity.name or "NODE"
+    return Conflict(
+        f"the service user was not changed, because {cause}",
+        hint=f"Run `croncord node drain {node} --wait` on a member, then this command again, "
+        f"then `croncord node undrain {node}`.",
+    )
 
 
 def _switch(name: str, files: NodeFiles, pending: _Pending, previous: pwd.struct_passwd) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from croncord.__main__ import main
 from croncord.daemon.data_dir import ClusterRecord, DataDir
-from croncord.daemon.setup import cluster_init
+from croncord.daemon.setup import cluster_init, service_unit
 from croncord.daemon.setup.host import HostSetup
 from croncord.daemon.setup.join import _joining_changes
 from croncord.errors import ConfigError, Unauthenticated
@@ -243,3 +243,15 @@ def test_a_token_that_was_cut_off_in_its_fingerprint_is_incomplete(length):
     token = Invitations(CLUSTER_SECRET).make().token
     with pytest.raises(ConfigError, match="incomplete"):
         pinned_ca(f"{token}.{ca_fingerprint('our CA')[:length]}")
+
+
+@needs_root
+@pytest.mark.heavy
+def test_init_gives_the_node_to_the_chosen_user_and_says_what_that_means(
+    tmp_path, init, monkeypatch
+):
+    monkeypatch.setattr(service_unit, "program", lambda: ["/bin/true"])
+    assert "Jobs may name any user" in init().out
+    result = json.loads(init("--run-as", "nobody", "--json").out)
+    assert (result["user"], owners(tmp_path / "data")) == ("nobody", {SERVICE_USER.pw_uid})
+    assert result["user_meaning"] in init().out
