@@ -10,9 +10,10 @@ WHEELHOUSE_PYTHON ?= 3.11
 WHEELHOUSE_ARCH   ?= $(shell uname -m)
 
 # The systems that packages are made for, and their Python.
-DEBIAN ?= 12
-PYTHON_OF_DEBIAN_12 := 3.11
-PYTHON_OF_DEBIAN_13 := 3.13
+PYTHON_OF_deb12       := 3.11
+PYTHON_OF_deb13       := 3.13
+PYTHON_OF_ubuntu24.04 := 3.12
+DEB_SYSTEM := $(or $(addprefix deb,$(DEBIAN))$(addprefix ubuntu,$(UBUNTU)),deb12)
 
 # The three test tiers. Each test is in exactly one; docs/internals/testing.md explains the markers.
 BASIC       := (smoke or not (heavy or simulation or cluster or browser or hostile or guard))
@@ -153,9 +154,16 @@ wheelhouse: wheel  ## wheels for hosts without internet, into wheelhouse/
 	$(LOCKED) $(BIN)/python deploy/packages/wheelhouse.py "$$(ls -t dist/croncord-*.whl | head -1)" wheelhouse \
 	  --python $(WHEELHOUSE_PYTHON) --machine $(WHEELHOUSE_ARCH) $(addprefix --lock ,$(LOCK))
 
-deb: WHEELHOUSE_PYTHON = $(PYTHON_OF_DEBIAN_$(DEBIAN))
-deb: $(VENV)/.packaged wheelhouse  ## a package for Debian 12 into dist/; for Debian 13: make deb DEBIAN=13
-	$(BIN)/python deploy/packages/build.py deb --python $(WHEELHOUSE_PYTHON) --release deb$(DEBIAN)
+ifneq ($(filter deb,$(MAKECMDGOALS)),)
+  ifndef PYTHON_OF_$(DEB_SYSTEM)
+    $(error There is no package for $(strip $(addprefix DEBIAN=,$(DEBIAN)) $(addprefix UBUNTU=,$(UBUNTU))). \
+      Use one of DEBIAN=12, DEBIAN=13 and UBUNTU=24.04)
+  endif
+endif
+
+deb: WHEELHOUSE_PYTHON = $(PYTHON_OF_$(DEB_SYSTEM))
+deb: $(VENV)/.packaged wheelhouse  ## a package for Debian 12 into dist/; for other systems add DEBIAN=13 or UBUNTU=24.04
+	$(BIN)/python deploy/packages/build.py deb --python $(WHEELHOUSE_PYTHON) --release $(DEB_SYSTEM)
 
 rpm: WHEELHOUSE_PYTHON = 3.11
 rpm: $(VENV)/.packaged wheelhouse  ## a package for Red Hat Enterprise Linux 9 into dist/; needs rpmbuild

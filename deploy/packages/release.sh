@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 umask 022
-unset CRONCORD_BUILD_VERSION CRONCORD_COMPILED DPKG_DEB_COMPRESSOR_LEVEL MAKEFLAGS
+unset CRONCORD_BUILD_VERSION CRONCORD_COMPILED DPKG_DEB_COMPRESSOR_LEVEL MAKEFLAGS DEBIAN UBUNTU
 
 fail() { echo "make release: $*" >&2; exit 1; }
 need() { command -v "$1" >/dev/null || fail "$1 is missing. On Debian: sudo apt-get install $2"; }
@@ -32,6 +32,7 @@ build wheel sdist
   fail "the shim did not compile. On Debian: sudo apt-get install gcc libc6-dev"
 build --old-file=wheel deb DEBIAN=12
 build --old-file=wheel deb DEBIAN=13
+build --old-file=wheel deb UBUNTU=24.04
 build --old-file=wheel rpm
 
 # setuptools ignores SOURCE_DATE_EPOCH in an sdist, and stores the user's name.

@@ -61,6 +61,7 @@ def test_two_clones_release_identical_files(tmp_path):
         run("make", "release", f"PYTHON={sys.executable}", cwd=clone)
     release = full / "dist/release"
     checked = run("sha256sum", "--check", tmp_path / "shallow/dist/release/SHA256SUMS", cwd=release)
-    for pattern in ("*.whl", "*.tar.gz", "*+deb12_*.deb", "*+deb13_*.deb", "*.rpm"):
+    debs = ("*+deb12_*.deb", "*+deb13_*.deb", "*+ubuntu24.04_*.deb")
+    for pattern in ("*.whl", "*.tar.gz", *debs, "*.rpm"):
         (file,) = release.glob(pattern)
         assert f"{file.name}: OK" in checked
