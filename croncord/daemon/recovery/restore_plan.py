@@ -28,6 +28,7 @@ from croncord.domain.backup_format import CA_SECRET_NAME, Header
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, StoreError
 from croncord.node.vault import SecretVault
+from croncord.raft.tail import TAIL_BYTES
 from croncord.state.secrets import SealedValue, sealed_values
 from croncord.state.state import ClusterState
 from croncord.storage.disk_reserve import free_bytes
@@ -123,7 +124,7 @@ def plan_restore(args: argparse.Namespace, inputs: Inputs, backup: Backup) -> Pl
     unreadable = unreadable_secrets(backup.state, known)
     if unreadable and not args.without_secrets:
         raise _cannot_decrypt(unreadable, old=old, own=own)
-    _check_space(settings.data_dir, backup.restored_bytes)
+    _check_space(settings.data_dir, backup.restored_bytes + TAIL_BYTES)
 
     vault, any_vault = SecretVault(secret), SecretVault(secret, accepted=known)
     # An earlier secret reveals the key of a CA, so a CA stays only with the secret that encrypts it.

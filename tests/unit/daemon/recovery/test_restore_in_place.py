@@ -140,6 +140,14 @@ def test_init_makes_it_the_first_member_at_its_previous_address(member, monkeypa
     assert (config["raft"], config["tls_auto"], "join" in config) == ("10.0.0.2:8471", True, False)
 
 
+def test_init_on_a_restored_worker_drops_the_role_and_the_ca_of_the_old_cluster(member):
+    member.config.write_text(f'data_dir = "{member.data}"\nrole = "worker"\ntls_ca = "/old/ca.pem"')
+    member.files.store_identity(NodeIdentity(name="w1"))
+    member.restore("--replace-data")
+    member.run("init", "--no-service", "--config", member.config, "--host", "127.0.0.1")
+    assert not {"role", "tls_ca"} & tomllib.loads(member.config.read_text()).keys()
+
+
 def test_only_a_dry_run_works_while_the_node_runs(member):
     before = contents(member.data)
     with prepare_data_dir(member.data):
