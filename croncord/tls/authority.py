@@ -1,13 +1,12 @@
 """The cluster's certificate authority (CA), which signs only node certificates.
 
-Depends only on the standard library and `cryptography`, because the Ansible module uses it on hosts
-without CronCord. Keys are EC P-256, signatures are ECDSA with SHA-256, and the encoding is PEM.
+Keys are EC P-256, signatures are ECDSA with SHA-256, and the encoding is PEM.
 """
 
 import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta
 from typing import Final
 from urllib.parse import quote, unquote
 
@@ -133,10 +132,7 @@ def host_error(host: str) -> str:
 
 
 def ends_at(certificate: x509.Certificate) -> datetime:
-    """Return a certificate's expiry time. Also works with `cryptography` before version 42."""
-    if hasattr(certificate, "not_valid_after_utc"):
-        return certificate.not_valid_after_utc
-    return certificate.not_valid_after.replace(tzinfo=timezone.utc)  # noqa: UP017 - older Pythons
+    return certificate.not_valid_after_utc
 
 
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:

@@ -1,31 +1,17 @@
 ---
-# Rolling upgrade, one member at a time. The leader is upgraded last, after it has transferred leadership.
-# Running scripts are not interrupted. To roll back: -e croncord_release=<a directory name in /opt/croncord>.
-- name: Check that the cluster is ready for an upgrade
+# Like site.yml, but only starts if every host is reachable and every member is healthy.
+# To roll back: -e croncord_release=<a directory name in /opt/croncord>.
+- name: Upgrade CronCord
   hosts: "{{ croncord_group | default('croncord') }}"
   become: true
   gather_facts: false
   any_errors_fatal: true
-  tasks:
-    - name: Compare the inventory with the cluster
-      ansible.builtin.import_role:
-        name: croncord
-        tasks_from: members
-
-    - name: Check that every member is healthy
-      ansible.builtin.import_role:
-        name: croncord
-        tasks_from: whole
-
-- name: Upgrade every host
-  ansible.builtin.import_playbook: site.yml
-
-- name: Verify the upgrade
-  hosts: croncord_taking_part
-  become: true
-  gather_facts: false
-  tasks:
-    - name: Verify the running release
-      ansible.builtin.import_role:
-        name: croncord
-        tasks_from: upgraded
+  vars:
+    croncord_is_upgrade: true
+  roles:
+    - role: croncord
+  post_tasks:
+    - name: Show the running release
+      ansible.builtin.debug:
+        msg: "{{ inventory_hostname }} is running {{ croncord_wanted_release }}"
+      when: not ansible_check_mode

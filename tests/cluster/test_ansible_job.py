@@ -90,6 +90,7 @@ def test_the_playbook_of_the_manual_changes_nothing_on_its_second_run(node, ansi
     page = (ROOT / "docs/automate/ansible.md").read_text()
     playbook, commands = re.findall(r"```\w*\n(.*?)```", page, re.DOTALL)
     preview, apply = commands.splitlines()
+    ansible(f"ansible-galaxy collection install {ROOT / 'deploy/ansible'}")
     (tmp_path / "jobs.yml").write_text(playbook)
     (tmp_path / "backup.sh").write_bytes('echo "Größe ${#1} {{x}}"\r\necho old\r\n'.encode())
     node.post("/api/v1/jobs", {"name": "old-report", "script": "true"})

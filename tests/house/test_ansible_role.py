@@ -1,33 +1,35 @@
-"""The Ansible playbooks work from a copy of their directory, without the rest of the repository."""
+"""The Ansible directory works as a copy and as a collection, and keeps its released variables."""
+
+import re
 
 import yaml
 
 from tests import ROOT
+from tests.support.ansible_role import PLAYBOOKS
+from tests.support.releases import releases
 
-PLAYBOOKS = ROOT / "deploy" / "ansible"
-SIGNING = PLAYBOOKS / "roles/croncord/module_utils/croncord_signing.py"
-AUTHORITY = ROOT / "croncord" / "tls" / "authority.py"
-
-
-def test_no_file_is_a_link_that_a_copy_would_lose():
-    assert [path for path in PLAYBOOKS.rglob("*") if path.is_symlink()] == []
+ROLE = PLAYBOOKS / "roles/croncord"
+DEFAULTS = "deploy/ansible/roles/croncord/defaults/main.yml"
 
 
-def test_the_role_signs_certificates_as_the_command_line_does():
-    assert SIGNING.read_bytes() == AUTHORITY.read_bytes(), f"run cp {AUTHORITY} {SIGNING}"
+def test_the_collection_links_to_every_playbook_and_plugin_and_nothing_else_is_a_link():
+    links = [path for path in PLAYBOOKS.rglob("*") if path.is_symlink()]
+    assert {path.relative_to(PLAYBOOKS).parts[0] for path in links} == {"playbooks", "plugins"}
+    playbooks = [PLAYBOOKS / f"{name}.yml" for name in ("site", "upgrade", "backup", "remove")]
+    sources = [*playbooks, *ROLE.glob("*/*.py"), *PLAYBOOKS.glob("library/*.py")]
+    assert sorted(path.resolve() for path in links) == sorted(path.resolve() for path in sources)
 
 
-def uri_tasks(value):
-    """Yield the arguments of every use of the uri module in a parsed YAML file."""
-    if isinstance(value, dict):
-        if "ansible.builtin.uri" in value:
-            yield value["ansible.builtin.uri"]
-        value = list(value.values())
-    if isinstance(value, list):
-        for item in value:
-            yield from uri_tasks(item)
+def test_the_collection_has_the_version_of_the_next_release():
+    version = re.search(r"^## \[(.+?)\]", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1]
+    assert yaml.safe_load((PLAYBOOKS / "galaxy.yml").read_text())["version"] == version
 
 
-def test_requests_to_nodes_ignore_the_proxy_of_the_host():
-    files = [yaml.safe_load(path.read_text()) for path in PLAYBOOKS.rglob("*.yml")]
-    assert {task.get("use_proxy") for task in uri_tasks(files)} == {False}
+def test_every_released_variable_is_still_used():
+    files = [it for folder in ("tasks", "vars", "templates") for it in (ROLE / folder).iterdir()]
+    used = set(re.findall(r"croncord_\w+", "".join(path.read_text() for path in files)))
+    defaults = yaml.safe_load((ROOT / DEFAULTS).read_text())
+    for release in releases():
+        released = yaml.safe_load((release.source / DEFAULTS).read_text()).keys()
+        assert released - defaults.keys() == set()
+        assert released - used <= {"croncord_role"}  # the default of croncord_node_role

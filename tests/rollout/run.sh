@@ -7,7 +7,7 @@
 # Given or made: CRONCORD_TEST_PYTHON (with croncord's test requirements; .venv/bin/python),
 # CRONCORD_TEST_ANSIBLE (ansible-playbook; a virtual environment in build/rollout),
 # CRONCORD_TEST_WHEEL (built), CRONCORD_TEST_WHEELHOUSE (downloaded), CRONCORD_TEST_PACKAGE (a .deb, built),
-# CRONCORD_TEST_OLD_PACKAGE (the .deb of release 0.4.0, built).
+# CRONCORD_TEST_OLD_PACKAGE and CRONCORD_TEST_OLD_WHEELHOUSE (those of release 0.4.0, built).
 # To upgrade from another version name its wheel in CRONCORD_TEST_WHEEL and this one's in CRONCORD_TEST_NEXT_WHEEL.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -43,7 +43,8 @@ if [ -z "${CRONCORD_TEST_OLD_PACKAGE:-}" ]; then
   git -C "$work/old" checkout --quiet 9111ae15
   make --silent -C "$work/old" deb
   CRONCORD_TEST_OLD_PACKAGE=$(ls "$work"/old/dist/croncord_*.deb)
+  CRONCORD_TEST_OLD_WHEELHOUSE=$work/old/wheelhouse
 fi
-export CRONCORD_TEST_OLD_PACKAGE
+export CRONCORD_TEST_OLD_PACKAGE CRONCORD_TEST_OLD_WHEELHOUSE
 export CRONCORD_TEST_HOSTS CRONCORD_TEST_ANSIBLE CRONCORD_TEST_WHEEL CRONCORD_TEST_WHEELHOUSE CRONCORD_TEST_PACKAGE
 exec "$python" -m pytest -m slow "${CRONCORD_TEST_SUITE:-tests/rollout}" "$@"

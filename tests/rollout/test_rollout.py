@@ -4,7 +4,6 @@ The tests build on each other and run in the order in which they stand here.
 """
 
 import itertools
-import re
 from collections import Counter
 from datetime import datetime, timedelta
 
@@ -15,6 +14,7 @@ from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 
+UNTIL_RELEASED = "until [ -e /var/tmp/released ]; do sleep 1; done; echo whole\n"
 TICK_SECONDS = 5
 BUSY_JOBS = 10
 """So many more jobs tick every second while the hosts are upgraded."""
@@ -69,7 +69,7 @@ def test_secrets_are_the_same_on_all_hosts_and_closed_to_others(cluster):
     for name in ("secret", "bootstrap-token"):
         contents = {cluster.ssh(host, f"cat /etc/croncord/{name}") for host in cluster.hosts}
         modes = {
-            cluster.ssh(host, f"stat -c %a /etc/croncord/{name}").strip() for host in cluster.hosts
+            cluster.ssh(host, f"stat -Lc %a /etc/croncord/{name}").strip() for host in cluster.hosts
         }
         assert len(contents) == 1
         assert modes == {"600"}
@@ -131,7 +131,7 @@ def test_an_upgrade_harms_no_script_and_loses_or_doubles_no_tick(cluster, next_w
         create(cluster, first, name, witness, schedule="* * * * * *", overlap="allow")
     names = [f"long-{host.name}" for host in cluster.hosts]
     for host, name in zip(cluster.hosts, names, strict=True):
-        create(cluster, first, name, "sleep 240; echo whole\n", target={"nodes": [host.name]})
+        create(cluster, first, name, UNTIL_RELEASED, target={"nodes": [host.name]})
     runs = [run_now(cluster, first, name) for name in names]
     for run in runs:
         cluster.wait_run(first, run, "running")
@@ -142,7 +142,9 @@ def test_an_upgrade_harms_no_script_and_loses_or_doubles_no_tick(cluster, next_w
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
     assert len(releases(cluster)) == 1
     assert releases(cluster) != before
-    assert re.findall(r"activate.yml for (\S+)", recap.output)[-1] == leader.name
+    assert cluster.in_order_of_start()[-1] == leader
+    for host in cluster.hosts:
+        cluster.ssh(host, "touch /var/tmp/released")
     for run in runs:
         ended = cluster.wait_run(first, run, seconds=300)
         assert (ended["state"], ended["attempt"]) == ("succeeded", 1), ended
@@ -190,6 +192,15 @@ def test_a_changed_setting_reaches_every_node(cluster, next_wheel):
     assert recap.failed == 0, recap.output
     nodes = cluster.get(cluster.hosts[0], "/api/v1/nodes")["items"]
     assert [node["labels"] for node in nodes] == [{"site": "north"}] * len(nodes)
+
+
+def test_a_rejected_setting_leaves_every_node_as_it_was(cluster, next_wheel):
+    state = "cat /etc/croncord/croncord.toml; systemctl show croncord -p InvocationID"
+    before = [cluster.ssh(host, state) for host in cluster.hosts]
+    recap = cluster.play("site.yml", wheel=next_wheel, croncord_settings={"max_run": 3})
+    assert recap.failed == 1, recap.output
+    assert "unknown setting 'max_run'" in recap.output
+    assert [cluster.ssh(host, state) for host in cluster.hosts] == before
 
 
 def test_a_proxy_reaches_the_service_and_the_nodes_do_not_use_it(cluster, next_wheel):

@@ -5,7 +5,6 @@ their directory, as somebody has them who has nothing else of the repository.
 """
 
 import os
-import re
 import shutil
 from pathlib import Path
 
@@ -102,8 +101,6 @@ def test_an_upgrade_stops_at_the_first_worker_that_does_not_come_back(cluster, p
     assert "a restore was interrupted" in recap.output
     after = versions(cluster)
     assert {name for name in after if after[name] == before[name]} == {later.name}
-    order = re.findall(r"activate.yml for (\S+)", recap.output)
-    assert order[-1] == broken.name
     wait_for(lambda: nodes(cluster)[later.name]["state"] == "up", 30, "the other worker")
 
     cluster.ssh(broken, "rm /var/lib/croncord/restoring")

@@ -88,6 +88,19 @@ def test_hosts_do_not_take_a_second_authority(plain, wheel, tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+def test_the_members_take_over_the_same_ca_and_issue_their_own_certificates(plain, wheel):
+    ca = plain.ca_file.read_text()
+    recap = plain.play("site.yml", wheel=wheel, croncord_settings={"tls_auto": True})
+    assert (recap.failed, recap.unreachable) == (0, 0), recap.output
+    for host in plain.hosts:
+        assert plain.is_ready(host)
+        assert plain.ssh(host, "ls /var/lib/croncord/tls").split() == ["ca.encrypted", "node.pem"]
+        assert "key.pem" not in plain.ssh(host, "ls /etc/croncord")
+    recap = plain.play("site.yml", wheel=wheel)
+    assert (recap.changed, recap.failed) == (0, 0), recap.output
+    assert plain.ca_file.read_text() == ca
+
+
 def test_it_moves_back_by_two_runs(plain, wheel):
     for mode, answers in (
         ({"croncord_tls_mode": "allow"}, ["200", "200"]),

@@ -111,8 +111,7 @@ class Deployment:
         wait_for(lambda: not self.node(host)["has_cluster_secret"], 30, "the worker's report")
         assert self.files_containing(host, self.secret()) == []
         files = self.lab.ssh(host, "ls /etc/croncord").split()
-        assert files == ["ca.pem", "croncord.toml", "join.env"]
-        assert "TOKEN" not in self.lab.ssh(host, "cat /etc/croncord/join.env")
+        assert files == ["ansible.json", "ca.pem", "croncord.toml"]
 
 
 def deploy_old_release(lab, directory):

@@ -65,7 +65,7 @@ class Lab:
         self.program = program
         self.token_file = directory / "admin.token"
         self.tls = directory / "tls"
-        """The authority that the first roll-out makes."""
+        """Where the playbooks save the CA."""
         self.inventory = Path()
         self.hosts: list[Host] = []
 
@@ -100,6 +100,11 @@ class Lab:
     def ssh(self, host: Host, command: str) -> str:
         return self.run("ssh", host.name, command).stdout
 
+    def in_order_of_start(self) -> list[Host]:
+        """Return the hosts, the one whose service started last at the end."""
+        show = "systemctl show croncord --value -p ExecMainStartTimestamp --timestamp=us+utc"
+        return sorted(self.hosts, key=lambda host: self.ssh(host, show).split()[1:])
+
     def take_out(self, host: Host) -> None:
         """Take a host out of the inventory; it goes on."""
         lines = self.inventory.read_text().splitlines(keepends=True)
@@ -128,12 +133,16 @@ class Lab:
         command = ["env", f"ANSIBLE_CONFIG={playbooks / 'ansible.cfg'}", "ANSIBLE_NOCOLOR=1"]
         command += [ansible, "-i", str(self.inventory), str(playbooks / playbook)]
         command += ["--extra-vars", json.dumps(given), *options]
-        said = self.run("exec", *command, check=False).stdout
+        return self.recap_of(command)
+
+    def recap_of(self, command: list[str]) -> Recap:
+        ended = self.run("exec", *command, check=False)
+        said = ended.stdout
         sums = [
             sum(int(number) for number in re.findall(rf"\b{what}=(\d+)", said))
             for what in ("changed", "failed", "unreachable")
         ]
-        assert "PLAY RECAP" in said, said
+        assert "PLAY RECAP" in said, said + ended.stderr
         return Recap(*sums, said)
 
     def call(self, host: Host, method: str, path: str, body=None, *options: str) -> Answer:

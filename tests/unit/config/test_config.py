@@ -7,6 +7,7 @@ from croncord.config.loading import load_settings
 from croncord.config.node_identity import NodeIdentity, StoredIdentity
 from croncord.config.settings import Settings, read_secret
 from croncord.errors import ConfigError
+from tests import ROOT
 
 PEERS = [
     "n1=127.0.0.1:1,http://127.0.0.1:2",
@@ -300,3 +301,14 @@ def test_choices_ignore_case(tmp_path):
     file.write_text('log_level = "INFO"')
     settings = load({}, {"CRONCORD_LOG_FORMAT": "JSON"}, file)
     assert (settings.log_level, settings.log_format) == ("info", "json")
+
+
+def test_examples_in_the_packaged_configuration_are_valid(tmp_path):
+    text = (ROOT / "deploy/packages/croncord.toml").read_text()
+    file = tmp_path / "croncord.toml"
+    file.write_text(re.sub(r"(?m)^# (?=(container_\w+|vault_\w+|secret_command) =)", "", text))
+    assert load_settings({}, {}, file).capabilities == (
+        "containers",
+        "vault",
+        "secret-command:pass",
+    )

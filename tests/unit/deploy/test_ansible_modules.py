@@ -1,39 +1,27 @@
-"""The decisions of the Ansible role's modules, without Ansible and without hosts."""
+"""The Ansible role's modules, on files and without hosts."""
 
 import fcntl
-import importlib.util
-import sys
-from pathlib import Path
-from unittest.mock import MagicMock
+import tomllib
 
 import pytest
 
-ROLE = Path(__file__).parents[3] / "deploy/ansible/roles/croncord"
+from croncord.config.data_files import MEMBER_FILES, OTHER_FILES, SIGNS_OF_USE
+from croncord.daemon.recovery.restore import join_token_commands
+from croncord.domain.node_model import Node
+from tests.support.ansible_role import plugin
 
-
-def load(path):
-    spec = importlib.util.spec_from_file_location(path.stem, path)
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
-
-
-@pytest.fixture
-def module(monkeypatch):
-    for name in ("", ".module_utils", ".module_utils.basic", ".module_utils.urls"):
-        monkeypatch.setitem(sys.modules, f"ansible{name}", MagicMock())
-    api = load(ROLE / "module_utils/croncord_api.py")
-    monkeypatch.setitem(sys.modules, "ansible.module_utils.croncord_api", api)
-    return lambda name: load(ROLE / f"library/croncord_{name}.py")
+FILES = plugin("module_utils", "files")
 
 
 @pytest.fixture
-def deleted(module, tmp_path):
+def deleted(tmp_path):
     def find(files):
         for name, content in files.items():
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / name).write_text(content)
-        found = module("secret_cleanup").find_files(tmp_path / "etc/cc", tmp_path / "lib/cc")
+        found = plugin("modules", "secret_cleanup").find_files(
+            tmp_path / "etc/cc", tmp_path / "lib/cc"
+        )
         return [str(path.relative_to(tmp_path)) for path in found]
 
     return find
@@ -49,6 +37,7 @@ def test_cleanup_deletes_secrets_and_their_copies_and_nothing_else(deleted):
         "lib/cc-backup/cluster.secret": "current\n",
         "lib/cc.left-20260101T000000Z/cluster.secret": "earlier\n",
         "lib/cc.left-20260101T000000Z/admin.token": "token\n",
+        "lib/cc/replaced-20260101T000000Z/cluster.secret": "earlier\n",
     }
     others = {
         "etc/cc/ca.pem": "certificate",
@@ -80,6 +69,7 @@ def worker(labels, requested=None, only_for=()):
     return {
         "name": "w",
         "role": "worker",
+        "credential": "key",
         "labels": labels,
         "requested_labels": requested,
         "only_for": list(only_for),
@@ -98,13 +88,61 @@ def worker(labels, requested=None, only_for=()):
     ],
     ids=["same", "accepted", "not-in-inventory", "unmanaged", "same-tags", "cleared"],
 )
-def test_only_what_the_inventory_says_is_applied(module, node, only_for, requests):
-    wanted = {"labels": {"rack": 7}, "only_for": only_for}
-    changes = module("node_policy")._node_changes(node, wanted)
+def test_only_what_the_inventory_says_is_applied(node, only_for, requests):
+    wanted = {"labels": {"rack": "7"}, "only_for": only_for}
+    changes = plugin("modules", "policy").node_changes(node, wanted)
     assert [(change.path, change.body) for change in changes] == requests
 
 
-def test_labels_that_are_not_in_the_inventory_are_reported(module):
+def test_labels_that_are_not_in_the_inventory_are_reported():
     cluster = {"nodes": [worker({"team": "a"}, {"team": "b"})]}
-    reason = module("node_policy")._unexpected_labels(cluster, {"w": {"labels": {"team": "a"}}})
+    reason = plugin("modules", "policy").unsettled_worker(cluster, {"w": {"labels": {"team": "a"}}})
     assert "w reports the labels {'team': 'b'}, but the inventory has {'team': 'a'}" in reason
+
+
+def test_the_role_moves_the_same_files_as_the_product():
+    assert {*FILES.NODE_FILES} == {*MEMBER_FILES, *OTHER_FILES, *SIGNS_OF_USE}
+
+
+def test_data_is_moved_aside_without_the_files_of_jobs_and_deleted_with_older_copies(tmp_path):
+    data = tmp_path / "cc"
+    for path in ("cc/raft", "cc/job-home", "cc/.ssh", "cc.before-20260101T000000Z", "cc.mine"):
+        (tmp_path / path).mkdir(parents=True)
+    aside = FILES.set_aside(data)
+    assert [path.name for path in aside.iterdir()] == ["raft"]
+    assert {path.name for path in data.iterdir()} == {".ssh", "job-home", aside.name}
+    assert FILES.set_aside(data) is None
+    assert plugin("modules", "data").delete_data(data)
+    assert [path.name for path in tmp_path.iterdir()] == ["cc.mine"]
+    assert not plugin("modules", "data").delete_data(data)
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\r\n"])
+def test_editing_settings_keeps_all_other_lines(line_end):
+    text = '# mine\nlabel = [\n  "a=b",  # why\n]\nmax-runs = 3\noutput_bytes = 5  # small\n'
+    changes = {"label": ['say="ü" \\ 🙂'], "max_runs": None, "output_bytes": 5, "run_jobs": False}
+    edited = FILES.with_settings(text.replace("\n", line_end), changes)
+    assert edited.splitlines()[:2] == ["# mine", "output_bytes = 5  # small"]
+    assert tomllib.loads(edited) == {key: it for key, it in changes.items() if it is not None}
+    assert FILES.with_settings(edited, changes) == edited
+
+
+def test_a_changed_file_can_be_put_back_with_its_time(tmp_path):
+    path, file = tmp_path / "secret", plugin("modules", "node").File
+    path.write_text("old")
+    before = path.stat()
+    for wanted in (file(path, link="elsewhere"), file(path), file(tmp_path / "new", link="x")):
+        assert wanted.differs()
+        wanted.apply()
+        assert not wanted.differs()
+        wanted.undo()
+        assert [*tmp_path.iterdir()] == [path]
+        assert (path.read_text(), path.stat().st_mtime_ns) == ("old", before.st_mtime_ns)
+
+
+def test_workers_get_the_labels_and_reservations_that_the_restore_prints():
+    times = dict.fromkeys(("joined_at", "changed_at"))
+    labels, place = {"team": "a b=#c"}, {"http": "", "raft": "", "role": "worker"}
+    node = Node(name="w 1", labels=labels, only_for=("x", "y"), max_runs=2, **place, **times)
+    terms = plugin("modules", "restore").terms_in(join_token_commands([node]))
+    assert terms == {"w 1": {"labels": labels, "only_for": ["x", "y"]}}

@@ -1,4 +1,4 @@
-"""The unit for a node that was started by hand, beside the one that the Ansible role writes."""
+"""The unit for a node that was started by hand."""
 
 import configparser
 import os
@@ -11,16 +11,13 @@ import pytest
 
 from croncord.__main__ import main
 from croncord.daemon.setup.service_unit import (
-    ENVIRONMENT_FILE,
     environment_file_text,
     network_environment,
     unit_of,
 )
 from tests import ROOT
 
-ROLE = ROOT / "deploy/ansible/roles/croncord/templates/croncord.service.j2"
-OWN = {"ExecStart", "User", "WorkingDirectory", "LimitNOFILE"}
-"""What differs with who makes the unit."""
+ROLE_TEMPLATE = ROOT / "deploy/ansible/roles/croncord/templates/environment.j2"
 
 
 @pytest.fixture(autouse=True)
@@ -103,8 +100,8 @@ def test_the_environment_file_preserves_special_characters(tmp_path):
 
     jinja = jinja2.Environment(trim_blocks=True)  # noqa: S701
     jinja.filters["flatten"] = lambda lists: [item for each in lists for item in each]
-    template = jinja.from_string(ROLE.with_name("environment.j2").read_text())
-    assert template.render(croncord_https_proxy=proxy, croncord_no_proxy=[]).endswith(f"\n{text}")
+    template = jinja.from_string(ROLE_TEMPLATE.read_text())
+    assert template.render(croncord_https_proxy=proxy, croncord_no_proxy=[]) == text
 
 
 def test_the_user_is_who_asks_whatever_su_left_in_the_environment(monkeypatch):
@@ -123,10 +120,3 @@ def test_the_user_is_who_asks_whatever_su_left_in_the_environment(monkeypatch):
 def test_the_program_is_the_one_that_was_called(monkeypatch, called, program):
     monkeypatch.setattr(sys, "argv", [called])
     assert service()["ExecStart"] == f"{program} serve"
-
-
-def test_a_node_gets_the_same_leeway_as_from_the_role():
-    text = ROLE.read_text().replace("{{ croncord_environment_file }}", str(ENVIRONMENT_FILE))
-    role = text.splitlines()
-    lines = {f"{key}={value}" for key, value in service().items() if key not in OWN}
-    assert lines - set(role) == set()

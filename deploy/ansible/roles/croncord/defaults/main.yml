@@ -17,13 +17,18 @@ croncord_install_git: false   # install git and ssh on members; git sources need
 # true: hold the cluster feature level, so that you can roll back an upgrade. false: release the hold.
 croncord_hold_level: ""
 
-# Cluster.
+# Any setting of `croncord serve`, for example {output_bytes: 20000000000}. It overrides the variables below.
+# null deletes a setting.
+croncord_settings: {}
+
+# Cluster. croncord_kept describes a node that the role did not set up: it keeps its name and addresses.
 croncord_group: croncord      # inventory group that contains the cluster's hosts
-croncord_name: "{{ inventory_hostname }}"
-croncord_address: "{{ ansible_host | default(inventory_hostname) }}"  # address that other nodes connect to
-croncord_listen: 0.0.0.0      # local IP address that the node listens on
-croncord_http_port: 8470
-croncord_raft_port: 8471
+croncord_name: "{{ croncord_kept.name | default(inventory_hostname) }}"
+# The address that other nodes connect to, and the local IP address that the node listens on.
+croncord_address: "{{ croncord_kept.address | default(ansible_host | default(inventory_hostname)) }}"
+croncord_listen: "{{ croncord_kept.listen | default('0.0.0.0') }}"
+croncord_http_port: "{{ croncord_kept.http_port | default(8470) }}"
+croncord_raft_port: "{{ croncord_kept.raft_port | default(8471) }}"
 croncord_public_url: ""       # URL at which users reach the cluster, for example https://cron.example.net
 croncord_trusted_proxies: []  # IP addresses and networks of the reverse proxies in front of the cluster
 croncord_labels: {}           # node labels that jobs can target, for example {rack: a, gpu: "yes"}
@@ -36,8 +41,8 @@ croncord_log_level: info
 croncord_log_format: text
 croncord_log_audit_entries: false  # members write each audit log entry to the journal as a JSON line
 
-# Secrets. Set the cluster secret and the first admin token from a vault, or leave them empty: the first playbook
-# run then generates them, and later runs read them from the hosts.
+# Secrets. Set the cluster secret and the first admin token from a vault, or leave them empty: a new cluster then
+# gets generated ones.
 croncord_secret: ""
 croncord_accept_secret: ""    # second cluster secret that the node accepts during a secret rotation
 croncord_bootstrap_token: ""
@@ -82,33 +87,34 @@ croncord_ping_rate_limit: null     # null: CronCord's default
 croncord_notify_allowed_hosts: []  # hosts that notification channels may use; empty allows all
 
 # TLS for the web UI, the HTTP API and traffic between nodes.
-croncord_tls: true
+croncord_tls: "{{ croncord_cluster.default_tls | default(true) }}"  # true, unless the role adopted a cluster without it
 croncord_tls_mode: require    # use allow for one playbook run when you enable or disable TLS on a running cluster
-# Directory on the control node where the first playbook run creates the certificate authority (ca.pem, ca.key).
+# Directory on the control node for the CA certificate, ca.pem. If it also has ca.key, the role issues the certificates.
 croncord_tls_dir: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/croncord-tls' }}"
 croncord_tls_ca_cert: ""      # CA certificate (PEM) from a vault, used instead of croncord_tls_dir
 croncord_tls_ca_key: ""       # private key (PEM) of that CA
 croncord_tls_hosts: []        # additional host names and IP addresses for this host's certificate
-croncord_tls_days: 397        # validity of a host certificate in days
-croncord_tls_renew_days: 30   # renew a certificate that expires within this many days
+croncord_tls_days: 397        # validity of a certificate that the role issues
+croncord_tls_renew_days: 30   # renew such a certificate if it expires within this many days
 
 # systemd service.
-croncord_run_as: root         # any other user is created as a system user, and all jobs then run as that user
+# The service user: by default the present one, and root on a new host. A missing user is created.
+croncord_run_as: "{{ croncord_found.user | default('root', true) }}"
 croncord_user_groups: []      # supplementary groups of that system user
-croncord_dropped_capabilities:  # removed from the daemon and all jobs when the service runs as root
-  - CAP_SYS_MODULE
-  - CAP_SYS_BOOT
-  - CAP_MAC_ADMIN
-  - CAP_MAC_OVERRIDE
+# Removed from the daemon and all jobs when the service runs as root.
+croncord_dropped_capabilities: >-
+  {{ [] if croncord_found.is_adopted | default(false)
+     else ['CAP_SYS_MODULE', 'CAP_SYS_BOOT', 'CAP_MAC_ADMIN', 'CAP_MAC_OVERRIDE'] }}
 croncord_open_files: 65536
 croncord_unit_extra: []       # additional lines for the [Service] section
 
 # Directories.
 croncord_config_dir: /etc/croncord
-croncord_data_dir: /var/lib/croncord
+croncord_data_dir: "{{ croncord_found.data_dir | default('/var/lib/croncord') }}"
 croncord_install_dir: /opt/croncord
 
 croncord_ready_seconds: 120   # how long to wait for a member to catch up, or for a worker to connect
+croncord_batch: [1, 10%]      # how many workers restart together, as in Ansible's `serial`
 croncord_force: false         # restart or remove nodes even if the cluster would lose its quorum
 croncord_drain_seconds: 300   # remove.yml: how long to wait for a node's active runs to finish
 croncord_remove_data: false   # remove.yml: also delete data, configuration, secrets and the system user

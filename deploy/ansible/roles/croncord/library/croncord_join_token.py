@@ -1,24 +1,18 @@
 #!/usr/bin/python
-"""Ansible module: create a join token for one worker."""
+"""Ansible module: create a join token for one node."""
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.croncord_api import ARGUMENTS, LocalApi, as_labels
+
+from ..module_utils.croncord_api import ARGUMENTS, KEYS_LEVEL, LocalApi, level_change, level_of
 
 DOCUMENTATION = """
 module: croncord_join_token
-short_description: Create a join token that admits one worker under one name
-description:
-  - Runs on a member.
+short_description: Create a join token for one node (internal to the role)
+description: Runs on a member. Returns the C(token), and the C(urls) of the members that are up.
 options:
   data_dir: {description: The data directory of the member., type: path, required: true}
-  name: {description: The name of the worker., type: str, required: true}
-  labels: {description: The labels that the worker gets., type: dict}
-  only_for: {description: The tags that the worker is reserved for., type: list, elements: str}
+  terms: {description: "The node's name, role, labels and only_for.", type: dict, required: true}
   seconds: {description: The timeout in seconds., type: int, default: 120}
-"""
-
-RETURN = """
-token: {description: The join token., type: str}
 """
 
 EXPIRES_SECONDS = 900
@@ -26,23 +20,20 @@ EXPIRES_SECONDS = 900
 
 def main() -> None:
     """Run the module."""
-    module = AnsibleModule(
-        {
-            **ARGUMENTS,
-            "name": {"type": "str", "required": True},
-            "labels": {"type": "dict", "default": {}},
-            "only_for": {"type": "list", "elements": "str", "default": []},
-        }
+    module = AnsibleModule({**ARGUMENTS, "terms": {"type": "dict", "required": True}})
+    api, terms = LocalApi(module), module.params["terms"]
+    cluster = api.wait_for_cluster(level_change)
+    body = {"role": terms["role"], "expires_seconds": EXPIRES_SECONDS}
+    if level_of(cluster) >= KEYS_LEVEL:
+        body |= {"name": terms["name"], "only_for": terms["only_for"] or []}
+        if terms["role"] == "worker":
+            body["labels"] = terms["labels"] or {}
+    members = [it for it in cluster["nodes"] if it["role"] != "worker" and it["state"] != "down"]
+    module.exit_json(
+        changed=True,
+        token=api.request("POST", "/cluster/join-token", body)["token"],
+        urls=[it["http"] for it in members if it["name"] != terms["name"]],
     )
-    terms = {
-        "role": "worker",
-        "name": module.params["name"],
-        "labels": as_labels(module.params["labels"]),
-        "only_for": module.params["only_for"],
-        "expires_seconds": EXPIRES_SECONDS,
-    }
-    created = LocalApi(module).request("POST", "/cluster/join-token", terms)
-    module.exit_json(changed=True, token=created["token"])
 
 
 if __name__ == "__main__":

@@ -3,14 +3,16 @@
 
 from __future__ import annotations  # hosts may have an older Python beside CronCord's
 
-import fcntl
+import os
 from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
 
+from ..module_utils.croncord_files import is_in_use, old_data
+
 DOCUMENTATION = """
 module: croncord_secret_cleanup
-short_description: Delete the cluster secret, its copies, and the node certificate from a worker
+short_description: Delete the cluster secret, its copies, and the node certificate from a worker (internal to the role)
 description:
   - Searches the two directories and their copies, such as /var/lib/croncord.bak, and no subdirectory but job-home.
   - Outside the files that CronCord and the role create, deletes only files that contain nothing but the secret.
@@ -18,10 +20,6 @@ description:
 options:
   config_dir: {description: The configuration directory., type: path, required: true}
   data_dir: {description: The data directory., type: path, required: true}
-"""
-
-RETURN = """
-deleted: {description: The paths of the deleted files., type: list}
 """
 
 SECRET_BYTES_MAX = 4096
@@ -45,9 +43,8 @@ def main() -> None:
 
 def find_files(config_dir: Path, data_dir: Path) -> list[Path]:
     """Return the files to delete. The originals come last, because they identify the copies."""
-    data_copies = [path for path in _copies(data_dir) if not _is_in_use(path)]
-    prefixes = (f"{data_dir.name}.left-", f"{data_dir.name}.before-")
-    moved_aside = [path for path in data_copies if path.name.startswith(prefixes)]
+    data_copies = [path for path in _copies(data_dir) if not is_in_use(path)]
+    moved_aside = [path for path in old_data(data_dir) if not is_in_use(path)]
     originals = [path / "cluster.secret" for path in (*moved_aside, data_dir)]
     originals += [config_dir / "accept-secret", config_dir / "secret"]
     secrets = {_content(path) for path in originals} - {b""}
@@ -59,23 +56,12 @@ def find_files(config_dir: Path, data_dir: Path) -> list[Path]:
     ]
     others = [path / "admin.token" for path in moved_aside]
     others += [config_dir / "key.pem", config_dir / "cert.pem"]
-    return [path for path in (*copies, *others, *originals) if path.exists()]
+    return [path for path in (*copies, *others, *originals) if os.path.lexists(path)]
 
 
 def _copies(directory: Path) -> list[Path]:
     found = directory.parent.glob(f"{directory.name}[._-]*")
     return sorted(path for path in found if path.is_dir() and not path.is_symlink())
-
-
-def _is_in_use(data_dir: Path) -> bool:
-    try:
-        with (data_dir / "lock").open("rb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    except FileNotFoundError:
-        pass
-    return False
 
 
 def _content(path: Path) -> bytes:

@@ -12,6 +12,7 @@ argument_specs:
       croncord_hold_level: {type: str, description: "Whether to hold the cluster feature level to allow a rollback"}
       croncord_keep_releases: {type: int, description: "Number of releases to retain on a host"}
       croncord_install_git: {type: bool, description: "Install git and ssh on members, for git sources"}
+      croncord_settings: {type: dict, description: "Settings of `croncord serve`, by name"}
       croncord_listen: {type: str, description: "IP address that the node listens on"}
       croncord_http_port: {type: int, description: "Port of the web UI and the HTTP API"}
       croncord_raft_port: {type: int, description: "Port for Raft traffic between nodes"}

@@ -8,9 +8,5 @@ galaxy_info:
   min_ansible_version: "2.15"
   platforms:
     - name: Debian
-      versions: [bookworm, trixie]
-    - name: Ubuntu
-      versions: [noble]
-    - name: EL
-      versions: ["9"]
+      versions: [bookworm]
 dependencies: []

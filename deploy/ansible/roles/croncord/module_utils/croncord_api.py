@@ -4,9 +4,10 @@ from __future__ import annotations  # hosts may have an older Python beside Cron
 
 import json
 import time
+from collections.abc import Callable
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any, Callable, NoReturn  # noqa: UP035 - likewise
+from typing import Any
 from urllib.error import HTTPError
 
 from ansible.module_utils.basic import AnsibleModule
@@ -20,25 +21,56 @@ ARGUMENTS = {
 }
 
 
+def send(data_dir: Path, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
+    """Make one request with the member's local admin token. Raises OSError, HTTPException."""
+    url = (data_dir / "address").read_text().strip()
+    token = (data_dir / "admin.token").read_text().strip()
+    response = open_url(
+        f"{url}/api/v1{path}",
+        method=method,
+        data=None if body is None else json.dumps(body),
+        headers={"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
+        ca_path=str(data_dir / "ca.pem") if url.startswith("https:") else None,
+        timeout=15,
+        use_proxy=False,
+        use_netrc=False,
+    )
+    return json.loads(response.read() or "null")
+
+
+def why_not_ready(url: str) -> str:
+    """Return why the member at `url` is not ready; empty if it is."""
+    try:
+        # The request has no credentials, and this host may not have the CA while TLS is enabled.
+        open_url(f"{url}/readyz", validate_certs=False, timeout=5, use_proxy=False, use_netrc=False)
+    except HTTPError as error:
+        return _problem(error)
+    except (OSError, HTTPException) as error:
+        return f"no response: {error}"
+    return ""
+
+
 class LocalApi:
-    """Uses the member's local admin token. Retries during restarts and elections until `seconds` pass."""
+    """Retries during restarts and elections until the module's `seconds` have passed."""
 
     def __init__(self, module: AnsibleModule) -> None:
         self._module = module
         self._data_dir = Path(module.params["data_dir"])
         self._deadline = time.monotonic() + module.params["seconds"]
 
-    def request(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
+    def request(
+        self, method: str, path: str, body: dict[str, Any] | None = None, *, also_accept: int = 0
+    ) -> Any:
         """Return the decoded response, or fail the module with the reason."""
         while True:
             try:
-                return self._send(method, path, body)
+                return send(self._data_dir, method, path, body)
             except HTTPError as error:
+                if error.code == also_accept:
+                    return None
                 reason = _problem(error)
                 if error.code < 500:
-                    self._fail(f"{method} {path} was rejected: {reason}")
-            except FileNotFoundError as error:
-                self._fail(f"this host is not a cluster member: {error.filename} does not exist")
+                    self._module.fail_json(f"{method} {path} was rejected: {reason}")
             except (OSError, HTTPException) as error:
                 reason = str(error)
             self._pause(f"{method} {path} failed: {reason}")
@@ -46,38 +78,22 @@ class LocalApi:
     def wait_for_cluster(self, pending: Callable[[dict[str, Any]], str]) -> dict[str, Any]:
         """Return the cluster status as soon as `pending` returns no reason to wait."""
         while True:
-            cluster = self.request("GET", "/cluster")
+            cluster: dict[str, Any] = self.request("GET", "/cluster")
             reason = pending(cluster) if cluster["quorum"] else "the cluster has no quorum"
             if not reason:
                 return cluster
             self._pause(reason)
 
-    def _send(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
-        url = (self._data_dir / "address").read_text().strip()
-        token = (self._data_dir / "admin.token").read_text().strip()
-        response = open_url(
-            f"{url}/api/v1{path}",
-            method=method,
-            data=None if body is None else json.dumps(body),
-            headers={"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
-            ca_path=str(self._data_dir / "ca.pem") if url.startswith("https:") else None,
-            timeout=15,
-            use_proxy=False,
-        )
-        return json.loads(response.read() or "null")
-
     def _pause(self, reason: str) -> None:
         if time.monotonic() > self._deadline:
-            self._fail(f"timed out after {self._module.params['seconds']} seconds: {reason}")
-        time.sleep(1)
-
-    def _fail(self, message: str) -> NoReturn:
-        self._module.fail_json(message)
+            seconds = self._module.params["seconds"]
+            self._module.fail_json(f"timed out after {seconds} seconds: {reason}")
+        time.sleep(0.5)
 
 
 def level_of(cluster: dict[str, Any]) -> int:
     """Return the cluster feature level. The first release does not report one."""
-    return cluster.get("level", {}).get("agreed", 1)
+    return int(cluster.get("level", {}).get("agreed", 1))
 
 
 def level_change(cluster: dict[str, Any]) -> str:
@@ -88,14 +104,10 @@ def level_change(cluster: dict[str, Any]) -> str:
     return f"the cluster has not moved to feature level {level['newest']} yet"
 
 
-def as_labels(labels: dict[Any, Any]) -> dict[str, str]:
-    """Return inventory labels as a node reads them from its configuration file."""
-    return {str(key).strip(): str(value).strip() for key, value in labels.items()}
-
-
 def _problem(error: HTTPError) -> str:
     try:
         problem = json.loads(error.read())
-        return " ".join(filter(None, [problem["detail"] + ".", problem.get("hint")]))
-    except (ValueError, KeyError, TypeError):
+        message = problem.get("reason") or problem["detail"]
+        return " ".join(filter(None, [f"{message}.", problem.get("hint")]))
+    except (ValueError, KeyError, TypeError, AttributeError):
         return f"HTTP status {error.code}"

@@ -1,12 +1,12 @@
 ---
-- name: Create the system user
+- name: Set up the service user
   ansible.builtin.user:
-    name: "{{ croncord_account }}"
-    comment: CronCord
+    name: "{{ croncord_run_as }}"
     system: true
-    home: "{{ croncord_data_dir }}"
+    # An existing account stays as it is.
+    home: "{{ omit if croncord_found.has_account else croncord_data_dir }}"
+    shell: "{{ omit if croncord_found.has_account else '/usr/sbin/nologin' }}"
     create_home: false
-    shell: /usr/sbin/nologin
     groups: "{{ croncord_user_groups }}"
     append: true
-  register: croncord_user
+  register: croncord_account

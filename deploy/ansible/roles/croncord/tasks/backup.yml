@@ -1,25 +1,12 @@
 ---
-- name: Detect whether the node uses TLS
-  ansible.builtin.include_tasks: scheme.yml
+- name: Inspect the hosts
+  ansible.builtin.import_tasks: look.yml
 
-- name: Check whether the node is ready
-  ansible.builtin.uri:
-    url: "{{ croncord_url }}/readyz"
-    use_proxy: false
-    ca_path: "{{ croncord_trusted }}"
-    timeout: 5
-  register: croncord_readyz
-  failed_when: false
-  check_mode: false
-
-- name: Choose the first ready host
+- name: Choose a ready member
   ansible.builtin.set_fact:
-    croncord_backup_host: >-
-      {{ ansible_play_hosts | map('extract', hostvars)
-         | selectattr('croncord_readyz.status', 'equalto', 200)
-         | map(attribute='inventory_hostname') | first | default('') }}
-    croncord_backup_path: >-
-      {{ croncord_backup_dir }}/croncord-{{ now(utc=true).strftime('%Y%m%dT%H%M%SZ') }}.backup
+    croncord_backup_host: "{{ croncord_cluster.ready | map(attribute='host') | intersect(ansible_play_batch) | first | default('') }}"
+    croncord_backup_path: "{{ croncord_backup_dir }}/croncord-{{ now(utc=true).strftime('%Y%m%dT%H%M%SZ') }}.backup"
+  run_once: true
 
 - name: Check that at least one host is ready
   ansible.builtin.assert:
@@ -49,15 +36,12 @@
     - name: Create the backup
       ansible.builtin.command:
         argv: >-
-          {{ [croncord_current ~ '/bin/croncord', 'cluster', 'backup',
-              croncord_backup_place.path ~ '/backup']
+          {{ croncord_found.program + ['cluster', 'backup', croncord_backup_place.path ~ '/backup']
              + (['--ledger'] if croncord_backup_ledger | bool else [])
              + (['--output'] if croncord_backup_output | bool else []) }}
       environment:
-        CRONCORD_URL: "{{ croncord_url }}"
+        CRONCORD_DATA_DIR: "{{ croncord_data_dir }}"
         no_proxy: "*"
-        CRONCORD_TOKEN_FILE: "{{ croncord_data_dir }}/admin.token"
-        CRONCORD_CA_FILE: "{{ croncord_ca_file if croncord_scheme == 'https' else '' }}"
       register: croncord_backup_taken
       changed_when: true
 

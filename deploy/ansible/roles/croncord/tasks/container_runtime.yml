@@ -2,7 +2,7 @@
 - name: Look for the programs of the container runtime
   ansible.builtin.shell:
     cmd: >-
-      for program in {{ croncord_runtime | quote }} {{ 'newuidmap newgidmap' if croncord_is_rootless else '' }};
+      for program in {{ croncord_runtime | quote }} {{ 'newuidmap newgidmap' if croncord_wants_rootless else '' }};
       do command -v "$program" >/dev/null || echo "$program"; done
   register: croncord_missing_programs
   changed_when: false
@@ -18,6 +18,11 @@
     quiet: true
   when: not croncord_installs_podman
 
+- name: Detect the distribution
+  ansible.builtin.setup:
+    gather_subset: ["!all", "!min", distribution]
+  when: croncord_installs_podman
+
 - name: Update the package index for Podman
   ansible.builtin.command:
     argv: "{{ croncord_package_tool.refresh }}"
@@ -27,7 +32,7 @@
 # Podman only recommends the other packages. catatonit is the init process of every job's container.
 - name: Install Podman
   ansible.builtin.package:
-    name: "{{ croncord_podman_packages.always + (croncord_podman_packages.rootless if croncord_is_rootless else []) }}"
+    name: "{{ croncord_podman_packages.always + (croncord_podman_packages.rootless if croncord_wants_rootless else []) }}"
     state: present
   register: croncord_podman_installed
   # On a minimal Debian host, Ansible first installs python3-apt, which it cannot do in check mode.
@@ -35,7 +40,7 @@
     - croncord_podman_installed is failed
     - not (ansible_check_mode and 'python3-apt' in croncord_podman_installed.msg)
   vars:
-    croncord_podman_packages: "{{ croncord_podman_debs if ansible_facts.os_family == 'Debian' else croncord_podman_rpms }}"
+    croncord_podman_packages: "{{ croncord_podman_debs if croncord_found.has_apt else croncord_podman_rpms }}"
     croncord_podman_debs:
       always: [podman, catatonit, iptables, ca-certificates]
       rootless: >-

@@ -1,53 +1,82 @@
 ---
-- name: Create the installation directories
-  ansible.builtin.file:
-    path: "{{ item }}"
-    state: directory
-    owner: root
-    group: root
-    mode: "0755"
-  loop:
-    - "{{ croncord_install_dir }}"
-    - "{{ croncord_install_dir }}/wheels"
+# Builds the virtual environment of a release beside the running one.
+- name: Check the Python version and the venv module
+  ansible.builtin.command:
+    argv:
+      - "{{ croncord_python }}"
+      - -c
+      - |
+        import sys
+        assert sys.version_info >= (3, 11), "CronCord requires Python 3.11 or newer, found " + sys.version
+        try:
+            import ensurepip, venv
+        except ImportError:
+            print("no venv")
+  register: croncord_python_look
+  changed_when: false
 
-- name: Remove the files of an interrupted installation
-  ansible.builtin.file:
-    path: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"
-    state: absent
+- name: Install the venv module
+  ansible.builtin.package:
+    name: "{{ croncord_venv_package }}"
+    state: present
+  when: croncord_found.has_apt and 'no venv' in croncord_python_look.stdout
+
+- name: Create the virtual environment
+  ansible.builtin.command:
+    argv: ["{{ croncord_python }}", -m, venv, --clear, "{{ croncord_home }}"]
+  changed_when: true
 
 - name: Copy the wheel
   ansible.builtin.copy:
     src: "{{ croncord_wheel | expanduser | realpath }}"
-    dest: "{{ croncord_install_dir }}/wheels/{{ croncord_wheel | basename }}"
-    owner: root
-    group: root
+    dest: "{{ croncord_wheels }}/"
     mode: "0644"
-  when:
-    - croncord_wheel | length > 0
-    - not ansible_check_mode
+  when: croncord_wheel | length > 0
 
-- name: Copy the wheelhouse
-  ansible.builtin.copy:
-    src: "{{ croncord_wheelhouse | expanduser | realpath }}/"
-    dest: "{{ croncord_install_dir }}/wheels/house/"
-    owner: root
-    group: root
-    mode: "0644"
-    directory_mode: "0755"
-  when:
-    - croncord_wheelhouse | length > 0
-    - not ansible_check_mode
+# As one archive: the copy module needs several connections for each file.
+- name: Transfer the wheelhouse
+  when: croncord_wheelhouse | length > 0
+  block:
+    - name: Pack the wheelhouse
+      ansible.builtin.command:
+        argv: ["{{ ansible_playbook_python }}", -c, "{{ croncord_pack }}", "{{ croncord_wheelhouse_path }}"]
+      vars:
+        ansible_python_interpreter: "{{ ansible_playbook_python }}"
+        croncord_pack: |
+          import os, shutil, sys, tempfile
+          directory, name = os.path.split(sys.argv[1])
+          print(shutil.make_archive(tempfile.mkdtemp() + "/wheels", "tar", directory, name))
+      register: croncord_packed
+      delegate_to: localhost
+      become: false
+      changed_when: false
 
-- name: Create the virtual environment
-  ansible.builtin.command:
-    argv: ["{{ croncord_python }}", -m, venv, "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"]
-    creates: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/python"
+    - name: Copy the wheelhouse
+      ansible.builtin.copy:
+        src: "{{ croncord_packed.stdout }}"
+        dest: "{{ croncord_wheels }}/"
+        mode: "0644"
+
+    - name: Unpack the wheelhouse
+      ansible.builtin.command:
+        argv: ["{{ croncord_python }}", -m, tarfile, -e, "{{ croncord_wheels }}/wheels.tar", "{{ croncord_wheels }}"]
+      changed_when: true
+  always:
+    - name: Remove the archive from the control node
+      ansible.builtin.file:
+        path: "{{ croncord_packed.stdout | dirname }}"
+        state: absent
+      vars:
+        ansible_python_interpreter: "{{ ansible_playbook_python }}"
+      delegate_to: localhost
+      become: false
+      changed_when: false
+      when: croncord_packed.stdout | default('') | length > 0
 
 - name: Install the Python packages
-  when: not ansible_check_mode
   vars:
     croncord_pip:
-      - "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/python"
+      - "{{ croncord_home }}/bin/python"
       - -m
       - pip
       - install
@@ -55,15 +84,15 @@
       - --disable-pip-version-check
       - --no-input
     croncord_pip_source: >-
-      {{ ['--no-index', '--find-links', croncord_install_dir ~ '/wheels/house'] if croncord_wheelhouse
+      {{ ['--no-index', '--find-links', croncord_wheels ~ '/' ~ (croncord_wheelhouse_path | basename)] if croncord_wheelhouse
          else ['--index-url', croncord_index_url] if croncord_index_url else [] }}
     croncord_pip_extras: >-
       {{ '[yaml]' if not croncord_wheelhouse
-         or query('ansible.builtin.fileglob', (croncord_wheelhouse | expanduser | realpath) ~ '/*')
+         or query('ansible.builtin.fileglob', croncord_wheelhouse_path ~ '/*')
             | select('search', '(?i)/pyyaml-') | list
          else '' }}
     croncord_pip_what: >-
-      {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) ~ croncord_pip_extras if croncord_wheel
+      {{ croncord_wheels ~ '/' ~ (croncord_wheel | basename) ~ croncord_pip_extras if croncord_wheel
          else 'croncord' ~ croncord_pip_extras ~ '==' ~ croncord_version }}
     # A wheelhouse already determines the versions.
     croncord_pip_is_locked: "{{ croncord_use_lock_file | bool and not croncord_wheelhouse }}"
@@ -79,7 +108,7 @@
       ansible.builtin.command:
         argv:
           - find
-          - "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"
+          - "{{ croncord_home }}"
           - -path
           - "*/site-packages/croncord/constraints.txt"
       register: croncord_lock_file
@@ -98,21 +127,8 @@
           PIP_BUILD_CONSTRAINT: "{{ croncord_lock_file.stdout }}"
           PIP_USE_PEP517: "1"
 
-- name: Check that the croncord command runs
-  ansible.builtin.command:
-    argv: ["{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/croncord", --help]
-  changed_when: false
-
-- name: Mark the release as complete
-  ansible.builtin.copy:
-    content: ""
-    dest: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/.complete"
-    owner: root
-    group: root
-    mode: "0644"
-  when: not ansible_check_mode
-
-- name: Remove the copied wheels
-  ansible.builtin.file:
-    path: "{{ croncord_install_dir }}/wheels"
-    state: absent
+- name: Check that the croncord command runs, remove the wheels and mark the release as complete
+  ansible.builtin.shell:
+    cmd: bin/croncord --help >/dev/null && rm -rf wheels && touch .complete
+    chdir: "{{ croncord_home }}"
+  changed_when: true

@@ -1,45 +1,29 @@
 ---
-- name: Check whether the remaining members are ready
-  ansible.builtin.uri:
-    url: "{{ croncord_urls[item] | regex_replace('^https?', croncord_scheme) }}/readyz"
-    use_proxy: false
-    ca_path: "{{ croncord_trusted }}"
-    timeout: 5
-  loop: "{{ croncord_members | difference(ansible_play_hosts_all) }}"
-  register: croncord_staying
-  failed_when: false
-  check_mode: false
-
 - name: Check that at least one remaining member is ready
   ansible.builtin.assert:
-    that: croncord_staying.results | selectattr('status', 'equalto', 200) | length > 0
+    that: croncord_staying | length > 0 or croncord_force | bool
     fail_msg: >-
       Cannot remove {{ inventory_hostname }} from the cluster because none of the remaining members is ready.
       Start them first, or remove all hosts. Alternatively, set croncord_force=true and run `croncord node remove
       {{ croncord_name }}` later.
     quiet: true
-  when: not croncord_force | bool
 
 - name: Remove the node through a ready member
-  when:
-    - croncord_staying.results | selectattr('status', 'equalto', 200) | length > 0
-    - not ansible_check_mode
-  delegate_to: "{{ croncord_staying.results | selectattr('status', 'equalto', 200) | map(attribute='item') | first }}"
+  when: croncord_staying | length > 0 and not ansible_check_mode
+  delegate_to: "{{ croncord_staying[0].host | default(inventory_hostname) }}"
   environment:
-    CRONCORD_DATA_DIR: "{{ croncord_data_dir }}"
-  vars:
-    croncord_node: ["{{ croncord_current }}/bin/croncord", node]
+    CRONCORD_DATA_DIR: "{{ croncord_staying[0].data_dir | default('') }}"
   block:
     - name: Drain the node
       ansible.builtin.command:
-        argv: "{{ croncord_node + ['drain', croncord_name] }}"
+        argv: "{{ croncord_staying[0].program + ['node', 'drain', croncord_name] }}"
       register: croncord_drained
       changed_when: croncord_drained.rc == 0
       failed_when: croncord_drained.rc not in [0, 5]  # 5: the node is not in the cluster
 
     - name: Remove the node when its active runs have finished
       ansible.builtin.command:
-        argv: "{{ croncord_node + ['remove', croncord_name] + (['--force'] if croncord_force | bool else []) }}"
+        argv: "{{ croncord_staying[0].program + ['node', 'remove', croncord_name] + (['--force'] if croncord_force | bool else []) }}"
       throttle: 1
       register: croncord_left
       # The wording depends on the cluster feature level: "runs in hand" below 4, "active runs" from 4.
@@ -56,7 +40,7 @@
   rescue:
     - name: Undrain the node
       ansible.builtin.command:
-        argv: "{{ croncord_node + ['undrain', croncord_name] }}"
+        argv: "{{ croncord_staying[0].program + ['node', 'undrain', croncord_name] }}"
       changed_when: true
       failed_when: false
 

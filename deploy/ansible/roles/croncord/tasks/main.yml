@@ -1,44 +1,34 @@
 ---
-- name: Compare the inventory with the cluster
-  ansible.builtin.include_tasks: members.yml
-  when: croncord_roster is not defined
+- name: Check that a package, wheel, version or release is specified
+  ansible.builtin.assert:
+    that: (croncord_package ~ croncord_wheel ~ croncord_version ~ croncord_release) | length > 0
+    fail_msg: >-
+      Nothing to install. Set croncord_package (a file from `make deb` or `make rpm`, or a package name in your
+      repository), croncord_wheel (a file from `make wheel`), croncord_version (a version in a package index), or
+      croncord_release (a release that is still installed on the hosts).
+    quiet: true
+  run_once: true
 
-- name: Skip hosts that were removed from the cluster
-  ansible.builtin.meta: end_host
-  when: inventory_hostname in croncord_roster.removed
+- name: Compute the checksum of the wheel
+  ansible.builtin.stat:
+    path: "{{ croncord_wheel | expanduser | realpath }}"
+    checksum_algorithm: sha256
+    get_mime: false
+  register: croncord_wheel_look
+  delegate_to: localhost
+  become: false
+  run_once: true
+  vars:
+    ansible_python_interpreter: "{{ ansible_playbook_python }}"
+  when: croncord_wheel | length > 0 and (croncord_release ~ croncord_package) | length == 0
 
-- name: Check the variables and the host
-  ansible.builtin.include_tasks: check.yml
+- name: Set up the cluster
+  ansible.builtin.import_tasks: converge.yml
 
-- name: Set up the service user
-  ansible.builtin.include_tasks: account.yml
-  when: croncord_account != 'root'
-
-- name: Prepare the release
-  ansible.builtin.include_tasks: release.yml
-
-- name: Report the settings that the release does not support
-  ansible.builtin.debug:
-    msg: >-
-      {{ croncord_wanted_release }} supports neither container jobs nor external secrets, so their settings are
-      omitted. They need CronCord 0.4 or newer.
-  when:
-    - croncord_is_before_0_4
-    - croncord_container_runtime != 'none' or croncord_vault_address | length > 0 or croncord_secret_commands | length > 0
-
-- name: Set up the container runtime
-  ansible.builtin.include_tasks: container_runtime.yml
-  when: croncord_runtime != 'none'
-
-- name: Create the configuration directory
-  ansible.builtin.file:
-    path: "{{ croncord_config_dir }}"
-    state: directory
-    owner: root
-    group: "{{ croncord_account if croncord_is_packaged else 'root' }}"
-    mode: "0755"
-
-# rolling.yml configures and starts the workers, after the members are ready.
-- name: Set up a member
-  ansible.builtin.include_tasks: member.yml
-  when: not croncord_is_worker
+# Some steps depend on the results of others: the CA and the members' URLs exist once the nodes have joined, and a
+# worker gives up the cluster secret once it has a key.
+- name: Complete the changes
+  ansible.builtin.include_tasks: converge.yml
+  vars:
+    croncord_is_second_pass: true
+  when: (croncord_has_changed or croncord_policy_applied is changed) and not ansible_check_mode

@@ -1,141 +1,169 @@
 ---
+- name: Inspect the hosts
+  ansible.builtin.import_tasks: look.yml
+
+- name: Choose the first member
+  ansible.builtin.set_fact:
+    croncord_first: >-
+      {{ ansible_play_batch | map('extract', hostvars, 'croncord_host') | rejectattr('is_worker')
+         | rejectattr('host', 'in', croncord_cluster.removed) | selectattr('node.was', 'equalto', 'member')
+         | rejectattr('node.is_observer') | map(attribute='host') | first | default('') }}
+  run_once: true
+
 - name: Check that the play includes every host of the cluster
   ansible.builtin.assert:
-    that: croncord_hosts | difference(ansible_play_hosts_all) | length == 0
+    that: croncord_hosts | difference(ansible_play_batch) | length == 0
     fail_msg: >-
       A restore must include every host, but these hosts would continue to run the old cluster:
-      {{ croncord_hosts | difference(ansible_play_hosts_all) | join(', ') }}. Run the playbook without --limit.
+      {{ croncord_hosts | difference(ansible_play_batch) | join(', ') }}. Run the playbook without --limit.
     quiet: true
   run_once: true
 
-- name: Choose the first member and one timestamp for all hosts
-  ansible.builtin.set_fact:
-    croncord_first: "{{ croncord_members | first }}"
-    croncord_moment: "{{ now(utc=true).strftime('%Y%m%dT%H%M%SZ') }}"
+- name: Check that no running member is missing from the inventory
+  ansible.builtin.assert:
+    that: croncord_strangers | length == 0 or croncord_force | bool
+    fail_msg: >-
+      These members are not in the inventory, and could continue to run the old cluster:
+      {{ croncord_strangers | join(', ') }}. Add them to the inventory, or stop them first.
+    quiet: true
+  vars:
+    croncord_strangers: >-
+      {{ croncord_cluster.elsewhere | map('extract', croncord_cluster.nodes) | rejectattr('role', 'equalto', 'worker')
+         | rejectattr('state', 'equalto', 'down') | map(attribute='name') | list }}
   run_once: true
 
-- name: Choose the directory for the old data
-  ansible.builtin.set_fact:
-    croncord_aside: "{{ croncord_data_dir }}.before-{{ croncord_moment }}"
+- name: Check that the host is set up
+  ansible.builtin.assert:
+    that: croncord_first | length > 0 and croncord_found.has_unit and not croncord_found.conflict
+    fail_msg: "{{ croncord_found.conflict or 'A restore needs hosts with a cluster. Run site.yml first.' }}"
+    quiet: true
 
-- name: Upload the backup to the first host
-  when: inventory_hostname == croncord_first
+- name: Check that the release has `croncord join`, which 0.4 added
+  ansible.builtin.command:
+    argv: "{{ croncord_found.program + ['join', '--help'] }}"
+  changed_when: false
+  check_mode: false
+
+- name: Restore the first member
+  vars:
+    croncord_restore_command: >-
+      {{ croncord_found.program + ['cluster', 'restore', croncord_upload.path ~ '/backup', '--config', croncord_config_file]
+         + croncord_restore_options }}
   block:
     - name: Create a temporary directory
       ansible.builtin.tempfile:
         state: directory
+        path: /var/tmp
         prefix: croncord-
-      register: croncord_restore_place
+      register: croncord_upload
       check_mode: false
-
-    - name: Make the service user the owner of the temporary directory
-      ansible.builtin.file:
-        path: "{{ croncord_restore_place.path }}"
-        state: directory
-        owner: "{{ croncord_owner }}"
-        mode: "0700"
+      when: inventory_hostname == croncord_first
 
     - name: Copy the backup
       ansible.builtin.copy:
         src: "{{ croncord_restore }}"
-        dest: "{{ croncord_restore_place.path }}/backup"
-        owner: "{{ croncord_owner }}"
+        dest: "{{ croncord_upload.path }}/backup"
         mode: "0600"
       check_mode: false
+      when: inventory_hostname == croncord_first
 
-    - name: Verify the backup before changing anything
-      ansible.builtin.command:
-        argv:
-          - "{{ croncord_current }}/bin/croncord"
-          - cluster
-          - restore
-          - "{{ croncord_restore_place.path }}/backup"
-          - --dry-run
-      changed_when: false
+    - name: Rehearse the restore while the cluster runs
+      croncord_restore:
+        command: "{{ croncord_restore_command }}"
+        data_dir: "{{ croncord_data_dir }}"
+        is_rehearsal: true
+      when: inventory_hostname == croncord_first
+
+    - name: Stop every node of the old cluster
+      ansible.builtin.systemd_service:
+        name: croncord.service
+        state: stopped
+      register: croncord_stopped
+      ignore_errors: true
+      ignore_unreachable: true
+
+    - name: Restore the backup and start the node
+      croncord_restore:
+        command: "{{ croncord_restore_command }}"
+        data_dir: "{{ croncord_data_dir }}"
+        seconds: "{{ croncord_ready_seconds }}"
+      register: croncord_restored
+      ignore_errors: true
+      when:
+        - inventory_hostname == croncord_first and not ansible_check_mode
+        - ansible_play_batch | map('extract', hostvars, 'croncord_stopped') | rejectattr('state', 'defined') | list | length == 0
+  always:
+    - name: Remove the copy of the backup
+      ansible.builtin.file:
+        path: "{{ croncord_upload.path }}"
+        state: absent
       check_mode: false
+      when: croncord_upload.path is defined
 
-- name: Stop every node of the old cluster
-  ansible.builtin.systemd_service:
-    name: croncord.service
-    state: stopped
-
-- name: Move the old data directory aside
-  ansible.builtin.command:
-    argv: [mv, "{{ croncord_data_dir }}", "{{ croncord_aside }}"]
-    creates: "{{ croncord_aside }}"
-
-- name: Create an empty data directory
-  ansible.builtin.file:
-    path: "{{ croncord_data_dir }}"
-    state: directory
-    owner: "{{ croncord_owner }}"
-    mode: "0700"
-
-- name: Keep the home directory of jobs, the links into it, and hidden files such as SSH keys and Podman's images
-  ansible.builtin.command:
-    cmd: >-
-      find {{ croncord_aside | quote }}/ -mindepth 1 -maxdepth 1
-      ( -name job-home -o -name job-home.json -o -lname 'job-home/*' -o -name '.*' )
-      -exec mv --target-directory {{ croncord_data_dir | quote }} {} +
-    removes: "{{ croncord_aside }}"
-
-- name: Restore the backup on the first host
-  ansible.builtin.command:
-    argv: >-
-      {{ [croncord_current ~ '/bin/croncord', 'cluster', 'restore',
-          croncord_restore_place.path ~ '/backup', '--config', croncord_config_file]
-         + croncord_restore_options }}
-    creates: "{{ croncord_data_dir }}/raft"
-  become: true
-  become_user: "{{ croncord_owner }}"
-  register: croncord_restored
-  when: inventory_hostname == croncord_first
-
-- name: Start the first host
-  ansible.builtin.include_tasks: start.yml
-  when: inventory_hostname == croncord_first
-
-- name: Detect whether the node uses TLS
-  ansible.builtin.include_tasks: scheme.yml
-
-- name: Wait until the first host is the leader
-  ansible.builtin.include_tasks: ready.yml
-  when: inventory_hostname == croncord_first
-
-- name: Start the other members with empty data directories
-  ansible.builtin.include_tasks: start.yml
-  when: inventory_hostname != croncord_first and not croncord_is_worker
-
-- name: Wait until all members are ready
-  ansible.builtin.include_tasks: ready.yml
-  when: not croncord_is_worker
-
-- name: Join the workers to the restored cluster
-  when: croncord_is_worker
+- name: Return to the old cluster
+  when: not ansible_check_mode and hostvars[croncord_first].croncord_restored.terms is not defined
   block:
-    - name: Find a member
-      ansible.builtin.include_tasks: contact.yml
+    - name: Start the nodes with their old data
+      ansible.builtin.systemd_service:
+        name: croncord.service
+        state: started
+        no_block: true
+      when: croncord_found.is_active
 
-    - name: Create a join token
-      ansible.builtin.include_tasks: join_token.yml
-      when: croncord_credentials.has_worker_keys | bool
+    - name: Report the failure
+      ansible.builtin.fail:
+        msg: >-
+          The restore failed, and the nodes that were running have been started again with their old data.
+          {{ hostvars[croncord_first].croncord_restored.msg | default('A node could not be stopped.') }}
+      run_once: true
 
-    - name: Start the workers with empty data directories
-      ansible.builtin.include_tasks: start.yml
+- name: Add the other hosts to the restored cluster
+  when: inventory_hostname != croncord_first and not ansible_check_mode
+  block:
+    - name: Move the old data aside
+      croncord_data:
+        data_dir: "{{ croncord_data_dir }}"
+        state: aside
+      register: croncord_set_aside
 
-    - name: Wait until the workers are connected
-      ansible.builtin.include_tasks: ready.yml
+    - name: Join the restored cluster
+      ansible.builtin.import_tasks: join.yml
+      vars:
+        croncord_before: "{{ hostvars[croncord_first].croncord_restored.terms[croncord_name] | default({}) }}"
+        croncord_joining:
+          needs_token: true
+          is_new: true
+          program: "{{ croncord_found.program }}"
+          options: [--name, "{{ croncord_name }}"]
+          contact: "{{ hostvars[croncord_first].croncord_host }}"
+          terms:
+            name: "{{ croncord_name }}"
+            role: "{{ 'worker' if croncord_found.was == 'worker' else croncord_found.settings.role | default('auto') }}"
+            labels: "{{ dict(croncord_labels | dictsort | map('map', 'string')) or croncord_before.labels | default({}) }}"
+            only_for: "{{ croncord_before.only_for | default([]) if croncord_only_for is none else croncord_only_for }}"
+  rescue:
+    - name: Report how to continue
+      ansible.builtin.fail:
+        msg: >-
+          The restored cluster is running on {{ croncord_first }}, but this host has not joined it. Correct the error
+          above, then run site.yml. The old data is in {{ croncord_set_aside.old_data | default([croncord_data_dir]) | last }}.
 
-    - name: Clean up after joining
-      ansible.builtin.include_tasks: joined.yml
+- name: Inspect the restored cluster, which may have the CA of the backup
+  ansible.builtin.import_tasks: look.yml
 
-- name: Remove the copy of the backup
-  ansible.builtin.file:
-    path: "{{ croncord_restore_place.path }}"
-    state: absent
-  when: croncord_restore_place.path is defined
+- name: Save the CA certificate
+  ansible.builtin.import_tasks: save.yml
 
-- name: Show the result of the restore and the location of the old data
+- name: Show the result
   ansible.builtin.debug:
-    msg: "{{ croncord_restored.stdout_lines | default([]) + ['The old data was moved to ' ~ croncord_aside] }}"
-  when: inventory_hostname == croncord_first
+    msg: "{{ croncord_restored.summary }}"
+  when: croncord_restored.summary is defined
+
+- name: Show what remains on the host
+  ansible.builtin.debug:
+    msg: >-
+      Old data, which can include the cluster secret and the admin token, remains in
+      {{ croncord_set_aside.old_data | default(croncord_restored.old_data) | join(', ') or 'no directory' }}.
+      Delete it when you no longer need it{{ ', as well as the file in --old-secret-file'
+      if inventory_hostname == croncord_first and croncord_restore_options | join is search('--old-secret-file') else '' }}.
+  when: not ansible_check_mode

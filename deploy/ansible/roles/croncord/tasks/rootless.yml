@@ -1,21 +1,16 @@
 ---
-- name: Read the subordinate user and group IDs
-  ansible.builtin.slurp:
-    src: /etc/{{ item }}
-  loop: [subuid, subgid]
-  register: croncord_subordinate_ids
-
-# useradd assigns none to system users.
+# useradd assigns none to system users. The new range starts after all existing ones.
 - name: Assign subordinate IDs to the service user
-  ansible.builtin.command:
-    argv: [usermod, "--add-{{ item.item }}s", "{{ croncord_new_ids }}", "{{ croncord_run_as }}"]
-  loop: "{{ croncord_subordinate_ids.results }}"
-  loop_control:
-    label: "{{ item.item }}"
-  vars:
-    croncord_new_ids: "{{ item.content | b64decode | croncord_new_id_range(croncord_run_as, croncord_uid) }}"
-  changed_when: true
-  when: croncord_new_ids | length > 0
+  ansible.builtin.shell:
+    cmd: |
+      grep -q -e "^$NAME:" -e "^$(id -u "$NAME"):" /etc/sub{{ item }} && exit
+      first=$(awk -F: 'BEGIN {n = 100000} !/^#/ && $2 + $3 > n {n = $2 + $3} END {printf "%.0f", n}' /etc/sub{{ item }})
+      usermod --add-sub{{ item }}s "$first-$((first + 65535))" "$NAME" && echo assigned
+  environment:
+    NAME: "{{ croncord_run_as }}"
+  loop: [uid, gid]
+  register: croncord_subordinate_ids
+  changed_when: croncord_subordinate_ids.stdout == 'assigned'
 
 - name: Keep the systemd instance of the service user running
   ansible.builtin.command:

@@ -1,24 +1,30 @@
 ---
+croncord_kept: "{{ croncord_found.kept | default({}) }}"
+croncord_hosts: "{{ groups[croncord_group] }}"
+croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
 croncord_config_file: "{{ croncord_config_dir }}/croncord.toml"
-croncord_secret_file: "{{ croncord_config_dir }}/secret"
-croncord_accept_secret_file: "{{ croncord_config_dir }}/accept-secret"
-croncord_ca_file: "{{ croncord_config_dir }}/ca.pem"
-croncord_cert_file: "{{ croncord_config_dir }}/cert.pem"
-croncord_key_file: "{{ croncord_config_dir }}/key.pem"
 croncord_tls_path: "{{ croncord_tls_dir | expanduser | realpath }}"
-croncord_wanted_tls: "{{ croncord_tls_mode if croncord_tls | bool else 'no' }}"
-croncord_token_file: "{{ croncord_config_dir }}/bootstrap-token"
-croncord_oidc_secret_file: "{{ croncord_config_dir }}/oidc.secret"
-croncord_environment_file: "{{ croncord_config_dir }}/environment"
-croncord_unit_file: /etc/systemd/system/croncord.service
-croncord_current: "{{ croncord_install_dir }}/current"
+croncord_drop_ins: /etc/systemd/system/croncord.service.d
+croncord_program: ["{{ croncord_install_dir }}/current/bin/croncord"]
+
+# The release. A wheel's checksum makes two builds of one version separate releases, so you can roll back to either.
 croncord_is_packaged: "{{ croncord_package | length > 0 and croncord_release | length == 0 }}"
 croncord_package_is_file: "{{ croncord_package is search('[.](deb|rpm)$') }}"
-croncord_package_copy: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"
-croncord_package_tool: "{{ croncord_package_tools[ansible_facts.pkg_mgr if ansible_facts.pkg_mgr == 'apt' else 'dnf'] }}"
+croncord_package_name: "{{ croncord_package | replace('+', '%2B') | urldecode | basename }}"
+croncord_package_copy: "{{ croncord_install_dir }}/{{ croncord_package_name }}"
+croncord_wheel_name: >-
+  {{ (croncord_wheel | basename).split('-')[1] ~ '-' ~ croncord_wheel_look.stat.checksum[:8]
+     if croncord_wheel_look.stat.checksum is defined else '' }}
+croncord_wanted_release: "{{ croncord_release or croncord_package_name or croncord_wheel_name or croncord_version }}"
+croncord_home: "{{ '/usr/lib/croncord' if croncord_is_packaged else croncord_install_dir ~ '/' ~ croncord_wanted_release }}"
+croncord_wheels: "{{ croncord_home }}/wheels"
+croncord_wheelhouse_path: "{{ croncord_wheelhouse | expanduser | realpath }}"
+croncord_package_is_due: >-
+  {{ croncord_is_packaged and (croncord_found.package != croncord_package_name if croncord_package_is_file
+     else croncord_package_offer.stdout is search(croncord_package_tool.would)) }}
+croncord_package_tool: "{{ croncord_package_tools['apt' if croncord_found.has_apt else 'dnf'] }}"
 croncord_package_tools:
   apt:
-    installed: [dpkg-query, --show, "--showformat=${db:Status-Status} ${Package}_${Version}_${Architecture}.deb", croncord]
     refresh: [apt-get, update, --quiet]
     look: [apt-get, install, --simulate, --allow-downgrades]
     would: '(?m)^Inst croncord '
@@ -27,79 +33,78 @@ croncord_package_tools:
     remove: [apt-get, remove, --yes, --quiet, croncord]
     remove_all: [apt-get, purge, --yes, --quiet, croncord]
   dnf:
-    installed: [rpm, --query, "--queryformat=installed %{NAME}-%{VERSION}-%{RELEASE}.%{ARCH}.rpm", croncord]
     refresh: [dnf, makecache]
     look: [dnf, install, --assumeno]
     would: '(?m)^ croncord '
     install: [dnf, install, --assumeyes]
     remove: [dnf, remove, --assumeyes, croncord]
     remove_all: [dnf, remove, --assumeyes, croncord]
-# The target of the croncord_current symlink. A package installs the program in its own directory.
-croncord_wanted_home: >-
-  {{ '/usr/lib/croncord' if croncord_is_packaged else croncord_install_dir ~ '/' ~ croncord_wanted_release }}
-croncord_owner: "{{ croncord_run_as }}"
-# The package creates its own user, and every installation assigns the configuration to that user's group.
-croncord_account: "{{ 'croncord' if croncord_is_packaged else croncord_run_as }}"
+
 # Releases before 0.4 do not start with settings for container jobs or external secrets.
 croncord_is_before_0_4: "{{ croncord_wanted_release is match('(croncord[-_=])?0[.][0-3]([^0-9]|$)') }}"
 croncord_runtime: "{{ 'none' if croncord_is_before_0_4 else croncord_container_runtime }}"
 croncord_installs_podman: "{{ croncord_runtime == 'podman' and croncord_install_podman | bool }}"
-croncord_is_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
-croncord_uses_vault: "{{ croncord_vault_address | length > 0 and not croncord_is_before_0_4 }}"
-# The files that the role writes for Vault, and their contents, by setting.
-croncord_vault_paths:
-  vault_ca: "{{ croncord_config_dir }}/vault-ca.pem"
-  vault_token_file: "{{ croncord_config_dir }}/vault.token"
-  vault_secret_id_file: "{{ croncord_config_dir }}/vault.secret-id"
-croncord_vault_contents:
-  vault_ca: "{{ croncord_vault_ca_cert }}"
-  vault_token_file: "{{ croncord_vault_token }}"
-  vault_secret_id_file: "{{ croncord_vault_secret_id }}"
-croncord_vault_settings:
-  vault_address: "{{ croncord_vault_address }}"
-  vault_namespace: "{{ croncord_vault_namespace }}"
-  vault_ca: "{{ croncord_vault_paths.vault_ca if croncord_vault_ca_cert else '' }}"
-  vault_token_file: "{{ croncord_vault_paths.vault_token_file if croncord_vault_token else croncord_vault_token_file }}"
-  vault_role_id: "{{ croncord_vault_role_id }}"
-  vault_secret_id_file: >-
-    {{ croncord_vault_paths.vault_secret_id_file if croncord_vault_secret_id else croncord_vault_secret_id_file }}
-# In check mode, a new user has no ID yet.
-croncord_uid: "{{ croncord_user.uid | default('UID') }}"
-# The CA file that verifies requests to the nodes. Omitted without TLS.
-croncord_trusted: "{{ croncord_ca_file if croncord_scheme == 'https' else omit }}"
-croncord_join_file: "{{ croncord_config_dir }}/join.env"
-croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
-# The values for members. tasks/worker.yml sets them for workers.
-croncord_gets_secret: true  # whether the role writes the cluster secret and a certificate
-croncord_has_secret: true  # whether the node is configured to use them
-croncord_needs_token: false
-croncord_contact_data_dir: "{{ hostvars[croncord_contact].croncord_data_dir | default(croncord_data_dir) }}"
-croncord_hosts: "{{ groups[croncord_group] }}"
-croncord_workers: "{{ croncord_worker_lines | default('', true) | split }}"
-croncord_worker_lines: |-
-  {% for host in croncord_hosts %}
-  {% if (hostvars[host].croncord_node_role | default(hostvars[host].croncord_role) | default('')) == 'worker' %}
-  {{ host }}
-  {% endif %}
-  {% endfor %}
-# Voters and observers: the nodes that hold the replicated state and listen on an address.
-croncord_members: "{{ croncord_hosts | reject('in', croncord_workers) | list }}"
-croncord_shown_address: "{{ '[' ~ croncord_address ~ ']' if ':' in croncord_address else croncord_address }}"
-# The URL for requests from the host itself. It uses the host's address, because the node may not listen on loopback.
-croncord_url: "{{ croncord_scheme }}://{{ croncord_shown_address }}:{{ croncord_http_port }}"
-# The scheme that the other nodes use to reach this node.
-croncord_peer_scheme: "{{ 'https' if croncord_wanted_tls == 'require' else 'http' }}"
-# Node names and URLs, by inventory host.
-croncord_names: "{{ dict(croncord_hosts | zip(croncord_name_lines | split('\n'))) }}"
-croncord_urls: "{{ dict(croncord_members | zip(croncord_url_lines | split('\n'))) }}"
-croncord_name_lines: |-
-  {% for host in croncord_hosts %}
-  {{ hostvars[host].croncord_name | default(host) }}
-  {% endfor %}
-croncord_url_lines: |-
-  {% for host in croncord_members %}
-  {% set its = hostvars[host] %}
-  {% set address = its.croncord_address | default(its.ansible_host) | default(host) %}
-  {% set shown = '[' ~ address ~ ']' if ':' in address else address %}
-  {{ croncord_peer_scheme }}://{{ shown }}:{{ its.croncord_http_port | default(croncord_http_port) }}
-  {% endfor %}
+croncord_wants_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
+croncord_is_rootless: "{{ croncord_wants_rootless and croncord_plan.node.user == croncord_run_as }}"
+croncord_service_environment: "{{ lookup('ansible.builtin.template', 'environment.j2') | default('', true) | trim }}"
+
+# The input of croncord_plan.
+croncord_wanted:
+  host: "{{ inventory_hostname }}"
+  name: "{{ croncord_name }}"
+  role: "{{ croncord_node_role }}"
+  release: "{{ croncord_wanted_release }}"
+  run_as: "{{ croncord_run_as }}"
+  only_for: "{{ croncord_only_for }}"
+  force: "{{ croncord_force | bool }}"
+  config_dir: "{{ croncord_config_dir }}"
+  data_dir: "{{ croncord_data_dir }}"
+  listen: "{{ croncord_listen }}"
+  address: "{{ croncord_address }}"
+  http_port: "{{ croncord_http_port }}"
+  raft_port: "{{ croncord_raft_port }}"
+  tls: "{{ croncord_tls | bool }}"
+  tls_dir: "{{ croncord_tls_path }}"
+  tls_hosts: "{{ croncord_tls_hosts }}"
+  ca_cert: "{{ croncord_tls_ca_cert }}"
+  secret: "{{ croncord_secret }}"
+  cluster_secret: "{{ croncord_credentials.secret | default('') }}"
+  token: "{{ croncord_admin_token }}"
+  extra_settings: "{{ croncord_settings }}"
+  oidc: "{{ croncord_oidc }}"
+  settings:
+    role: "{{ croncord_node_role }}"
+    label: "{{ croncord_labels | dictsort | map('join', '=') | list }}"
+    max_runs: "{{ croncord_max_runs }}"
+    tls_mode: "{{ croncord_tls_mode }}"
+    log_level: "{{ croncord_log_level }}"
+    log_format: "{{ croncord_log_format }}"
+    container_runtime: "{{ croncord_container_runtime }}"
+    container_volume: "{{ croncord_container_volumes if croncord_container_runtime != 'none' else [] }}"
+    secret_command: "{{ croncord_secret_commands | dictsort | map('join', '=') | list }}"
+    vault_address: "{{ croncord_vault_address }}"
+    vault_namespace: "{{ croncord_vault_namespace | string }}"
+    vault_role_id: "{{ croncord_vault_role_id | string }}"
+    vault_token_file: "{{ croncord_vault_token_file }}"
+    vault_secret_id_file: "{{ croncord_vault_secret_id_file }}"
+  member_settings:
+    public_url: "{{ croncord_public_url }}"
+    trusted_proxies: "{{ croncord_trusted_proxies }}"
+    run_jobs: "{{ croncord_run_jobs | bool }}"
+    log_audit_entries: "{{ croncord_log_audit_entries | bool }}"
+    password_sign_in: "{{ croncord_password_sign_in | bool }}"
+    token_max_age_days: "{{ croncord_token_max_age_days }}"
+    webhook_rate_limit: "{{ croncord_webhook_rate_limit }}"
+    ping_rate_limit: "{{ croncord_ping_rate_limit }}"
+    notify_allowed_hosts: "{{ croncord_notify_allowed_hosts }}"
+  contents:  # of the files that these settings name
+    accept_secret_file: "{{ croncord_accept_secret }}"
+    vault_ca: "{{ croncord_vault_ca_cert }}"
+    vault_token_file: "{{ croncord_vault_token }}"
+    vault_secret_id_file: "{{ croncord_vault_secret_id }}"
+  member_contents:
+    oidc_client_secret_file: "{{ croncord_oidc_client_secret }}"
+
+# `cluster init` and `join` would save these variables of Ansible's session for the service.
+croncord_without_proxies: "{{ dict(croncord_network_variables | product([''])) }}"
+croncord_network_variables: [HTTPS_PROXY, https_proxy, HTTP_PROXY, http_proxy, NO_PROXY, no_proxy, SSL_CERT_FILE, SSL_CERT_DIR]

@@ -1,0 +1,1 @@
+../../roles/croncord/action_plugins/croncord_certificate.py

@@ -1,0 +1,1 @@
+../../roles/croncord/module_utils/croncord_files.py

@@ -1,0 +1,1 @@
+../../library/croncord_job.py

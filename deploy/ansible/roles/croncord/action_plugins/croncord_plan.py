@@ -1,0 +1,440 @@
+"""Ansible action: decide a host's settings and files, or why it must not be changed.
+
+The role manages only the settings that the inventory sets, and deletes them when the inventory no
+longer does. A node that someone else set up also keeps its addresses and certificates.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from pathlib import Path
+from typing import Any
+
+from ansible.plugins.action import ActionBase
+
+KEYS_LEVEL = 4
+DEFAULTS = {
+    "role": "auto",
+    "max_runs": 0,
+    "run_jobs": True,
+    "container_runtime": "none",
+    "log_level": "info",
+    "log_format": "text",
+    "log_audit_entries": False,
+    "password_sign_in": True,
+    "token_max_age_days": 0,
+    "tls_mode": "require",
+}
+"""A variable with CronCord's default value does not manage its setting."""
+RESERVED = {
+    "name": "croncord_name",
+    "data_dir": "croncord_data_dir",
+    "role": "croncord_role",
+    "tls_mode": "croncord_tls_mode",
+    "secret_file": "croncord_secret",
+    "accept_secret_file": "croncord_accept_secret",
+    "bootstrap_token_file": "croncord_bootstrap_token",
+    **dict.fromkeys(("peer", "join_token", "join_token_file"), "the inventory's hosts"),
+}
+"""The role has to check changes of these settings, so they cannot be passed through."""
+FILES = {
+    "accept_secret_file": ("accept-secret", "restart"),
+    "oidc_client_secret_file": ("oidc.secret", "restart"),
+    "vault_ca": ("vault-ca.pem", "none"),
+    "vault_token_file": ("vault.token", "none"),
+    "vault_secret_id_file": ("vault.secret-id", "none"),
+    "join_token_file": ("join-token", "none"),
+    "tls_cert": ("cert.pem", "reload"),
+    "tls_key": ("key.pem", "reload"),
+}
+"""The files that the role writes for a setting, and what a change needs."""
+SINCE_0_4 = ("container_", "vault_", "secret_command")
+_ADDRESSES = ("http", "raft", "advertise_http", "advertise_raft")
+_CERTIFICATE = ("tls_auto", "tls_cert", "tls_key", "tls_ca")
+_ROTATION = "See /docs/operate/ansible-maintenance#rotating-the-cluster-secret in the manual."
+
+
+class Plan:
+    """`node` is from croncord_info, `cluster` from croncord_survey, and `wanted` from vars/main.yml."""
+
+    def __init__(
+        self, node: dict[str, Any], cluster: dict[str, Any], wanted: dict[str, Any]
+    ) -> None:
+        self._node, self._cluster, self._wanted = node, cluster, wanted
+        self._present, self._is_adopted = node["settings"], node["is_adopted"]
+        self._is_worker = wanted["role"] == "worker"
+        self._extra = {key.replace("-", "_"): it for key, it in wanted["extra_settings"].items()}
+        self._has_lost_key = node["was"] == "worker" and not (
+            node["has_key"] or node["secret_digest"]
+        )
+        self._action = "keep" if node["was"] and not self._has_lost_key else "join"
+        if wanted["host"] == cluster["founder"]:
+            self._action = "init"
+        self._is_kept = self._action == "keep"
+        self._is_promoted = self._is_kept and node["was"] == "worker" and not self._is_worker
+        self._user = (node["user"] if self._is_kept else "") or wanted["run_as"]
+        self._credential = self._choose_credential()
+        self.omitted: list[str] = []
+        """The settings that the wanted release does not have."""
+        self._problems: list[str] = []
+        self._files: list[dict[str, Any]] = []
+        self._settings: dict[str, Any] = {"data_dir": wanted["data_dir"]}
+        """None deletes a setting."""
+
+    def _choose_credential(self) -> str:
+        """Return `secret`, `key`, or nothing if the host's credentials must stay as they are."""
+        if not self._is_worker:
+            return "secret"
+        if not self._is_kept:
+            return "secret" if 0 < self._cluster["level"] < KEYS_LEVEL else "key"
+        # The cluster decides, because a compromised worker can fake the files on its disk.
+        known = self._cluster["nodes"].get(self._wanted["name"])
+        if not known or known["role"] != "worker":
+            return ""
+        if known["credential"] != "key":
+            return "secret"
+        return "" if self._is_adopted else "key"
+
+    def result(self) -> dict[str, Any]:
+        self._check_host()
+        managed = self._inventory_settings()
+        self._addresses()
+        self._secret()
+        certificates = self._tls()
+        self._settings |= {key: it for key, it in self._extra.items() if key != "tls_auto"}
+        self._unused_files()
+        wanted = self._wanted
+        only_for = wanted["only_for"]
+        return {
+            "problems": self._problems,
+            "node": {
+                **{key: wanted[key] for key in ("name", "run_as")},
+                "action": self._action,
+                "user": self._user,
+                "is_worker": self._is_worker,
+                "is_or_was_worker": self._is_worker or self._is_promoted,
+                "is_adopted": self._is_adopted,
+                "settings": self._settings,
+                "managed": managed,
+            },
+            "files": self._files,
+            "certificates": certificates,
+            "terms": {
+                **{key: wanted[key] for key in ("name", "role")},
+                "labels": self._labels(managed),
+                "only_for": None if only_for in (None, "") else list(map(str, only_for)),
+            },
+            "needs_token": self._action == "join" or self._is_promoted,
+            "must_start": not (self._is_kept and self._node["is_ready"]) or self._is_promoted,
+            "replaces_data": self._has_lost_key,
+            "has_only_key": self._credential == "key",
+        }
+
+    def _check_host(self) -> None:
+        node, wanted, add = self._node, self._wanted, self._problems.append
+        if node["conflict"]:
+            add(node["conflict"])
+        if node["was"] and node["data_dir"] != wanted["data_dir"]:
+            add(
+                f"The node's data is in {node['data_dir']}, not in {wanted['data_dir']}. Correct "
+                "croncord_data_dir, or stop the node and move the data."
+            )
+        if node["was"] and node["name"] not in ("", wanted["name"]):
+            add(f"The node is named {node['name']} and cannot be renamed. Correct croncord_name.")
+        if node["was"] == "worker" and wanted["role"] == "auto":
+            add(
+                "This host is a worker, but its croncord_role is auto. Set croncord_role to worker "
+                "to keep it a worker, or to voter or observer to make it a member."
+            )
+        if self._action == "join" and self._cluster["is_local"]:
+            add("The cluster listens on loopback only. Run `croncord cluster init` on its host.")
+        if not self._is_kept and is_before(wanted["release"], 4):
+            add("Only CronCord 0.4 or newer can set up a node. Upgrade, then add this host.")
+        if self._user != wanted["run_as"] and is_before(wanted["release"], 5):
+            add(f"The node runs as {self._user}. Changing that needs CronCord 0.5 or newer.")
+        for key in sorted(self._extra.keys() & RESERVED.keys()):
+            add(f"croncord_settings cannot contain {key}. Use {RESERVED[key]} instead.")
+
+    def _inventory_settings(self) -> list[str]:
+        """Apply the variables that stand for one setting each. Returns the managed settings."""
+        wanted, is_old = self._wanted, is_before(self._wanted["release"], 4)
+        oidc = {f"oidc_{key}": value for key, value in wanted["oidc"].items()}
+        given = wanted["settings"] | ({} if self._is_worker else wanted["member_settings"] | oidc)
+        contents = wanted["contents"] | ({} if self._is_worker else wanted["member_contents"])
+        if self._credential == "key":
+            contents["accept_secret_file"] = ""
+        if contents["vault_ca"] and "-----BEGIN CERTIFICATE-----" not in contents["vault_ca"]:
+            self._problems.append(
+                "croncord_vault_ca_cert must contain a PEM certificate, not a path. Read the file "
+                "with lookup('file', PATH)."
+            )
+        given = {key: it for key, it in given.items() if _is_set(key, it)}
+        for key, content in contents.items():
+            if content and not (is_old and key.startswith(SINCE_0_4)):
+                given[key] = self._path(FILES[key][0])
+                if key != "accept_secret_file" or self._credential == "secret":
+                    self._add_file(given[key], content, FILES[key][1])
+        if is_old:
+            asked = [*given, *(key for key, content in contents.items() if content)]
+            self.omitted = sorted(key for key in asked if key.startswith(SINCE_0_4))
+            given = {key: it for key, it in given.items() if key not in self.omitted}
+        before = self._node["managed"]
+        if self._node["is_from_older_role"]:
+            known = {*wanted["settings"], *wanted["member_settings"], *contents, "peer"}
+            before = [key for key in self._present if key in known or key.startswith("oidc_")]
+        self._settings |= dict.fromkeys(before) | given
+        # Without its address or certificate, a node would be cut off, so these are never just deleted.
+        return sorted({*given, *self._extra} - {*_ADDRESSES, *_CERTIFICATE})
+
+    def _labels(self, managed: list[str]) -> dict[str, str] | None:
+        if self._is_adopted and "label" not in managed:
+            return None
+        pairs = (text.split("=", 1) for text in self._settings.get("label") or [] if "=" in text)
+        return {key.strip(): value.strip() for key, value in pairs}
+
+    def _addresses(self) -> None:
+        wanted, settings, kept = self._wanted, self._settings, self._node["kept"]
+        if not (self._is_adopted and self._is_kept):
+            settings["name"] = wanted["name"]
+        others = [it for name, it in self._cluster["nodes"].items() if name != wanted["name"]]
+        urls = sorted(it["http"] for it in others if it["role"] != "worker")
+        # Without it, a member that has lost its data but not its secret would found a new cluster.
+        if urls and not self._is_adopted:
+            settings["join"] = urls
+        if self._is_promoted:
+            settings["join_token_file"] = self._path(FILES["join_token_file"][0])
+        elif self._present.get("join_token_file") == self._path(FILES["join_token_file"][0]):
+            settings["join_token_file"] = None
+        if self._is_worker:
+            if self._credential == "key":
+                settings |= dict.fromkeys((*_ADDRESSES, "bootstrap_token_file"))
+            return
+        scheme = "https" if self._wanted_tls() == "require" else "http"
+        place = {key: wanted[key] for key in ("listen", "address", "http_port", "raft_port")}
+        if self._node["has_settings"] and all(str(kept.get(k)) == str(v) for k, v in place.items()):
+            url = self._present.get("advertise_http")
+            if url and self._wanted_tls() != self._present_tls():
+                settings["advertise_http"] = re.sub("^https?", scheme, url)
+            return
+        host = f"[{wanted['address']}]" if ":" in wanted["address"] else wanted["address"]
+        settings |= {
+            "http": f"{wanted['listen']}:{wanted['http_port']}",
+            "raft": f"{wanted['listen']}:{wanted['raft_port']}",
+            "advertise_http": f"{scheme}://{host}:{wanted['http_port']}",
+            "advertise_raft": f"{host}:{wanted['raft_port']}",
+        }
+
+    def _secret(self) -> None:
+        """Write a secret only if the inventory gives it, or a member has it. Never generate one."""
+        wanted, node = self._wanted, self._node
+        if self._credential == "key":
+            self._settings |= dict.fromkeys(("secret_file", "accept_secret_file"))
+            self._files.append({"path": self._path("bootstrap-token")})
+        if self._credential != "secret":
+            return
+        if wanted["token"] and not self._is_worker:
+            self._add_file(self._path("bootstrap-token"), wanted["token"], "none")
+        own_file = f"{wanted['data_dir']}/cluster.secret"
+        path = self._present.get("secret_file", own_file)
+        if self._action == "init":
+            self._settings["bootstrap_token_file"] = self._path("bootstrap-token")
+            if wanted["secret"]:
+                self._add_file(path, wanted["secret"], "restart")
+            elif not node["secret_digest"]:
+                self._settings["secret_file"] = None
+            return
+        if self._action == "join" or (self._is_promoted and not node["secret_digest"]):
+            return  # the cluster sends it
+        secret = wanted["secret"] or wanted["cluster_secret"]
+        self._check_secret(secret)
+        if wanted["secret"] or not (self._is_adopted and node["secret_digest"]):
+            self._add_file(path, secret, "restart")
+        if path == own_file and not self._is_adopted:  # where earlier releases kept it
+            self._files.append({"path": self._path("secret"), "link": own_file})
+
+    def _check_secret(self, secret: str) -> None:
+        """Hosts restart in turn, so restarted nodes and the others must accept each other's secret."""
+        node, given, known = self._node, _digest(secret), self._cluster["secret_digests"]
+        accepted = _digest(self._wanted["contents"]["accept_secret_file"])
+        own = node["secret_digest"]
+        if not secret or (not own and known and given not in known):
+            self._problems.append(
+                "This member has data, but its cluster secret is missing. Set croncord_secret to "
+                "the cluster's secret, or restore the file."
+            )
+        elif not self._wanted["secret"] and len(known) > 1:
+            self._problems.append(
+                "The members have different cluster secrets, so a rotation was interrupted. Repeat "
+                f"the unfinished step with the same variables. {_ROTATION}"
+            )
+        elif own and own != given and (given != node["accepted_digest"] or own != accepted):
+            self._problems.append(
+                "The node's cluster secret differs from the requested one, so a restart would "
+                f"disconnect it from the other nodes. {_ROTATION}"
+            )
+
+    def _present_tls(self) -> str:
+        has_certificate = self._present.get("tls_auto") or "tls_cert" in self._present
+        return str(self._present.get("tls_mode", "require")) if has_certificate else "no"
+
+    def _wanted_tls(self) -> str:
+        if not self._wanted["tls"]:
+            return "no"
+        return str((self._present | self._settings).get("tls_mode") or "require")
+
+    def _tls(self) -> str:
+        """Return what croncord_certificate has to provide: `node`, `ca`, `ca_key` or nothing."""
+        node, settings = self._node, self._settings
+        is_running_member = node["was"] == "member" and node["has_settings"]
+        is_abrupt = {self._present_tls(), self._wanted_tls()} == {"no", "require"}
+        if is_running_member and is_abrupt and not self._wanted["force"]:
+            self._problems.append(
+                f"The node {'does not use' if self._present_tls() == 'no' else 'requires'} TLS now, "
+                "so restarting it with the new TLS setting would disconnect it from the other "
+                "nodes. Run the playbook on all hosts with croncord_tls=true and "
+                "croncord_tls_mode=allow first."
+            )
+        if self._credential == "key":
+            settings |= {"tls_cert": None, "tls_key": None, "tls_host": None}
+        kind = self._tls_kind()
+        if kind == "none":
+            settings |= dict.fromkeys((*_CERTIFICATE, "tls_host", "tls_mode"))
+            if self._is_worker:
+                received = f"{self._wanted['data_dir']}/cluster-ca.pem"
+                self._files.append({"path": received, "effect": "restart"})
+            return ""
+        if kind == "auto":
+            return self._auto_tls()
+        if kind == "own":
+            self._own_certificate()
+            return ""
+        settings |= {"tls_auto": None, "tls_host": None, "tls_ca": self._path("ca.pem")}
+        if self._credential != "secret":
+            return "ca"
+        settings |= {key: self._path(FILES[key][0]) for key in ("tls_cert", "tls_key")}
+        return "node"
+
+    def _tls_kind(self) -> str:
+        """Return who issues the certificates: `auto`, the `role`, the user (`own`), or `none`."""
+        wanted, cluster, wants_auto = self._wanted, self._cluster, self._extra.get("tls_auto")
+        if not wanted["tls"]:
+            return "none"
+        if "tls_cert" in self._extra:
+            return "own"
+        signer = "".join(wanted["ca"].split()).partition("-----END")[0]
+        if cluster["ca"] and signer not in "".join(cluster["ca"].split()):
+            self._problems.append(
+                f"The CA in {wanted['ca_source']} is not this cluster's CA, and its certificates "
+                "would disconnect the nodes. Provide the cluster's CA, or move this one away."
+            )
+        if wants_auto or (cluster["has_auto_tls"] and wants_auto is None):
+            return "auto"
+        if wanted["ca"]:
+            return "role"
+        if cluster["has_tls"] and cluster["is_adopted"] and not cluster["has_auto_tls"]:
+            return "own"
+        if cluster["has_tls"]:
+            self._missing_ca()
+        # Running members need the same CA before any of them can pass it on.
+        is_new = cluster["founder"] and self._wanted_tls() == "require"
+        return "auto" if is_new and wants_auto is None else "role"
+
+    def _missing_ca(self) -> None:
+        self._problems.append(
+            f"The nodes already have certificates, but their CA is not in {self._wanted['ca_source']}. "
+            "Copy ca.pem and ca.key from the control node that created them, or set "
+            "croncord_tls_ca_cert and croncord_tls_ca_key."
+        )
+
+    def _own_certificate(self) -> None:
+        merged = self._present | self._extra
+        if "tls_cert" in self._extra:
+            self._settings |= {"tls_auto": None, "tls_host": None}
+        if not self._is_worker and "tls_cert" not in merged:
+            self._problems.append(
+                "The cluster uses certificates from your own CA. Copy one to this host, and set "
+                "tls_cert and tls_key in its croncord_settings."
+            )
+
+    def _auto_tls(self) -> str:
+        node, ca = self._node, self._cluster["ca"]
+        lacks_ca = self._is_worker and self._is_kept and not node["ca"]
+        if ca and (lacks_ca or not self._is_adopted):
+            self._files.append({"path": self._path("ca.pem"), "content": ca})
+        if not self._is_worker:
+            return self._auto_tls_of_member()
+        if "tls_ca" not in self._present and node["was"] != "member":
+            self._settings["tls_auto"] = True
+        if lacks_ca:  # it joined while the cluster had no TLS
+            self._settings["tls_ca"] = self._path("ca.pem")
+        return "ca" if lacks_ca and not ca else ""
+
+    def _auto_tls_of_member(self) -> str:
+        wanted, cluster, settings = self._wanted, self._cluster, self._settings
+        settings |= {"tls_auto": True, "tls_cert": None, "tls_key": None}
+        if "tls_cert" in self._present:
+            settings["tls_ca"] = None
+        if wanted["tls_hosts"] or not self._is_adopted:
+            settings["tls_host"] = [wanted["host"], *wanted["tls_hosts"]]
+        if self._action == "init":
+            return "ca_key" if wanted["ca"] else ""
+        if self._action == "join" or self._is_promoted:
+            if not cluster["founder"] and not cluster["has_auto_tls"]:
+                self._problems.append("Switch to automatic TLS first, then add this member.")
+            return ""
+        if self._node["has_ca_key"]:
+            return ""
+        if cluster["has_tls"] and not wanted["ca"]:
+            self._missing_ca()
+        return "ca_key"
+
+    def _unused_files(self) -> None:
+        in_use = [*(self._present | self._settings).values()]
+        for key, (name, _) in FILES.items():
+            was_managed = self._present.get(key) == self._path(name)
+            if self._path(name) not in in_use and (was_managed or not self._is_adopted):
+                self._files.append({"path": self._path(name)})
+        self._files += [{"path": it, "effect": "restart"} for it in self._node["older_files"]]
+
+    def _path(self, name: str) -> str:
+        return f"{self._wanted['config_dir']}/{name}"
+
+    def _add_file(self, path: str, content: str, effect: str) -> None:
+        private = {"owner": self._user, "mode": 0o600, "effect": effect}
+        self._files.append({"path": path, "content": content, **private})
+
+
+def _is_set(key: str, value: Any) -> bool:
+    return value not in (None, "", []) and str(value) != str(DEFAULTS.get(key))
+
+
+def _digest(secret: str) -> str:
+    """As in croncord_info."""
+    return secret and hashlib.sha256(secret.strip().encode()).hexdigest()[:16]
+
+
+def is_before(release: str, minor: int) -> bool:
+    """Whether the name of a release or package shows that it is older than 0.`minor`."""
+    found = re.match(r"(?:croncord[-_=])?0\.(\d+)", release)
+    return found is not None and int(found[1]) < minor
+
+
+class ActionModule(ActionBase):
+    """Runs on the control node."""
+
+    _requires_connection = False
+
+    def run(self, tmp: None = None, task_vars: Any = None) -> dict[str, Any]:  # noqa: ARG002
+        node, cluster, wanted = (self._task.args[it] for it in ("node", "cluster", "wanted"))
+        directory = Path(wanted["tls_dir"])
+        # Without its key, ca.pem is only the copy for clients.
+        has_files = (directory / "ca.key").exists() and (directory / "ca.pem").exists()
+        ca = wanted["ca_cert"] or ((directory / "ca.pem").read_text() if has_files else "")
+        source = "croncord_tls_ca_cert" if wanted["ca_cert"] else str(directory)
+        plan = Plan(node, cluster, {**wanted, "ca": ca, "ca_source": source})
+        result = plan.result()
+        if plan.omitted:
+            names = ", ".join(plan.omitted)
+            self._display.warning(f"{wanted['release']} does not have these settings: {names}")
+        return result

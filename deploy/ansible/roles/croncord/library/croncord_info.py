@@ -1,0 +1,225 @@
+#!/usr/bin/python
+"""Ansible module: describe the node on this host, however it was set up."""
+
+from __future__ import annotations  # hosts may have an older Python beside CronCord's
+
+import hashlib
+import json
+import re
+import shutil
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from ansible.module_utils.basic import AnsibleModule
+
+from ..module_utils.croncord_api import send
+from ..module_utils.croncord_files import (
+    UNIT_FILE,
+    account_of,
+    is_from_older_role,
+    is_in_use,
+    need_toml,
+    settings_in,
+    text_of,
+)
+from ..module_utils.croncord_service import unit_state, why_not_working
+
+DOCUMENTATION = """
+module: croncord_info
+short_description: Describe the node on a host (internal to the role)
+description: Changes nothing.
+options:
+  config_dir: {description: The configuration directory., type: path, required: true}
+  data_dir: {description: The data directory of a new node., type: path, required: true}
+  install_dir: {description: The directory of the releases., type: path, required: true}
+  run_as: {description: The wanted service user., type: str, default: root}
+  credentials: {description: Return only the cluster secret and the first admin token., type: bool}
+"""
+
+_LOOPBACK = ("127.", "localhost:", "[::1]:")
+_CERTIFICATE = r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----"
+_DPKG = "--showformat=${db:Status-Status} ${Package}_${Version}_${Architecture}.deb"
+_RPM = "--queryformat=installed %{NAME}-%{VERSION}-%{RELEASE}.%{ARCH}.rpm"
+
+
+def main() -> None:
+    """Run the module."""
+    path = {"type": "path", "required": True}
+    module = AnsibleModule(
+        {
+            **dict.fromkeys(("config_dir", "data_dir", "install_dir"), path),
+            "run_as": {"type": "str", "default": "root"},
+            "credentials": {"type": "bool"},
+        },
+        supports_check_mode=True,
+    )
+    config_dir = Path(module.params["config_dir"])
+    config_file = config_dir / "croncord.toml"
+    if config_file.exists():
+        need_toml(module)
+    try:
+        node = describe(config_dir, Path(module.params["data_dir"]))
+    except ValueError as error:
+        module.fail_json(f"Cannot read {config_file} or the node's records: {error}")
+    credentials = node.pop("credentials")
+    if module.params["credentials"]:
+        module.exit_json(**credentials)
+    module.exit_json(**node, **_service(module, node, config_file), **_software(module))
+
+
+def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
+    """Return what the files say. Only `credentials` contains secrets. Raises ValueError."""
+    config_file = config_dir / "croncord.toml"
+    settings = settings_in(text_of(config_file))
+    settings.pop("join_token", None)
+    configured = Path(settings.get("data_dir", "/var/lib/croncord"))
+    if _former_role(configured) or ("data_dir" in settings and not _former_role(data_dir)):
+        data_dir = configured
+    was, identity = _former_role(data_dir), _json(data_dir / "node.json")
+    record = _json(config_dir / "ansible.json")
+    is_older = is_from_older_role(config_file)
+    is_adopted = not is_older and record.get("is_adopted", bool(was))
+
+    def file(setting: str, default: Path | None = None) -> str:
+        path = settings.get(setting, default)
+        return text_of(Path(path)).strip() if path else ""
+
+    secret = file("secret_file", data_dir / "cluster.secret")
+    token = text_of(config_dir / "bootstrap-token").strip()
+    was_reachable = not identity.get("raft", "127.").startswith(_LOOPBACK)
+    return {
+        "data_dir": str(data_dir),
+        "was": was,
+        "was_removed": (data_dir / "removed.json").exists(),
+        "is_observer": settings.get("role") == "observer",
+        "cluster_id": _json(data_dir / "cluster.json").get("cluster_id", ""),
+        "name": identity.get("name") or (settings.get("name", "") if was else ""),
+        "settings": settings,
+        # A node that was started with options has a file without its settings, or none.
+        "has_settings": config_file.exists()
+        and (not was_reachable or bool(settings.keys() & {"raft", "peer", "join"})),
+        "is_adopted": is_adopted,
+        "is_from_older_role": is_older,
+        "is_managed": is_older or bool(record),
+        "managed": record.get("settings", []),
+        "older_files": [
+            str(path)
+            for path in (UNIT_FILE, config_dir / "environment", config_dir / "join.env")
+            if is_from_older_role(path)
+        ],
+        "kept": _kept(settings, identity, was) if is_adopted else {},
+        "secret_digest": digest(secret),
+        "accepted_digest": digest(file("accept_secret_file")),
+        "has_token": bool(token),
+        "has_key": (data_dir / "worker.key").exists(),
+        "has_ca_key": (data_dir / "tls/ca.encrypted").exists(),
+        "ca": file("tls_ca", data_dir / "cluster-ca.pem"),
+        "certificate": "".join(re.findall(_CERTIFICATE, file("tls_cert"))[:1]),
+        "credentials": {"secret": secret, "token": token},
+    }
+
+
+def digest(secret: str) -> str:
+    return secret and hashlib.sha256(secret.encode()).hexdigest()[:16]
+
+
+def _json(path: Path) -> dict[str, Any]:
+    return dict(json.loads(text_of(path) or "{}"))
+
+
+def _former_role(data_dir: Path) -> str:
+    """Return what the directory has been in a cluster: `member`, `worker` or nothing."""
+    if (data_dir / "raft/journal").exists():
+        return "member"
+    role = _json(data_dir / "cluster.json").get("role")
+    if role == "worker" or (data_dir / "removed.json").exists():
+        return "worker"
+    return "member" if role else ""  # admitted, but not started yet
+
+
+def _kept(settings: dict[str, Any], identity: dict[str, Any], was: str) -> dict[str, Any]:
+    """Return the role's variables as they describe the node that someone else set up."""
+    found = {key: value for key, value in {**identity, **settings}.items() if value}
+    kept = {"name": found["name"]} if "name" in found else {}
+    if was == "worker" or not found.keys() >= {"http", "raft"}:
+        return kept
+    listen, _, http_port = found["http"].rpartition(":")
+    return {
+        **kept,
+        "listen": listen,
+        "address": urlsplit(found.get("advertise_http", f"//{listen}")).hostname,
+        "http_port": int(http_port),
+        "raft_port": int(found["raft"].rpartition(":")[2]),
+    }
+
+
+def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> dict[str, Any]:
+    unit, data_dir = unit_state(module), Path(node["data_dir"])
+    is_loaded, user = unit["LoadState"] == "loaded", ""
+    if is_loaded and (node["was"] or node["is_managed"]):
+        user = unit["User"] or "root"
+    elif node["was"]:
+        user = next(it for it in (data_dir / "node.json", data_dir) if it.exists()).owner()
+    account = account_of(user)
+    is_ready = not why_not_working(unit, data_dir, is_worker=node["was"] == "worker")
+    return {
+        "user": account.pw_name if account else user,
+        "is_own_account": account is not None and account.pw_dir == node["data_dir"],
+        "has_account": account_of(module.params["run_as"]) is not None,
+        "has_unit": is_loaded,
+        "program": unit["command"].partition(" serve")[0].split(),
+        "is_active": unit["ActiveState"] not in ("inactive", "failed"),
+        "is_ready": is_ready,
+        "cluster": _cluster(data_dir) if is_ready and node["was"] == "member" else {},
+        "conflict": _conflict(unit, node, config_file),
+    }
+
+
+def _cluster(data_dir: Path) -> dict[str, Any]:
+    try:
+        cluster = send(data_dir, "GET", "/cluster?stale=allow")
+    except (OSError, HTTPException):
+        return {}  # it has just stopped; another member can answer
+    fields = ("name", "role", "state", "http", "credential")
+    nodes = [{field: node.get(field) for field in fields} for node in cluster["nodes"]]
+    level = cluster.get("level", {}).get("agreed", 1)
+    return {"leader": cluster["leader"], "level": level, "nodes": nodes}
+
+
+def _conflict(unit: dict[str, str], node: dict[str, Any], config_file: Path) -> str:
+    """Return why the role would not control this node by editing `config_file`."""
+    if unit["LoadState"] == "masked":
+        return "croncord.service is masked. Run `systemctl unmask croncord`."
+    command, environment = unit["command"], unit["Environment"]
+    is_own = node["is_managed"]
+    if command and not is_own and not command.endswith(f" serve --config {config_file}"):
+        return (
+            f"croncord.service runs `{command}`. Move its options into {config_file}, and start it "
+            "with only --config. If that is not its configuration file, set croncord_config_dir."
+        )
+    environment += text_of(config_file.with_name("environment"))
+    if not is_own and "CRONCORD_" in environment:
+        return f"croncord.service has CRONCORD_ variables. Move those settings into {config_file}."
+    if unit["ActiveState"] in ("inactive", "failed") and is_in_use(Path(node["data_dir"])):
+        return f"A node runs in {node['data_dir']} outside of croncord.service. Stop it first."
+    return ""
+
+
+def _software(module: AnsibleModule) -> dict[str, Any]:
+    has_apt = shutil.which("apt-get") is not None
+    query = ["dpkg-query", "--show", _DPKG] if has_apt else ["rpm", "--query", _RPM]
+    shown = module.run_command([*query, "croncord"])[1] if shutil.which(query[0]) else ""
+    state, _, package = shown.partition(" ")
+    marks = Path(module.params["install_dir"]).glob("*/.complete")
+    marks = (mark for mark in marks if not mark.parent.is_symlink())
+    return {
+        "has_apt": has_apt,
+        "package": package if state == "installed" else "",
+        "releases": [it.parent.name for it in sorted(marks, key=lambda it: -it.stat().st_mtime)],
+    }
+
+
+if __name__ == "__main__":
+    main()

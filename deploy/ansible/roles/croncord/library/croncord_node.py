@@ -1,0 +1,357 @@
+#!/usr/bin/python
+"""Ansible module: give a node its release and files, and restart it if that is necessary."""
+
+from __future__ import annotations  # hosts may have an older Python beside CronCord's
+
+import contextlib
+import json
+import os
+import pwd
+import time
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ansible.module_utils.basic import AnsibleModule
+
+from ..module_utils.croncord_api import ARGUMENTS, LocalApi, why_not_ready
+from ..module_utils.croncord_files import (
+    UNIT_FILE,
+    account_of,
+    as_owner_of,
+    is_from_older_role,
+    need_toml,
+    settings_in,
+    text_of,
+    with_settings,
+)
+from ..module_utils.croncord_service import (
+    UNIT,
+    unit_state,
+    wait_until_working,
+    why_not_working,
+)
+
+DOCUMENTATION = """
+module: croncord_node
+short_description: Apply the release, settings and files of a node (internal to the role)
+description:
+  - Outside of its turn, a working node that needs a restart is left unchanged, and C(needs_turn) is returned.
+  - If the release rejects the settings, the previous files are put back.
+options:
+  node: {description: The C(node) result of croncord_plan., type: dict, required: true}
+  files:
+    description: Each has a C(path), and a C(content) or C(link) unless it must be absent.
+    type: list
+    elements: dict
+    required: true
+  home: {description: The directory of the wanted release., type: path, required: true}
+  install: {description: The command that installs the package if it is due., type: list, elements: str}
+  is_turn: {description: Whether the node may restart now., type: bool}
+  force: {description: Restart the node even if the cluster loses its quorum., type: bool}
+  config_dir: {description: The configuration directory., type: path, required: true}
+  data_dir: {description: The data directory., type: path, required: true}
+  install_dir: {description: The directory of the releases., type: path, required: true}
+  seconds: {description: How long to wait for the node., type: int, default: 120}
+"""
+
+FIRST_START_SETTINGS = {"join", "join_token_file", "bootstrap_token_file"}
+"""A running node does not restart for these."""
+
+
+class File(NamedTuple):
+    """The wanted state of a path."""
+
+    path: Path
+    content: str | None = None
+    link: str | None = None
+    owner: str = "root"
+    group_of: str = ""
+    """The user whose group must be able to read it."""
+    mode: int = 0o644
+    effect: str = "none"
+    """What the node needs to notice a change: `restart`, `reload` or `none`."""
+
+    @property
+    def is_absent(self) -> bool:
+        return self.content is None and self.link is None
+
+    @property
+    def backup(self) -> Path:
+        return self.path.with_name(f".{self.path.name}.ansible-old")
+
+    def differs(self) -> bool:
+        if self.is_absent:
+            return os.path.lexists(self.path)
+        if self.link is not None:
+            return not self.path.is_symlink() or str(self.path.readlink()) != self.link
+        if not self.path.exists() or text_of(self.path).strip() != str(self.content).strip():
+            return True
+        status, owner = self.path.stat(), account_of(self.owner)
+        group = account_of(self.group_of) if self.group_of else None
+        has_group = group is None or status.st_gid == group.pw_gid
+        has_owner = owner is not None and status.st_uid == owner.pw_uid
+        return not (has_owner and has_group and status.st_mode & 0o777 == self.mode)
+
+    def apply(self) -> None:
+        """Change the path atomically, and keep the previous file for `undo`."""
+        self.path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        new = self.path.with_name(f".{self.path.name}.ansible-new")
+        for leftover in (new, self.backup):
+            leftover.unlink(missing_ok=True)
+        if os.path.lexists(self.path):
+            os.link(self.path, self.backup, follow_symlinks=False)
+        if self.is_absent:
+            self.path.unlink()
+            return
+        if self.link is not None:
+            new.symlink_to(self.link)
+        else:
+            self._write(new)
+        new.replace(self.path)
+
+    def _write(self, new: Path) -> None:
+        owner = pwd.getpwnam(self.owner)
+        descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+            group = pwd.getpwnam(self.group_of).pw_gid if self.group_of else -1
+            os.fchown(descriptor, owner.pw_uid, group)
+            os.fchmod(descriptor, self.mode)
+            file.write(str(self.content).strip() + "\n")
+            file.flush()
+            os.fsync(descriptor)
+        if self.effect == "none" and self.path.exists():  # so that it does not look newer
+            before = self.path.stat()
+            os.utime(new, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+    def undo(self) -> None:
+        if os.path.lexists(self.backup):
+            self.backup.replace(self.path)
+        else:
+            self.path.unlink(missing_ok=True)
+
+
+class Node:
+    """One run of the module."""
+
+    def __init__(self, module: AnsibleModule) -> None:
+        self._module, self._plan = module, module.params["node"]
+        self._data_dir = Path(module.params["data_dir"])
+        self._config_file = Path(module.params["config_dir"], "croncord.toml")
+        self._current = Path(module.params["install_dir"], "current")
+        self._program = str(self._current / "bin/croncord")
+        self._is_new = self._plan["action"] != "keep"
+        self._changes_user = self._plan["run_as"] != self._plan["user"]
+        self._files = self._wanted_files()
+        self._pending = [file for file in self._files if file.differs()]
+
+    def _wanted_files(self) -> list[File]:
+        plan, text = self._plan, text_of(self._config_file)
+        if is_from_older_role(self._config_file):
+            text = text.partition("\n")[2]
+        present = settings_in(text)
+        changed = {key for key, value in plan["settings"].items() if present.get(key) != value}
+        record = {"is_adopted": plan["is_adopted"], "settings": plan["managed"]}
+        given = [
+            File(**{key: value for key, value in file.items() if value is not None})
+            for file in self._module.params["files"]
+        ]
+        return [
+            *(file._replace(path=Path(file.path)) for file in given),
+            File(self._config_file.with_name("ansible.json"), json.dumps(record)),
+            File(
+                self._config_file.resolve(),
+                with_settings(text, plan["settings"]),
+                group_of="" if plan["user"] == "root" else plan["user"],
+                mode=0o640,
+                effect="restart" if changed - FIRST_START_SETTINGS else "none",
+            ),
+            File(self._current, link=self._module.params["home"], effect="restart"),
+            File(Path("/usr/local/bin/croncord"), link=self._program),
+        ]
+
+    def run(self) -> dict[str, Any]:
+        params, unit = self._module.params, unit_state(self._module)
+        restarts = not self._is_new and bool(
+            params["install"]
+            or self._changes_user
+            or any(file.effect == "restart" for file in self._pending)
+            or self._is_stale(unit)
+        )
+        must_enable = not self._is_new and unit["UnitFileState"] != "enabled"
+        result = {
+            "changed": bool(self._pending or params["install"] or restarts or must_enable),
+            "files": [str(file.path) for file in self._pending],
+            "restart": restarts,
+            "needs_turn": False,
+        }
+        if self._module.check_mode or not result["changed"]:
+            return result
+        if restarts:
+            is_ready = not why_not_working(unit, self._data_dir, is_worker=False)
+            # Members that are not ready start together, because none is ready without a quorum.
+            if not params["is_turn"] and (is_ready or self._plan["is_or_was_worker"]):
+                return {**result, "changed": False, "needs_turn": True}
+            if is_ready:
+                self._prepare_cluster()
+        self._apply()
+        return {**result, "user_meaning": self._restart() if restarts else self._reload()}
+
+    def _is_stale(self, unit: dict[str, str]) -> bool:
+        """Compare times, so that the next playbook run completes an interrupted one."""
+        if unit["ActiveState"] != "active":
+            return True
+        uptime = time.monotonic() - int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
+        watched = [file.path for file in self._files if file.effect == "restart"]
+        times = [it.lstat().st_mtime for it in (*watched, self._config_file) if it.exists()]
+        with contextlib.suppress(FileNotFoundError):  # a package sets the modification time
+            times.append(Path(self._program).stat().st_ctime)
+        return max(times, default=0) > time.time() - uptime
+
+    def _prepare_cluster(self) -> None:
+        """Check that the cluster keeps its quorum without this node, and give up leadership."""
+        api, name = LocalApi(self._module), self._plan["name"]
+        cluster = api.request("GET", "/cluster?stale=allow")
+        voters = [it for it in cluster["nodes"] if it["role"] not in ("observer", "worker")]
+        others = [it["http"] for it in voters if it["name"] != name]
+        # One or two voters have no quorum during any restart.
+        if len(voters) > max(2, len(others)) and not self._module.params["force"]:
+            ready = sum(not why_not_ready(url) for url in others)
+            if ready < cluster["majority"]:
+                self._module.fail_json(
+                    f"Restarting {name} would leave the cluster without a quorum (other voters "
+                    f"ready: {ready}, required: {cluster['majority']}). Start the missing voters "
+                    "first, or set croncord_force=true."
+                )
+        if others and cluster["leader"] == name:
+            api.request("POST", "/cluster/transfer-leader", also_accept=409)
+            api.wait_for_cluster(lambda it: "still the leader" if it["leader"] == name else "")
+
+    def _apply(self) -> None:
+        self._make_directories()
+        done = []
+        try:
+            for file in self._pending:
+                if not self._is_still_in_use(file):
+                    with self._access_to(file):
+                        file.apply()
+                    done.append(file)
+            self._activate()
+        except (OSError, RuntimeError) as error:
+            for file in reversed(done):
+                with self._access_to(file):
+                    file.undo()
+            self._module.run_command(["systemctl", "daemon-reload"])
+            if self._module.params["install"] and not self._is_new:  # it has restarted the node
+                self._module.run_command(["systemctl", "restart", UNIT])
+            self._module.fail_json(f"{error}\nThe node has its previous files again.")
+        for file in self._files:
+            with self._access_to(file):
+                file.backup.unlink(missing_ok=True)
+
+    @staticmethod
+    def _is_still_in_use(file: File) -> bool:
+        """Whether it is a credential that the node reads until it has restarted."""
+        return file.is_absent and file.effect == "none"
+
+    def _access_to(self, file: File) -> contextlib.AbstractContextManager[None]:
+        is_inside = self._data_dir in file.path.parents
+        return as_owner_of(self._data_dir) if is_inside else contextlib.nullcontext()
+
+    def _make_directories(self) -> None:
+        os.umask(0o022)
+        if not self._plan["is_adopted"]:
+            self._config_file.parent.mkdir(parents=True, exist_ok=True)
+            self._config_file.parent.chmod(0o755)
+        if self._is_new:
+            user = pwd.getpwnam(self._plan["user"])
+            self._data_dir.mkdir(parents=True, exist_ok=True)
+            self._data_dir.chmod(0o700)
+            os.chown(self._data_dir, user.pw_uid, user.pw_gid)
+
+    def _activate(self) -> None:
+        """Install the package, check the settings and load the unit. Raises RuntimeError."""
+        if self._module.params["install"]:
+            self._run("env", "DEBIAN_FRONTEND=noninteractive", *self._module.params["install"])
+        if self._is_new:  # `cluster init` or `join` does the rest
+            self._run("systemctl", "daemon-reload")
+            return
+        serve = [self._program, "serve", "--config", str(self._config_file)]
+        # 2: release 0.1.0 has no such option.
+        self._run("runuser", "-u", self._plan["user"], "--", *serve, "--check-config", accept=2)
+        if not UNIT_FILE.exists() and not Path("/usr/lib/systemd/system", UNIT).exists():
+            UNIT_FILE.write_text(self._run("env", "-i", *serve, "--print-unit"))
+        self._run("systemctl", "daemon-reload")
+        if (command := unit_state(self._module)["command"]) != " ".join(serve):
+            raise RuntimeError(
+                f"A drop-in makes {UNIT} run `{command}`, so the role cannot choose the release. "
+                "Remove its ExecStart lines; see `systemctl cat croncord`."
+            )
+        self._run("systemctl", "reenable", UNIT)
+
+    def _restart(self) -> str:
+        """Restart the node unless the package has. Returns what a new service user means."""
+        meaning = ""
+        if self._changes_user:
+            options = ["--run-as", self._plan["run_as"], "--config", str(self._config_file)]
+            answer = self._run(self._program, "service", *options, "--json")
+            meaning = json.loads(answer)["user_meaning"]
+        elif self._is_stale(unit_state(self._module)):
+            # systemd retries a failed start, and the wait reports a lasting failure.
+            self._module.run_command(["systemctl", "restart", UNIT])
+        if self._module.params["is_turn"]:
+            failure = wait_until_working(self._module, is_worker=self._plan["is_worker"])
+            if failure:
+                self._module.fail_json(failure, changed=True)
+        self._delete_unused()
+        return meaning
+
+    def _reload(self) -> str:
+        if not self._is_new and any(file.effect == "reload" for file in self._pending):
+            self._run("systemctl", "reload", UNIT)
+        self._delete_unused()
+        return ""
+
+    def _delete_unused(self) -> None:
+        for file in filter(self._is_still_in_use, self._pending):
+            with self._access_to(file):
+                file.path.unlink(missing_ok=True)
+
+    def _run(self, *command: str, accept: int = 0) -> str:
+        status, output, errors = self._module.run_command(list(command), cwd="/")
+        if status not in (0, accept):
+            raise RuntimeError(f"`{' '.join(command)}` failed:\n{(errors or output).strip()}")
+        return str(output)
+
+
+def main() -> None:
+    """Run the module."""
+    file = {
+        **{key: {"type": "str"} for key in ("path", "link", "owner", "effect")},
+        "content": {"type": "str", "no_log": True},
+        "mode": {"type": "int"},
+    }
+    module = AnsibleModule(
+        {
+            **ARGUMENTS,
+            **{
+                it: {"type": "path", "required": True}
+                for it in ("home", "config_dir", "install_dir")
+            },
+            "node": {"type": "dict", "required": True},
+            "files": {"type": "list", "elements": "dict", "options": file, "required": True},
+            "install": {"type": "list", "elements": "str"},
+            "is_turn": {"type": "bool"},
+            "force": {"type": "bool"},
+        },
+        supports_check_mode=True,
+    )
+    if Path(module.params["config_dir"], "croncord.toml").exists():
+        need_toml(module)
+    try:
+        module.exit_json(**Node(module).run())
+    except RuntimeError as error:
+        module.fail_json(str(error), changed=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,41 @@
+---
+- name: Create the cluster with `croncord cluster init`
+  ansible.builtin.command:
+    argv: >-
+      {{ croncord_program + ['cluster', 'init', '--config', croncord_config_file, '--json']
+         + ['--raft', croncord_plan.node.settings.raft] + ([] if croncord_tls | bool else ['--no-tls']) }}
+  environment: "{{ croncord_without_proxies }}"
+  register: croncord_created
+  changed_when: croncord_created.rc == 0
+  failed_when: false
+  no_log: true  # the output has a link that creates the first admin
+  when: croncord_plan.node.action == 'init'
+
+- name: Check that the cluster was created
+  ansible.builtin.fail:
+    msg: "{{ croncord_created.stderr or croncord_created.msg }}"
+  when: croncord_created.rc | default(0) != 0
+
+- name: Wait for the members that were not ready
+  croncord_ready:
+    data_dir: "{{ croncord_data_dir }}"
+    seconds: "{{ croncord_ready_seconds }}"
+  when: croncord_plan.node.action == 'keep' and not (croncord_found.is_ready or croncord_plan.node.is_or_was_worker)
+
+- name: Add the new hosts
+  ansible.builtin.import_tasks: join.yml
+  vars:
+    croncord_joining:
+      needs_token: "{{ croncord_plan.needs_token }}"
+      is_new: "{{ croncord_plan.node.action == 'join' }}"
+      program: "{{ croncord_program }}"
+      options: "{{ ['--replace-data'] if croncord_plan.replaces_data else [] }}"
+      terms: "{{ croncord_plan.terms }}"
+      contact: "{{ croncord_cluster.contact }}"
+
+- name: Show what the service user means for jobs
+  ansible.builtin.debug:
+    msg: "{{ croncord_answer.user_meaning | default('Jobs run as ' ~ croncord_answer.user ~ '.') }}"
+  vars:
+    croncord_answer: "{{ croncord_created.stdout | default(croncord_joined.stdout) | from_json }}"
+  when: croncord_plan.node.action != 'keep'

@@ -1,0 +1,48 @@
+---
+# Changes nothing. Sets croncord_found (this host's node) and croncord_cluster.
+- name: Inspect the node
+  croncord_info:
+    config_dir: "{{ croncord_config_dir }}"
+    data_dir: "{{ croncord_data_dir }}"
+    install_dir: "{{ croncord_install_dir }}"
+    run_as: "{{ croncord_run_as }}"
+  register: croncord_found
+
+- name: Record the host
+  ansible.builtin.set_fact:
+    croncord_host:
+      host: "{{ inventory_hostname }}"
+      name: "{{ croncord_name }}"
+      is_worker: "{{ croncord_is_worker }}"
+      data_dir: "{{ croncord_data_dir }}"
+      batch: "{{ croncord_batch }}"
+      node: "{{ croncord_found }}"
+
+# With --limit, they may be the only ones that have the cluster.
+- name: Inspect the members outside of this run
+  croncord_info:
+    config_dir: "{{ hostvars[item].croncord_config_dir | default(croncord_config_dir) }}"
+    data_dir: "{{ hostvars[item].croncord_data_dir | default('/var/lib/croncord') }}"
+    install_dir: "{{ hostvars[item].croncord_install_dir | default(croncord_install_dir) }}"
+  delegate_to: "{{ item }}"
+  loop: "{{ croncord_member_lines | default('', true) | split }}"
+  register: croncord_outside
+  run_once: true
+  ignore_unreachable: true
+  failed_when: false
+  vars:
+    croncord_member_lines: |-
+      {% for host in croncord_hosts | difference(ansible_play_batch) | sort %}
+      {% if (hostvars[host].croncord_node_role | default(hostvars[host].croncord_role) | default('')) != 'worker' %}
+      {{ host }}
+      {% endif %}
+      {% endfor %}
+
+- name: Compare the inventory with the cluster
+  croncord_survey:
+    hosts: "{{ ansible_play_batch | map('extract', hostvars, 'croncord_host') | list }}"
+    others: "{{ croncord_outside.results | default([]) }}"
+    is_whole: "{{ croncord_hosts | difference(ansible_play_batch) | length == 0 }}"
+    needs_health: "{{ croncord_is_upgrade | default(false) and not croncord_force | bool }}"
+  register: croncord_cluster
+  run_once: true

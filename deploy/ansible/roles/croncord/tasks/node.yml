@@ -1,0 +1,35 @@
+---
+- name: Apply the release, settings and files
+  croncord_node:
+    node: "{{ croncord_plan.node }}"
+    files: >-
+      {{ croncord_plan.files + (croncord_certificates.files if croncord_plan.certificates else [])
+         + croncord_service_files + croncord_token_files }}
+    home: "{{ croncord_home }}"
+    install: "{{ croncord_package_tool.install + [croncord_package_source] if croncord_package_is_due else [] }}"
+    is_turn: "{{ croncord_turn is defined }}"
+    force: "{{ croncord_force }}"
+    config_dir: "{{ croncord_config_dir }}"
+    data_dir: "{{ croncord_data_dir }}"
+    install_dir: "{{ croncord_install_dir }}"
+    seconds: "{{ croncord_ready_seconds }}"
+  register: croncord_applied
+  when: inventory_hostname in croncord_turn | default([inventory_hostname])
+  vars:
+    croncord_package_source: "{{ croncord_package_copy if croncord_package_is_file else croncord_package }}"
+    croncord_service_files:
+      - path: "{{ croncord_drop_ins }}/10-user.conf"
+        content: "{{ lookup('ansible.builtin.template', 'user.conf.j2') }}"
+        effect: restart
+      - path: "{{ croncord_drop_ins }}/20-ansible.conf"
+        content: "{{ lookup('ansible.builtin.template', 'ansible.conf.j2') }}"
+        effect: restart
+      - path: "{{ croncord_config_dir }}/ansible.env"
+        content: "{{ croncord_service_environment or none }}"
+        mode: "{{ '600' | int(base=8) }}"
+        effect: restart
+    # For a worker that becomes a member.
+    croncord_token_files: >-
+      {{ [{'path': croncord_plan.node.settings.join_token_file, 'content': croncord_join.token | default('-'),
+           'owner': croncord_plan.node.user, 'mode': '600' | int(base=8)}]
+         if croncord_plan.node.settings.join_token_file | default(none) else [] }}

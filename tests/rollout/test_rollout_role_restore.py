@@ -1,0 +1,142 @@
+"""Restores with the role, on hosts whose data directories are mount points.
+
+The tests build on each other and run in the order in which they stand here.
+"""
+
+import json
+import os
+
+import pytest
+
+from tests.support.system.ssh_hosts import Shell, wait_for
+from tests.support.system.ticks import (
+    assert_each_ran_once,
+    assert_none_ran_twice,
+    start_ticks,
+    wait_for_tick,
+)
+
+pytestmark = pytest.mark.slow
+
+HOSTS = 4
+DATA = "/var/lib/croncord"
+OTHER_CLUSTER = """
+    export CRONCORD_DATA_DIR=/root/other
+    croncord serve --http 127.0.0.1:9470 --raft 127.0.0.1:9471 >/dev/null 2>&1 &
+    until printf other | croncord secret set DB; do sleep 0.5; done
+    croncord job create other --command 'printf "$DB" | wc -c' --secret DB
+    croncord cluster backup other.backup; kill $!
+"""
+
+
+@pytest.fixture(scope="module")
+def play(lab, tmp_path_factory):
+    inventory = tmp_path_factory.mktemp("inventory") / "roles.json"
+    worker = {"croncord_role": "worker", "croncord_labels": {"rack": 7}}
+    inventory.write_text(json.dumps({"croncord": {"hosts": {"node4": worker}}}))
+
+    def run(playbook, *options, fails=False, **variables):
+        package = os.environ["CRONCORD_TEST_PACKAGE"]
+        options += ("--inventory", str(inventory))
+        recap = lab.play(playbook, *options, croncord_package=package, **variables)
+        assert (recap.failed + recap.unreachable > 0) == fails, recap.output
+        return recap
+
+    return run
+
+
+@pytest.fixture(scope="module")
+def shells(lab, play):
+    found = [Shell(lab, host) for host in lab.hosts]
+    for shell in found:
+        shell(f"mkdir -p {DATA} /srv/disk/lost+found; mount --bind /srv/disk {DATA}")
+    play("site.yml", croncord_run_as="croncord")
+    start_ticks(found[0])
+    found[0]("croncord node reserve node4 --for team-a")
+    wait_for_tick(found)
+    return found
+
+
+@pytest.fixture(scope="module")
+def backups(shells, play, tmp_path_factory):
+    """A backup of this cluster, and one of a cluster with another secret."""
+    directory = tmp_path_factory.mktemp("backups")
+    play("backup.yml", croncord_backup_dir=str(directory))
+    (own,) = directory.iterdir()
+    shells[0](OTHER_CLUSTER)
+    (directory / "other").write_bytes(shells[0].get("other.backup"))
+    shells[0]("croncord job create later --command true")
+    return {"own": str(own), "other": str(directory / "other")}
+
+
+def jobs(shell):
+    return [job["name"] for job in shell.json("job list")]
+
+
+def leftovers(shell):
+    return shell(
+        f"ls -d /tmp/croncord-* /var/tmp/croncord-* {DATA}/replaced-* || true"
+    ).stdout.split()
+
+
+def test_a_backup_with_another_secret_leaves_the_cluster_running(shells, play, backups):
+    show = "systemctl show croncord -p InvocationID"
+    before = [shell(show).stdout for shell in shells]
+    recap = play("backup.yml", croncord_restore=backups["other"], fails=True)
+    assert "cannot decrypt 1 secret" in recap.output
+    assert [shell(show).stdout for shell in shells] == before
+    assert [path for shell in shells for path in leftovers(shell)] == []
+    assert_each_ran_once(shells)
+
+
+def test_a_restored_node_that_does_not_start_brings_the_old_cluster_back(shells, play, backups):
+    first, drop_in = shells[0], "/etc/systemd/system/croncord.service.d/broken.conf"
+    only_with_old_data = f"[Service]\nExecStartPre=test -e {DATA}/cluster.json\nRestart=no\n"
+    first.put(drop_in, only_with_old_data.encode())
+    first("systemctl daemon-reload")
+    recap = play("backup.yml", croncord_restore=backups["own"], fails=True)
+    first(f"rm {drop_in}; systemctl daemon-reload")
+    assert "started again with their old data" in recap.output
+    wait_for_tick(shells)
+    wait_for(lambda: set(first.node_states().values()) == {"up"}, 60, "all nodes")
+    assert jobs(first) == ["later", "tick"]
+    assert [path for shell in shells for path in leftovers(shell)] == []
+
+
+def test_a_restore_onto_mount_points_names_what_it_leaves(lab, shells, play, backups):
+    recap = play("backup.yml", croncord_restore=backups["own"])
+    assert jobs(shells[2]) == ["tick"]
+    nodes = lab.get(lab.hosts[1], "/api/v1/nodes")["items"]
+    assert [node["state"] for node in nodes] == ["up"] * 4
+    assert (nodes[3]["labels"], nodes[3]["only_for"]) == ({"rack": "7"}, ["team-a"])
+    for shell in shells:
+        (old_data,) = leftovers(shell)
+        assert old_data in recap.output
+    wait_for_tick(shells)
+    assert_none_ran_twice(shells)
+
+
+def test_the_old_secret_opens_a_backup_of_another_cluster(shells, play, backups):
+    options = ["--old-secret-file", "/root/other/cluster.secret"]
+    recap = play("backup.yml", croncord_restore=backups["other"], croncord_restore_options=options)
+    assert "the file in --old-secret-file" in recap.output
+    assert shells[1]("croncord job run other --follow").stdout == "5\n"
+
+
+def test_the_variable_changes_the_service_user_and_the_node_keeps_it(shells, play):
+    shells[0]("croncord job create who --command 'id -un' --user nobody")
+    recap = play("site.yml", "--limit", "node2", croncord_run_as="root")
+    assert "Show what the new service user means" in recap.output
+    assert shells[0]("croncord job run who --follow").stdout == "nobody\n"
+    assert play("site.yml", "--limit", "node2").changed == 0
+
+
+def test_removal_empties_the_mount_points_and_names_copies(shells, play):
+    assert f"{DATA}/replaced-" in play("remove.yml", "--limit", "node4").output
+    shells[0](f"mkdir -p {DATA}.before-20260101T000000Z/raft {DATA}.old/raft")
+    recap = play("remove.yml", croncord_remove_data=True)
+    assert f"remains in {DATA}.old." in recap.output
+    assert shells[0](f"ls -d {DATA}*").stdout.split() == [DATA, f"{DATA}.old"]
+    assert {name for shell in shells for name in shell(f"ls -A {DATA}").stdout.split()} <= {
+        "lost+found"
+    }

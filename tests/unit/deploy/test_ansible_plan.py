@@ -1,0 +1,318 @@
+"""What the Ansible role decides for hosts that were set up in each way, from their files."""
+
+import json
+import tomllib
+from datetime import UTC, datetime
+
+import pytest
+import tomlkit
+
+from croncord.config.loading import load_settings
+from croncord.tls.authority import issue, new_authority, read_authority
+from croncord.tls.certificate import Identity, TlsFiles, check_files
+from tests.support.ansible_role import plugin
+
+PLAN, SURVEY = plugin("action", "plan"), plugin("action", "survey")
+SECRET = "the-secret-of-this-cluster"
+CA = "-----BEGIN CERTIFICATE-----\nours\n-----END CERTIFICATE-----"
+OLD_ROLE = "# Managed by Ansible. Manual changes are overwritten by the next playbook run.\n"
+
+
+class Host:
+    """The files of a host, and its variables."""
+
+    def __init__(self, directory, name, **wanted):
+        self.name, self.etc, self.data = name, directory / name / "etc", directory / name / "data"
+        self.cluster, self.wanted = {}, wanted
+        self.etc.mkdir(parents=True)
+
+    def write(self, path, text):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+
+    def configure(self, header="", **settings):
+        text = header + tomlkit.dumps({"data_dir": str(self.data), **settings})
+        self.write(self.etc / "croncord.toml", text)
+
+    def has_run(self, cluster_id="c1", role=None):
+        self.write(self.data / "cluster.json", json.dumps({"cluster_id": cluster_id, "role": role}))
+        identity = {"name": self.name}
+        if role == "worker":
+            self.write(self.data / "worker.key", "key")
+        else:
+            self.write(self.data / "raft/journal", "")
+            identity |= {"http": "10.0.0.1:9470", "raft": "10.0.0.1:9471"}
+        self.write(self.data / "node.json", json.dumps(identity))
+
+    def by_hand(self, cluster_id="c1", **settings):
+        self.has_run(cluster_id)
+        self.configure(tls_auto=True, join=["https://10.0.0.9:8470"], **settings)
+        for name, text in (
+            ("cluster.secret", SECRET),
+            ("cluster-ca.pem", CA),
+            ("tls/ca.encrypted", ""),
+        ):
+            self.write(self.data / name, text)
+        return self
+
+    def by_old_role(self, role=None, **settings):
+        self.has_run(role=role)
+        files = {
+            "secret_file": "secret",
+            "tls_ca": "ca.pem",
+            "tls_cert": "cert.pem",
+            "tls_key": "key.pem",
+        }
+        paths = {key: str(self.etc / name) for key, name in files.items()}
+        self.configure(OLD_ROLE, raft="0.0.0.0:8471", **paths, **settings)
+        self.write(self.etc / "secret", SECRET)
+        self.write(self.etc / "ca.pem", CA)
+        return self
+
+    def found(self):
+        node = plugin("modules", "info").describe(self.etc, self.data)
+        service = {"user": "", "conflict": "", "program": [], "is_ready": bool(node["was"])}
+        return {**node, **service, "cluster": self.cluster}
+
+    def entry(self):
+        is_worker = self.wanted.get("role") == "worker"
+        place = {"host": self.name, "name": self.name, "data_dir": str(self.data)}
+        return {**place, "is_worker": is_worker, "batch": [1, "10%"], "node": self.found()}
+
+    def plan(self, *others, settings=(), contents=(), **variables):
+        node = self.found()
+        wanted = {
+            "host": self.name, "name": self.name, "role": "auto", "release": "0.5.0-1a2b3c4d",
+            "config_dir": str(self.etc), "data_dir": str(self.data), "run_as": "root",
+            "listen": "0.0.0.0", "address": "n.example", "http_port": 8470, "raft_port": 8471,  # noqa: S104
+            "tls": True, "tls_hosts": [], "ca": "", "ca_source": "tls", "force": False,
+            "secret": "", "cluster_secret": SECRET, "token": "", "only_for": None, "oidc": {},
+            "extra_settings": {}, "member_settings": {"public_url": ""}, "member_contents": {},
+            "settings": {"max_runs": 0, "label": [], "tls_mode": "require", **dict(settings)},
+            "contents": {"accept_secret_file": "", "vault_ca": "", **dict(contents)},
+        }
+        wanted |= node["kept"] | self.wanted | variables
+        return PLAN.Plan(node, survey(self, *others), wanted).result()
+
+    def apply(self, plan):
+        """Write the settings as the module does, and return all of them."""
+        assert plan["problems"] == []
+        files, config = plugin("module_utils", "files"), self.etc / "croncord.toml"
+        text = files.with_settings(
+            files.text_of(config).removeprefix(OLD_ROLE), plan["node"]["settings"]
+        )
+        config.write_text(text)
+        record = {"is_adopted": plan["node"]["is_adopted"], "settings": plan["node"]["managed"]}
+        self.write(self.etc / "ansible.json", json.dumps(record))
+        return tomllib.loads(text)
+
+
+def survey(*hosts, others=(), needs_health=False):
+    entries = [host.entry() for host in hosts]
+    return SURVEY.survey(entries, list(others), is_whole=not others, needs_health=needs_health)
+
+
+def answer(**roles):
+    nodes = [
+        {"name": name, "role": role, "state": "up", "http": f"https://{name}", "credential": "key"}
+        for name, role in roles.items()
+    ]
+    return {"leader": "a", "level": 5, "nodes": nodes}
+
+
+@pytest.fixture
+def host(tmp_path):
+    return lambda name="a", **wanted: Host(tmp_path, name, **wanted)
+
+
+def test_only_hosts_without_any_cluster_found_one(host):
+    worker, first, second = host("w", role="worker"), host("a"), host("b")
+    assert [it.plan(worker, first)["node"]["action"] for it in (first,)] == ["init"]
+    assert survey(worker, first, second)["founder"] == "a"
+    unreachable = {"item": "b", "unreachable": True}
+    assert "cannot reach b" in survey(first, others=[unreachable])["problems"][0]
+    worker.has_run(role="worker")
+    assert "w belonged to a cluster" in survey(worker, first)["problems"][0]
+    second.by_hand()
+    for cluster in (survey(first, second), survey(first, others=[{"item": "b", **second.found()}])):
+        assert (cluster["founder"], cluster["contact"]["host"], cluster["problems"]) == (
+            "",
+            "b",
+            [],
+        )
+
+
+def test_a_new_cluster_gets_valid_settings_and_no_secret_or_ca_from_the_role(host):
+    new = host()
+    plan = new.plan(extra_settings={"output-bytes": 5000})
+    new.write(new.data / "cluster.secret", SECRET)
+    settings = load_settings(new.apply(plan), {}, None)
+    assert (settings.tls_auto, settings.output_bytes) == (True, 5000)
+    assert settings.http_url == "https://n.example:8470"
+    assert (plan["certificates"], [it for it in plan["files"] if "content" in it]) == ("", [])
+
+
+def test_hosts_of_different_clusters_are_refused(host):
+    (problem,) = survey(host("a").by_hand(), host("b").by_hand("c2"))["problems"]
+    assert "different clusters (c1: a; c2: b)" in problem
+
+
+def test_a_node_that_was_started_with_options_is_refused(host):
+    member = host().by_hand()
+    member.configure()
+    assert "not in its configuration file" in survey(member)["problems"][0]
+
+
+def test_removed_and_unlisted_nodes_are_told_apart_and_only_members_are_believed(host):
+    first, gone, worker = host("a").by_hand(), host("b").by_hand(), host("w", role="worker")
+    first.cluster, worker.cluster = answer(a="leader", c="follower"), answer(w="leader")
+    cluster = survey(worker, first, gone)
+    assert (cluster["removed"], cluster["elsewhere"]) == (["b"], ["c"])
+
+
+def test_an_upgrade_needs_every_member(host):
+    first = host().by_hand()
+    first.cluster = answer(a="leader", b="follower", w="worker")
+    first.cluster["nodes"][2]["state"] = "down"
+    assert survey(first, needs_health=True)["problems"] == []
+    first.cluster["nodes"][1]["state"] = "down"
+    assert "b is down" in survey(first, needs_health=True)["problems"][0]
+
+
+@pytest.mark.parametrize(
+    ("batch", "sizes"),
+    [([1, "10%"], [1, *[2] * 9, 1]), ("25%", [5] * 4), ("15", [15, 5]), (0, [20])],
+)
+def test_the_leader_restarts_last_and_then_the_workers_in_batches(batch, sizes):
+    def entry(name, *, is_worker):
+        return {
+            "host": name,
+            "name": name,
+            "is_worker": is_worker,
+            "batch": batch,
+            "node": {"was": ""},
+        }
+
+    hosts = [entry(f"w{n}", is_worker=True) for n in range(20)]
+    turns = SURVEY.turns([*hosts, entry("a", is_worker=False), entry("b", is_worker=False)], "a")
+    assert (turns[:2], list(map(len, turns[2:]))) == ([["b"], ["a"]], sizes)
+
+
+@pytest.mark.parametrize("settings", [{}, {"tls_mode": "allow"}])
+def test_an_adopted_node_keeps_its_settings_secret_and_ca(host, settings):
+    member = host().by_hand(label=["x=y"], max_runs=3)
+    before = member.found()["settings"]
+    plan = member.plan(settings=settings)
+    assert member.apply(plan) == before | settings
+    assert (plan["files"], plan["certificates"], plan["terms"]["labels"]) == ([], "", None)
+
+
+def test_the_role_deletes_only_the_settings_that_it_has_set(host):
+    member = host().by_hand(max_runs=3)
+    before = member.found()["settings"]
+    given = {"settings": {"label": ["a=b"]}, "extra_settings": {"output_bytes": 5}}
+    assert member.apply(member.plan(**given)) == before | {"label": ["a=b"], "output_bytes": 5}
+    assert member.apply(member.plan()) == before
+    assert "max_runs" not in member.apply(member.plan(extra_settings={"max_runs": None}))
+
+
+def test_an_address_stays_when_the_inventory_no_longer_passes_it_through(host):
+    member = host().by_hand()
+    member.apply(member.plan(extra_settings={"http": "10.0.0.1:1"}))
+    assert member.apply(member.plan())["http"] == "10.0.0.1:1"
+
+
+def test_a_node_of_the_older_role_keeps_its_secret_file_and_manual_settings(host):
+    member = host().by_old_role(public_url="https://old", output_bytes=5, oidc_issuer="https://sso")
+    plan = member.plan(ca=CA)
+    settings = member.apply(plan)
+    assert (settings["secret_file"], settings["output_bytes"]) == (f"{member.etc}/secret", 5)
+    assert not settings.keys() & {"public_url", "oidc_issuer", "tls_auto"}
+    assert plan["certificates"] == "node"
+    assert [it["content"] for it in plan["files"] if "content" in it] == [SECRET]
+    assert member.plan(ca=CA, extra_settings={"tls_auto": True})["certificates"] == "ca_key"
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({"secret": "another-secret-for-the-cluster"}, "differs from the requested one"),
+        ({"ca": CA.replace("ours", "other")}, "is not this cluster's CA"),
+        ({"tls": False}, "croncord_tls_mode=allow"),
+        ({"extra_settings": {"tls_auto": False}}, "their CA is not in"),
+        ({"extra_settings": {"secret_file": "/x"}}, "Use croncord_secret"),
+        ({"name": "b"}, "cannot be renamed"),
+        ({"data_dir": "/srv/empty"}, "Correct croncord_data_dir"),
+        ({"contents": {"vault_ca": "/etc/ca.pem"}}, "not a path"),
+    ],
+)
+def test_what_would_cut_a_node_off_is_refused(host, variables, message):
+    (problem,) = host().by_hand().plan(**variables)["problems"]
+    assert message in problem
+
+
+def test_a_missing_secret_or_ca_is_never_replaced(host):
+    member = host().by_old_role()
+    assert "their CA is not in" in member.plan()["problems"][0]
+    (member.etc / "secret").unlink()
+    assert "secret is missing" in member.plan(ca=CA, cluster_secret="")["problems"][0]
+
+
+def test_a_rotation_writes_the_secret_where_the_node_has_it(host):
+    member, new = host().by_hand(), "the-next-secret-of-the-cluster"
+    plan = member.plan(contents={"accept_secret_file": new})
+    member.apply(plan)
+    member.write(member.etc / "accept-secret", new)
+    plan = member.plan(secret=new, contents={"accept_secret_file": SECRET})
+    written = {it["path"]: it["content"] for it in plan["files"]}
+    assert written == {f"{member.etc}/accept-secret": SECRET, f"{member.data}/cluster.secret": new}
+    assert plan["problems"] == []
+
+
+@pytest.mark.parametrize(
+    ("credential", "gets_secret"), [("secret", True), ("key", False), (None, False)]
+)
+def test_only_the_cluster_decides_whether_a_worker_gets_the_secret(host, credential, gets_secret):
+    member, worker = host().by_old_role(), host("w", role="worker").by_old_role("worker")
+    if credential:
+        member.cluster = answer(a="leader", w="worker")
+        member.cluster["nodes"][1]["credential"] = credential
+    plan = worker.plan(member, ca=CA, token="admin", contents={"accept_secret_file": "second"})
+    assert any("content" in it for it in plan["files"]) == gets_secret
+    assert (plan["certificates"] == "node") == gets_secret
+    assert ("secret_file" in worker.apply(plan)) == (credential != "key")
+
+
+@pytest.mark.parametrize(
+    ("release", "is_omitted"),
+    [
+        ("0.3.0-1a2b3c4d", True),
+        ("croncord_0.3.0+deb12_amd64.deb", True),
+        ("croncord=0.30.0", False),
+    ],
+)
+def test_older_releases_get_no_settings_that_they_reject(host, release, is_omitted):
+    member = host().by_hand()
+    given = {"settings": {"container_runtime": "docker"}, "contents": {"vault_token_file": "t"}}
+    settings = member.apply(member.plan(release=release, **given))
+    assert settings.keys().isdisjoint({"container_runtime", "vault_token_file"}) == is_omitted
+
+
+def test_the_role_and_the_product_accept_each_others_certificates(tmp_path):
+    signing, now = plugin("action", "certificate"), datetime.now(UTC)
+    products = new_authority(now)
+    hosts, times = ["N1.example.", "[2001:db8::1]"], {"days": 397, "renew_days": 30}
+    for ca in (
+        signing.load_or_create_ca(tmp_path),
+        (products.pem.decode(), products.key_pem.decode()),
+    ):
+        files = TlsFiles(cert=tmp_path / "c", key=tmp_path / "k", ca=tmp_path / "a")
+        issued = signing.node_certificate(ca, "", "n 1", hosts, **times)
+        for path, text in zip((files.cert, files.key, files.ca), (*issued, ca[0]), strict=True):
+            path.touch(0o600)
+            path.write_text(text)
+        check_files(files, Identity(name="n 1", host="n1.example"), now)
+        older = issue(read_authority(*map(str.encode, ca)), "n 1", hosts, now, days=397)[0].decode()
+        assert signing.node_certificate(ca, older, "n 1", hosts, **times) is None
+        assert signing.node_certificate(ca, older, "n 1", hosts[:1], **times)
+        assert signing.node_certificate(ca, older, "n 1", hosts, days=397, renew_days=400)
