@@ -8,4 +8,4 @@ authors: [The CronCord authors]
 license: [Apache-2.0]
 tags: [infrastructure, linux, cron]
 # The playbooks save credentials and backups beside the inventory.
-build_ignore: [croncord-admin.token, croncord-tls, "*.backup", "*.tar.gz", .ansible, "*__pycache__"]
+build_ignore: ["croncord-admin.token*", croncord-tls, "*.backup", "*.tar.gz", .ansible, "*__pycache__"]

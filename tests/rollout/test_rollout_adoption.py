@@ -142,6 +142,18 @@ def test_a_cluster_is_upgraded_and_gains_a_worker_without_losing_a_run(lab, meth
     print(again.output.rpartition("PLAY RECAP")[2])  # noqa: T201
 
 
+def test_a_single_member_keeps_its_feature_level_during_a_held_upgrade(lab, tmp_path):
+    lab.down()
+    lab.up(1)
+    member, control = Shell(lab, lab.hosts[0]), ControlNode(lab, tmp_path)
+    by_package(control, [member])
+    control.list_hosts([member])
+    upgrade = blocks("operate/ansible-maintenance.md", "Upgrade")[0]
+    control.play(f"{upgrade} -e croncord_hold_level=true")
+    level = member.json("cluster status")["level"]
+    assert level["newest"] > level["agreed"] == 4
+
+
 def test_hosts_of_two_clusters_are_refused_before_any_change(lab, tmp_path):
     lab.down()
     lab.up(2)

@@ -75,7 +75,7 @@ def jobs(shell):
 
 def leftovers(shell):
     return shell(
-        f"ls -d /tmp/croncord-* /var/tmp/croncord-* {DATA}/replaced-* || true"
+        f"ls -d /tmp/croncord-* /var/lib/ansible-* {DATA}/replaced-* || true"
     ).stdout.split()
 
 
@@ -135,7 +135,7 @@ def test_removal_empties_the_mount_points_and_names_copies(shells, play):
     assert f"{DATA}/replaced-" in play("remove.yml", "--limit", "node4").output
     shells[0](f"mkdir -p {DATA}.before-20260101T000000Z/raft {DATA}.old/raft")
     recap = play("remove.yml", croncord_remove_data=True)
-    assert f"remains in {DATA}.old." in recap.output
+    assert f"remain in {DATA}.old." in recap.output
     assert shells[0](f"ls -d {DATA}*").stdout.split() == [DATA, f"{DATA}.old"]
     assert {name for shell in shells for name in shell(f"ls -A {DATA}").stdout.split()} <= {
         "lost+found"

@@ -94,8 +94,8 @@ def test_the_members_take_over_the_same_ca_and_issue_their_own_certificates(plai
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
     for host in plain.hosts:
         assert plain.is_ready(host)
+        assert "PRIVATE KEY" not in plain.ssh(host, "journalctl --all --no-pager")
         assert plain.ssh(host, "ls /var/lib/croncord/tls").split() == ["ca.encrypted", "node.pem"]
-        assert "key.pem" not in plain.ssh(host, "ls /etc/croncord")
     recap = plain.play("site.yml", wheel=wheel)
     assert (recap.changed, recap.failed) == (0, 0), recap.output
     assert plain.ca_file.read_text() == ca

@@ -186,7 +186,6 @@ def test_rotating_the_cluster_secret_does_not_touch_workers(deployment, wheel):
     started = [deployment.start_time(host) for host in deployment.workers]
     deployment.play("site.yml", wheel=wheel, croncord_accept_secret=new)
     deployment.play("site.yml", wheel=wheel, croncord_secret=new, croncord_accept_secret=old)
-    deployment.lab.ssh(deployment.first, "croncord secret reseal")
     deployment.play("site.yml", wheel=wheel, croncord_secret=new)
     assert deployment.secret() == new
     assert [deployment.start_time(host) for host in deployment.workers] == started

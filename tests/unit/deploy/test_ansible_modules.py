@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from croncord.config.data_files import MEMBER_FILES, OTHER_FILES, SIGNS_OF_USE
+from croncord.config.data_files import REPLACED_FILES
 from croncord.daemon.recovery.restore import join_token_commands
 from croncord.domain.node_model import Node
 from tests.support.ansible_role import plugin
@@ -69,6 +69,7 @@ def worker(labels, requested=None, only_for=()):
     return {
         "name": "w",
         "role": "worker",
+        "state": "up",
         "credential": "key",
         "labels": labels,
         "requested_labels": requested,
@@ -101,20 +102,26 @@ def test_labels_that_are_not_in_the_inventory_are_reported():
 
 
 def test_the_role_moves_the_same_files_as_the_product():
-    assert {*FILES.NODE_FILES} == {*MEMBER_FILES, *OTHER_FILES, *SIGNS_OF_USE}
+    assert {*FILES.NODE_FILES} == {*REPLACED_FILES}
 
 
-def test_data_is_moved_aside_without_the_files_of_jobs_and_deleted_with_older_copies(tmp_path):
-    data = tmp_path / "cc"
-    for path in ("cc/raft", "cc/job-home", "cc/.ssh", "cc.before-20260101T000000Z", "cc.mine"):
-        (tmp_path / path).mkdir(parents=True)
-    aside = FILES.set_aside(data)
-    assert [path.name for path in aside.iterdir()] == ["raft"]
-    assert {path.name for path in data.iterdir()} == {".ssh", "job-home", aside.name}
-    assert FILES.set_aside(data) is None
-    assert plugin("modules", "data").delete_data(data)
-    assert [path.name for path in tmp_path.iterdir()] == ["cc.mine"]
-    assert not plugin("modules", "data").delete_data(data)
+def test_data_is_moved_aside_without_the_files_of_jobs(tmp_path):
+    for name in ("raft", "tls", "job-home", ".ssh"):
+        (tmp_path / name).mkdir()
+    aside = FILES.set_aside(tmp_path, keep=("tls", "node.json"))
+    assert {path.name for path in aside.iterdir()} == {"raft", "tls"}
+    assert {path.name for path in tmp_path.iterdir()} == {".ssh", "job-home", "tls", aside.name}
+
+
+@pytest.mark.parametrize(("name", "left"), [("croncord", []), ("home", ["home", "home/.ssh"])])
+def test_only_a_directory_of_croncord_is_deleted_with_all_its_files(tmp_path, name, left):
+    data, clear = tmp_path / name, plugin("modules", "data").clear
+    for path in (data / "raft", data / ".ssh", tmp_path / f"{name}.before-20260101T000000Z"):
+        path.mkdir(parents=True)
+    own = [*FILES.old_data(data), data / "raft"]
+    assert clear(data, own)
+    assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*")) == left
+    assert not clear(data, own)
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])

@@ -82,12 +82,30 @@ class Host:
     def plan(self, *others, settings=(), contents=(), **variables):
         node = self.found()
         wanted = {
-            "host": self.name, "name": self.name, "role": "auto", "release": "0.5.0-1a2b3c4d",
-            "config_dir": str(self.etc), "data_dir": str(self.data), "run_as": "root",
-            "listen": "0.0.0.0", "address": "n.example", "http_port": 8470, "raft_port": 8471,  # noqa: S104
-            "tls": True, "tls_hosts": [], "ca": "", "ca_source": "tls", "force": False,
-            "secret": "", "cluster_secret": SECRET, "token": "", "only_for": None, "oidc": {},
-            "extra_settings": {}, "member_settings": {"public_url": ""}, "member_contents": {},
+            "host": self.name,
+            "name": self.name,
+            "role": "auto",
+            "release": "0.5.0-1a2b3c4d",
+            "config_dir": str(self.etc),
+            "data_dir": str(self.data),
+            "run_as": "root",
+            "listen": "[::]",
+            "address": "n.example",
+            "http_port": 8470,
+            "raft_port": 8471,
+            "tls": True,
+            "tls_hosts": [],
+            "ca": "",
+            "ca_source": "tls",
+            "force": False,
+            "secret": "",
+            "cluster_secret": SECRET,
+            "token": "",
+            "only_for": None,
+            "oidc": {},
+            "extra_settings": {},
+            "member_settings": {"public_url": ""},
+            "member_contents": {},
             "settings": {"max_runs": 0, "label": [], "tls_mode": "require", **dict(settings)},
             "contents": {"accept_secret_file": "", "vault_ca": "", **dict(contents)},
         }
@@ -102,8 +120,7 @@ class Host:
             files.text_of(config).removeprefix(OLD_ROLE), plan["node"]["settings"]
         )
         config.write_text(text)
-        record = {"is_adopted": plan["node"]["is_adopted"], "settings": plan["node"]["managed"]}
-        self.write(self.etc / "ansible.json", json.dumps(record))
+        self.write(self.etc / "ansible.json", json.dumps(plan["node"]["record"]))
         return tomllib.loads(text)
 
 
@@ -153,8 +170,11 @@ def test_a_new_cluster_gets_valid_settings_and_no_secret_or_ca_from_the_role(hos
 
 
 def test_hosts_of_different_clusters_are_refused(host):
-    (problem,) = survey(host("a").by_hand(), host("b").by_hand("c2"))["problems"]
-    assert "different clusters (c1: a; c2: b)" in problem
+    first, second = host("a").by_hand(), host("b").by_hand("c2")
+    first.cluster, second.cluster = answer(a="leader"), answer(b="leader")
+    cluster = survey(first, second)
+    assert "different clusters (c1: a; c2: b)" in cluster["problems"][0]
+    assert [it["host"] for it in cluster["ready"]] == ["a", "b"], "remove.yml needs the other one"
 
 
 def test_a_node_that_was_started_with_options_is_refused(host):
@@ -220,6 +240,29 @@ def test_an_address_stays_when_the_inventory_no_longer_passes_it_through(host):
     member = host().by_hand()
     member.apply(member.plan(extra_settings={"http": "10.0.0.1:1"}))
     assert member.apply(member.plan())["http"] == "10.0.0.1:1"
+
+
+def test_a_changed_http_port_leaves_raft_on_its_own_network(host):
+    member = host().by_hand(raft="10.9.0.1:8471", advertise_http="https://a.example:9470")
+    before = member.found()["settings"]
+    changed = {"http": "10.0.0.1:443", "advertise_http": "https://a.example:443"}
+    assert member.apply(member.plan(http_port=443)) == before | changed
+
+
+def test_a_certificate_that_was_placed_on_a_new_host_is_used_and_stays(host):
+    member, worker = host(), host("w", role="worker")
+    own = {"tls_cert": f"{member.etc}/cert.pem", "tls_key": f"{member.etc}/key.pem"}
+    member.configure(**own)
+    plan = member.plan()
+    assert (member.apply(plan).items() >= own.items(), plan["files"]) == (True, [])
+    member.has_run()
+    assert (worker.plan(member)["problems"], worker.plan(member)["certificates"]) == ([], "")
+
+
+def test_no_cluster_is_founded_on_a_host_whose_restore_was_interrupted(host):
+    member = host()
+    member.write(member.data / "restoring", "")
+    assert survey(member)["founder"] == ""
 
 
 def test_a_node_of_the_older_role_keeps_its_secret_file_and_manual_settings(host):
@@ -301,18 +344,26 @@ def test_older_releases_get_no_settings_that_they_reject(host, release, is_omitt
 def test_the_role_and_the_product_accept_each_others_certificates(tmp_path):
     signing, now = plugin("action", "certificate"), datetime.now(UTC)
     products = new_authority(now)
-    hosts, times = ["N1.example.", "[2001:db8::1]"], {"days": 397, "renew_days": 30}
+    hosts = ["N1.example.", "[2001:db8::1]"]
+    args = {"name": "n 1", "hosts": hosts, "days": 397, "renew_days": 30, "present": ""}
+    args |= {"keeps_names": False, "is_in_place": True}
     for ca in (
         signing.load_or_create_ca(tmp_path),
         (products.pem.decode(), products.key_pem.decode()),
     ):
         files = TlsFiles(cert=tmp_path / "c", key=tmp_path / "k", ca=tmp_path / "a")
-        issued = signing.node_certificate(ca, "", "n 1", hosts, **times)
+        issued = signing.node_certificate(ca, args)
         for path, text in zip((files.cert, files.key, files.ca), (*issued, ca[0]), strict=True):
             path.touch(0o600)
             path.write_text(text)
         check_files(files, Identity(name="n 1", host="n1.example"), now)
         older = issue(read_authority(*map(str.encode, ca)), "n 1", hosts, now, days=397)[0].decode()
-        assert signing.node_certificate(ca, older, "n 1", hosts, **times) is None
-        assert signing.node_certificate(ca, older, "n 1", hosts[:1], **times)
-        assert signing.node_certificate(ca, older, "n 1", hosts, days=397, renew_days=400)
+        for changes, is_renewed in (
+            ({}, False),
+            ({"hosts": hosts[:1]}, True),
+            ({"hosts": hosts[:1], "keeps_names": True}, False),
+            ({"renew_days": 400}, True),
+            ({"is_in_place": False}, True),
+        ):
+            issued = signing.node_certificate(ca, args | {"present": older} | changes)
+            assert (issued is not None) == is_renewed

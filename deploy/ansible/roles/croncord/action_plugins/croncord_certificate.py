@@ -39,10 +39,9 @@ def load_or_create_ca(directory: Path) -> tuple[str, str]:
         os.close(lock)
 
 
-def node_certificate(
-    ca: tuple[str, str], present: str, name: str, hosts: list[str], *, days: int, renew_days: int
-) -> tuple[str, str] | None:
+def node_certificate(ca: tuple[str, str], args: dict[str, Any]) -> tuple[str, str] | None:
     """Return a new certificate and key, unless the present one still fits. Raises ValueError."""
+    name, hosts, days = args["name"], args["hosts"], int(args["days"])
     issuer = x509.load_pem_x509_certificate(ca[0].encode())
     key = serialization.load_pem_private_key(ca[1].encode(), password=None)
     if _public(key.public_key()) != _public(issuer.public_key()):
@@ -50,13 +49,17 @@ def node_certificate(
     names = [x509.UniformResourceIdentifier(f"croncord:node:{quote(name, '')}")]
     names += dict.fromkeys(map(_host_name, (*hosts, "localhost", "127.0.0.1", "::1")))
     try:
-        found = x509.load_pem_x509_certificate(present.encode())
+        found = x509.load_pem_x509_certificate(args["present"].encode())
         found.verify_directly_issued_by(issuer)
         named = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, InvalidSignature, x509.ExtensionNotFound):
         return _issue(name, days, names, (issuer, key))
-    is_due = _end(found) < min(datetime.now(_UTC) + timedelta(days=renew_days), _end(issuer))
-    return _issue(name, days, names, (issuer, key)) if is_due or {*named} != {*names} else None
+    if args["keeps_names"]:  # clients may use names that the inventory does not know
+        names += [it for it in named if it not in names]
+    soon = datetime.now(_UTC) + timedelta(days=int(args["renew_days"]))
+    if args["is_in_place"] and {*named} == {*names} and _end(found) >= min(soon, _end(issuer)):
+        return None
+    return _issue(name, days, names, (issuer, key))
 
 
 def _issue(name: str, days: int, names: list[Any], ca: tuple[Any, Any] | None) -> tuple[str, str]:
@@ -121,8 +124,7 @@ def files_for(args: dict[str, Any], ca: tuple[str, str]) -> list[dict[str, Any]]
         return [{"path": path, "content": it, "effect": "restart", **private} for path, it in pairs]
     files = [{"path": f"{args['config_dir']}/ca.pem", "content": ca[0], "effect": "reload"}]
     if args["provide"] == "node":
-        times = {"days": int(args["days"]), "renew_days": int(args["renew_days"])}
-        issued = node_certificate(ca, args["present"], args["name"], args["hosts"], **times)
+        issued = node_certificate(ca, args)
         for name, content in zip(("cert.pem", "key.pem"), issued or ()):  # noqa: B905
             path = f"{args['config_dir']}/{name}"
             files.append({"path": path, "content": content, "effect": "reload", **private})

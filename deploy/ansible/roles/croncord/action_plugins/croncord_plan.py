@@ -45,8 +45,6 @@ FILES = {
     "vault_token_file": ("vault.token", "none"),
     "vault_secret_id_file": ("vault.secret-id", "none"),
     "join_token_file": ("join-token", "none"),
-    "tls_cert": ("cert.pem", "reload"),
-    "tls_key": ("key.pem", "reload"),
 }
 """The files that the role writes for a setting, and what a change needs."""
 SINCE_0_4 = ("container_", "vault_", "secret_command")
@@ -114,9 +112,12 @@ class Plan:
                 "user": self._user,
                 "is_worker": self._is_worker,
                 "is_or_was_worker": self._is_worker or self._is_promoted,
-                "is_adopted": self._is_adopted,
                 "settings": self._settings,
-                "managed": managed,
+                "record": {
+                    "is_adopted": self._is_adopted,
+                    "settings": managed,
+                    "has_role_certificate": certificates == "node",
+                },
             },
             "files": self._files,
             "certificates": certificates,
@@ -128,6 +129,8 @@ class Plan:
             "needs_token": self._action == "join" or self._is_promoted,
             "must_start": not (self._is_kept and self._node["is_ready"]) or self._is_promoted,
             "replaces_data": self._has_lost_key,
+            "drops_secret": bool(self._node["accepted_digest"])
+            and self._settings.get("accept_secret_file", "") is None,
             "has_only_key": self._credential == "key",
         }
 
@@ -194,7 +197,7 @@ class Plan:
         return {key.strip(): value.strip() for key, value in pairs}
 
     def _addresses(self) -> None:
-        wanted, settings, kept = self._wanted, self._settings, self._node["kept"]
+        wanted, settings = self._wanted, self._settings
         if not (self._is_adopted and self._is_kept):
             settings["name"] = wanted["name"]
         others = [it for name, it in self._cluster["nodes"].items() if name != wanted["name"]]
@@ -206,24 +209,33 @@ class Plan:
             settings["join_token_file"] = self._path(FILES["join_token_file"][0])
         elif self._present.get("join_token_file") == self._path(FILES["join_token_file"][0]):
             settings["join_token_file"] = None
-        if self._is_worker:
-            if self._credential == "key":
-                settings |= dict.fromkeys((*_ADDRESSES, "bootstrap_token_file"))
-            return
-        scheme = "https" if self._wanted_tls() == "require" else "http"
-        place = {key: wanted[key] for key in ("listen", "address", "http_port", "raft_port")}
-        if self._node["has_settings"] and all(str(kept.get(k)) == str(v) for k, v in place.items()):
-            url = self._present.get("advertise_http")
-            if url and self._wanted_tls() != self._present_tls():
-                settings["advertise_http"] = re.sub("^https?", scheme, url)
-            return
-        host = f"[{wanted['address']}]" if ":" in wanted["address"] else wanted["address"]
-        settings |= {
-            "http": f"{wanted['listen']}:{wanted['http_port']}",
-            "raft": f"{wanted['listen']}:{wanted['raft_port']}",
-            "advertise_http": f"{scheme}://{host}:{wanted['http_port']}",
-            "advertise_raft": f"{host}:{wanted['raft_port']}",
+        if not self._is_worker:
+            settings |= self._member_addresses()
+        elif self._credential == "key":
+            settings |= dict.fromkeys((*_ADDRESSES, "bootstrap_token_file"))
+
+    def _member_addresses(self) -> dict[str, str]:
+        """Of an adopted node's addresses, change only the parts that the inventory changes."""
+        kept = self._node["kept"]
+        parts = {
+            it: str(self._wanted[it]) for it in ("listen", "address", "http_port", "raft_port")
         }
+        changed = {name for name, value in parts.items() if value != str(kept.get(name))}
+        for name in ("listen", "address"):  # Raft may use a network of its own
+            parts[f"raft_{name}"] = parts[name] if name in changed else kept[f"raft_{name}"]
+        for name in ("address", "raft_address"):
+            parts[name] = f"[{parts[name]}]" if ":" in parts[name] else parts[name]
+        scheme = "https" if self._wanted_tls() == "require" else "http"
+        found, url = {}, self._present.get("advertise_http")
+        if url and self._wanted_tls() != self._present_tls():
+            found["advertise_http"] = re.sub("^https?", scheme, url)
+        if changed - {"raft_port"} or not self._node["has_settings"]:
+            found["http"] = f"{parts['listen']}:{parts['http_port']}"
+            found["advertise_http"] = f"{scheme}://{parts['address']}:{parts['http_port']}"
+        if changed - {"http_port"} or not self._node["has_settings"]:
+            found["raft"] = f"{parts['raft_listen']}:{parts['raft_port']}"
+            found["advertise_raft"] = f"{parts['raft_address']}:{parts['raft_port']}"
+        return found
 
     def _secret(self) -> None:
         """Write a secret only if the inventory gives it, or a member has it. Never generate one."""
@@ -312,7 +324,7 @@ class Plan:
         settings |= {"tls_auto": None, "tls_host": None, "tls_ca": self._path("ca.pem")}
         if self._credential != "secret":
             return "ca"
-        settings |= {key: self._path(FILES[key][0]) for key in ("tls_cert", "tls_key")}
+        settings |= {"tls_cert": self._path("cert.pem"), "tls_key": self._path("key.pem")}
         return "node"
 
     def _tls_kind(self) -> str:
@@ -320,7 +332,8 @@ class Plan:
         wanted, cluster, wants_auto = self._wanted, self._cluster, self._extra.get("tls_auto")
         if not wanted["tls"]:
             return "none"
-        if "tls_cert" in self._extra:
+        was_placed = "tls_cert" in self._present and not self._node["has_role_certificate"]
+        if "tls_cert" in self._extra or (was_placed and not self._is_kept):
             return "own"
         signer = "".join(wanted["ca"].split()).partition("-----END")[0]
         if cluster["ca"] and signer not in "".join(cluster["ca"].split()):
@@ -332,7 +345,7 @@ class Plan:
             return "auto"
         if wanted["ca"]:
             return "role"
-        if cluster["has_tls"] and cluster["is_adopted"] and not cluster["has_auto_tls"]:
+        if cluster["has_tls"] and not (cluster["has_role_tls"] or cluster["has_auto_tls"]):
             return "own"
         if cluster["has_tls"]:
             self._missing_ca()
@@ -392,8 +405,9 @@ class Plan:
     def _unused_files(self) -> None:
         in_use = [*(self._present | self._settings).values()]
         for key, (name, _) in FILES.items():
-            was_managed = self._present.get(key) == self._path(name)
-            if self._path(name) not in in_use and (was_managed or not self._is_adopted):
+            is_ours = not self._is_adopted or key in (*self._node["managed"], "join_token_file")
+            was_in_use = self._present.get(key) == self._path(name)
+            if is_ours and was_in_use and self._path(name) not in in_use:
                 self._files.append({"path": self._path(name)})
         self._files += [{"path": it, "effect": "restart"} for it in self._node["older_files"]]
 

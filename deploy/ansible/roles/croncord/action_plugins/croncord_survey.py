@@ -34,11 +34,13 @@ def survey(
     everyone = [*hosts, *outside]
     # A worker may be compromised, so only members are asked about the cluster.
     members = [it for it in everyone if not it["is_worker"]]
-    answer = next(filter(None, (it["node"]["cluster"] for it in members)), _NO_ANSWER)
+    witness = next((it["node"] for it in members if it["node"]["cluster"]), None)
+    answer = witness["cluster"] if witness else _NO_ANSWER
     nodes = {node["name"]: node for node in answer["nodes"]}
-    removed = [it["host"] for it in everyone if _is_removed(it, nodes)]
+    removed = [it["host"] for it in everyone if _is_removed(it, witness)]
     existing = [it for it in members if it["node"]["was"] == "member" and it["host"] not in removed]
-    problems = _identity_problems(everyone)
+    conflicts = _identity_problems(everyone)
+    problems = [*conflicts]
     if not existing:
         problems += _founding_problems(everyone, hosts, silent)
     elif not any(it["node"]["has_settings"] for it in existing):
@@ -56,6 +58,7 @@ def survey(
     elsewhere = sorted(nodes.keys() - {it["name"] for it in hosts}) if is_whole else []
     return {
         "problems": problems,
+        "conflicts": conflicts,
         "notes": [f"{host} {_REMOVED}" for host in removed]
         + [f"{name} {_ELSEWHERE}" for name in elsewhere],
         "founder": founder["host"] if founder else "",
@@ -73,13 +76,18 @@ def survey(
 
 
 def _address(host: Host) -> dict[str, Any]:
-    return {"host": host["host"], "data_dir": host["data_dir"], "program": host["node"]["program"]}
+    node = {key: host["node"][key] for key in ("program", "cluster_id")}
+    return {"host": host["host"], "data_dir": host["data_dir"], **node}
 
 
-def _is_removed(host: Host, nodes: dict[str, Any]) -> bool:
+def _is_removed(host: Host, witness: dict[str, Any] | None) -> bool:
+    """`witness` is a member that has answered. It knows nothing about other clusters."""
     node = host["node"]
-    is_unknown = nodes and node["was"] and (node["name"] or host["name"]) not in nodes
-    return bool(node["was_removed"] or is_unknown)
+    if node["was_removed"]:
+        return True
+    if not (witness and node["was"]) or node["cluster_id"] not in ("", witness["cluster_id"]):
+        return False
+    return (node["name"] or host["name"]) not in [it["name"] for it in witness["cluster"]["nodes"]]
 
 
 def _identity_problems(everyone: list[Host]) -> list[str]:
@@ -147,9 +155,9 @@ def _tls(members: list[dict[str, Any]]) -> dict[str, Any]:
     had_auto = bool(members) and not has_tls and all(it["has_ca_key"] for it in members)
     is_adopted = any(it["is_adopted"] for it in members)
     return {
-        "is_adopted": is_adopted,
         "is_local": any(it["kept"].get("listen") in ("127.0.0.1", "[::1]") for it in members),
         "has_tls": has_tls,
+        "has_role_tls": any(it["has_role_certificate"] for it in members),
         "has_auto_tls": is_auto or had_auto,
         "default_tls": has_tls or not is_adopted,
         "ca": next(filter(None, (it["ca"] for it in members)), "") if has_tls or had_auto else "",

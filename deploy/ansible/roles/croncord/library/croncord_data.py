@@ -4,26 +4,34 @@
 from __future__ import annotations  # hosts may have an older Python beside CronCord's
 
 import errno
+import os
 from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.croncord_files import delete, old_data, set_aside
+from ..module_utils.croncord_files import NODE_FILES, delete, old_data, set_aside
 
 DOCUMENTATION = """
 module: croncord_data
 short_description: Move a node's data aside, or delete it (internal to the role)
 description: Works on a mount point. Returns the directories with old data that remain as C(old_data).
 options:
+  config_dir: {description: The configuration directory., type: path, required: true}
   data_dir: {description: The data directory., type: path, required: true}
   state: {description: What happens to the data., type: str, choices: [aside, absent], required: true}
 """
+
+CONFIG_FILES = (
+    *("croncord.toml", "ansible.json", "ansible.env", "secret", "accept-secret", "join-token"),
+    *("bootstrap-token", "oidc.secret", "vault.token", "vault.secret-id", "vault-ca.pem"),
+)
 
 
 def main() -> None:
     """Run the module."""
     module = AnsibleModule(
         {
+            "config_dir": {"type": "path", "required": True},
             "data_dir": {"type": "path", "required": True},
             "state": {"type": "str", "choices": ["aside", "absent"], "required": True},
         }
@@ -32,25 +40,37 @@ def main() -> None:
     if module.params["state"] == "aside":
         is_changed = set_aside(data_dir) is not None
         module.exit_json(changed=is_changed, old_data=list(map(str, old_data(data_dir))))
-    is_changed = delete_data(data_dir)
-    copies = data_dir.parent.glob(f"{data_dir.name}[._-]*/raft")
-    module.exit_json(changed=is_changed, old_data=sorted(str(it.parent) for it in copies))
+    config_dir = Path(module.params["config_dir"])
+    deleted = clear(
+        data_dir, [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, "lock"))]
+    )
+    deleted |= clear(config_dir, [config_dir / name for name in CONFIG_FILES])
+    left = [it for it in (data_dir, config_dir) if _entries(it)]
+    left += sorted(it.parent for it in data_dir.parent.glob(f"{data_dir.name}[._-]*/raft"))
+    module.exit_json(changed=deleted, old_data=list(map(str, left)))
 
 
-def delete_data(data_dir: Path) -> bool:
-    """Delete the directory and the old data beside it. Returns whether there was anything."""
-    found = [*old_data(data_dir), *data_dir.glob("*")]
-    found = [path for path in found if path.name != "lost+found"]
+def clear(directory: Path, own: list[Path]) -> bool:
+    """Delete CronCord's files, and the directory if it is CronCord's. Returns whether any existed."""
+    # A node may have been set up in /etc or in someone's home directory.
+    is_own = "croncord" in directory.name
+    found = [it for it in (*own, *(_entries(directory) if is_own else ())) if os.path.lexists(it)]
     for path in found:
         delete(path)
+    if not is_own:
+        return bool(found)
     try:
-        data_dir.rmdir()
+        directory.rmdir()
     except OSError as error:
         # A mount point stays, as does a link to the directory.
         if error.errno not in (errno.ENOENT, errno.EBUSY, errno.ENOTEMPTY, errno.ENOTDIR):
             raise
         return bool(found)
     return True
+
+
+def _entries(directory: Path) -> list[Path]:
+    return [path for path in directory.glob("*") if path.name != "lost+found"]
 
 
 if __name__ == "__main__":

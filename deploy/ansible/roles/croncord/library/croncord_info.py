@@ -93,6 +93,7 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
         "data_dir": str(data_dir),
         "was": was,
         "was_removed": (data_dir / "removed.json").exists(),
+        "is_restoring": (data_dir / "restoring").exists(),
         "is_observer": settings.get("role") == "observer",
         "cluster_id": _json(data_dir / "cluster.json").get("cluster_id", ""),
         "name": identity.get("name") or (settings.get("name", "") if was else ""),
@@ -103,6 +104,7 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
         "is_adopted": is_adopted,
         "is_from_older_role": is_older,
         "is_managed": is_older or bool(record),
+        "has_role_certificate": record.get("has_role_certificate", is_older),
         "managed": record.get("settings", []),
         "older_files": [
             str(path)
@@ -136,7 +138,8 @@ def _former_role(data_dir: Path) -> str:
     role = _json(data_dir / "cluster.json").get("role")
     if role == "worker" or (data_dir / "removed.json").exists():
         return "worker"
-    return "member" if role else ""  # admitted, but not started yet
+    # It was admitted but has not started yet, or a restore was interrupted.
+    return "member" if role or (data_dir / "restoring").exists() else ""
 
 
 def _kept(settings: dict[str, Any], identity: dict[str, Any], was: str) -> dict[str, Any]:
@@ -146,12 +149,15 @@ def _kept(settings: dict[str, Any], identity: dict[str, Any], was: str) -> dict[
     if was == "worker" or not found.keys() >= {"http", "raft"}:
         return kept
     listen, _, http_port = found["http"].rpartition(":")
+    raft_listen, _, raft_port = found["raft"].rpartition(":")
     return {
         **kept,
+        "raft_listen": raft_listen,
+        "raft_address": urlsplit(f"//{found.get('advertise_raft', raft_listen)}").hostname,
         "listen": listen,
         "address": urlsplit(found.get("advertise_http", f"//{listen}")).hostname,
         "http_port": int(http_port),
-        "raft_port": int(found["raft"].rpartition(":")[2]),
+        "raft_port": int(raft_port),
     }
 
 
@@ -166,7 +172,9 @@ def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> 
     is_ready = not why_not_working(unit, data_dir, is_worker=node["was"] == "worker")
     return {
         "user": account.pw_name if account else user,
-        "is_own_account": account is not None and account.pw_dir == node["data_dir"],
+        "is_own_account": account is not None
+        and account.pw_dir == node["data_dir"]
+        and account.pw_shell.endswith("nologin"),
         "has_account": account_of(module.params["run_as"]) is not None,
         "has_unit": is_loaded,
         "program": unit["command"].partition(" serve")[0].split(),

@@ -40,9 +40,8 @@ description:
 options:
   node: {description: The C(node) result of croncord_plan., type: dict, required: true}
   files:
-    description: Each has a C(path), and a C(content) or C(link) unless it must be absent.
-    type: list
-    elements: dict
+    description: A list. Each has a C(path), and a C(content) or C(link) unless it must be absent.
+    type: json
     required: true
   home: {description: The directory of the wanted release., type: path, required: true}
   install: {description: The command that installs the package if it is due., type: list, elements: str}
@@ -150,14 +149,16 @@ class Node:
             text = text.partition("\n")[2]
         present = settings_in(text)
         changed = {key for key, value in plan["settings"].items() if present.get(key) != value}
-        record = {"is_adopted": plan["is_adopted"], "settings": plan["managed"]}
         given = [
-            File(**{key: value for key, value in file.items() if value is not None})
-            for file in self._module.params["files"]
+            File(**{**file, "path": Path(file["path"])})
+            for file in json.loads(self._module.params["files"])
         ]
         return [
-            *(file._replace(path=Path(file.path)) for file in given),
-            File(self._config_file.with_name("ansible.json"), json.dumps(record)),
+            *given,
+            File(
+                self._config_file.with_name("ansible.json"),
+                json.dumps(plan["record"], sort_keys=True),
+            ),
             File(
                 self._config_file.resolve(),
                 with_settings(text, plan["settings"]),
@@ -259,7 +260,7 @@ class Node:
 
     def _make_directories(self) -> None:
         os.umask(0o022)
-        if not self._plan["is_adopted"]:
+        if not self._plan["record"]["is_adopted"]:
             self._config_file.parent.mkdir(parents=True, exist_ok=True)
             self._config_file.parent.chmod(0o755)
         if self._is_new:
@@ -325,11 +326,6 @@ class Node:
 
 def main() -> None:
     """Run the module."""
-    file = {
-        **{key: {"type": "str"} for key in ("path", "link", "owner", "effect")},
-        "content": {"type": "str", "no_log": True},
-        "mode": {"type": "int"},
-    }
     module = AnsibleModule(
         {
             **ARGUMENTS,
@@ -338,7 +334,8 @@ def main() -> None:
                 for it in ("home", "config_dir", "install_dir")
             },
             "node": {"type": "dict", "required": True},
-            "files": {"type": "list", "elements": "dict", "options": file, "required": True},
+            # One hidden value: Ansible's log would not recognize a key's lines inside a list.
+            "files": {"type": "json", "required": True, "no_log": True},
             "install": {"type": "list", "elements": "str"},
             "is_turn": {"type": "bool"},
             "force": {"type": "bool"},

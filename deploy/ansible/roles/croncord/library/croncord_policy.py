@@ -19,6 +19,8 @@ description:
 options:
   data_dir: {description: The data directory of the member., type: path, required: true}
   hold_level: {description: Whether to hold the feature level. Omit it to change nothing., type: bool}
+  level_before: {description: "With a hold, fail if the level has risen above this one.", type: int, default: 0}
+  reseal: {description: Re-encrypt the values that use the second cluster secret., type: bool}
   nodes:
     description: For each node, its name, labels and only_for. Null leaves the last two unchanged.
     type: list
@@ -44,12 +46,16 @@ def main() -> None:
         {
             **ARGUMENTS,
             "hold_level": {"type": "bool"},
+            "level_before": {"type": "int", "default": 0},
+            "reseal": {"type": "bool"},
             "nodes": {"type": "list", "elements": "dict", "default": []},
             "require_keys": {"type": "bool"},
         },
         supports_check_mode=True,
     )
     api, done = LocalApi(module), []
+    if module.params["reseal"] and not module.check_mode:
+        api.request("POST", "/secrets:reseal")
     for step in (_level_changes, _policy_changes):
         for change in step(module, api):
             if not module.check_mode:
@@ -77,6 +83,11 @@ def _policy_changes(module: AnsibleModule, api: LocalApi) -> list[Change]:
         return level_change(cluster) or unsettled_worker(cluster, wanted)
 
     cluster = api.wait_for_cluster(pending)
+    if module.params["hold_level"] and 0 < module.params["level_before"] < level_of(cluster):
+        module.fail_json(
+            f"The cluster moved to feature level {level_of(cluster)} before it could be held. "
+            "To roll back, you must restore a backup."
+        )
     if level_of(cluster) < KEYS_LEVEL:
         is_needed = require_keys or any(node["only_for"] for node in wanted.values())
         if is_needed and not module.check_mode:
@@ -95,10 +106,12 @@ def _policy_changes(module: AnsibleModule, api: LocalApi) -> list[Change]:
 
 
 def unsettled_worker(cluster: dict[str, Any], wanted: dict[str, dict[str, Any]]) -> str:
-    """Describe the first worker that has no key, or neither has nor requests the inventory's labels."""
+    """Describe the first worker that is down, has no key, or reports other labels than wanted."""
     for node in cluster["nodes"]:
         if node["role"] != "worker" or node["name"] not in wanted:
             continue
+        if node["state"] == "down":
+            return f"{node['name']} is not connected. See `systemctl status croncord` on its host."
         if node["credential"] != "key":
             return f"{node['name']} has no key yet."
         labels, requested = wanted[node["name"]]["labels"], node["requested_labels"]

@@ -4,9 +4,7 @@
 from __future__ import annotations  # hosts may have an older Python beside CronCord's
 
 import json
-import os
 import shlex
-import shutil
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +14,8 @@ from ..module_utils.croncord_api import ARGUMENTS
 from ..module_utils.croncord_files import (
     NODE_FILES,
     as_owner_of,
+    copy_entries,
     delete,
-    move_node_files,
     old_data,
     set_aside,
 )
@@ -59,9 +57,11 @@ def main() -> None:
         except (OSError, RuntimeError) as error:
             module.fail_json(f"The backup cannot be restored, so nothing was changed.\n{error}")
         module.exit_json(changed=False)
-    aside = set_aside(data_dir)
+    aside = set_aside(data_dir, keep=OWN_FILES)
     try:
-        answer = _restore(module, aside, data_dir)
+        with as_owner_of(data_dir):  # after a power failure, it must not start as an empty cluster
+            (data_dir / "restoring").touch(mode=0o600)
+        answer = _restore(module, data_dir)
         module.run_command(["systemctl", "start", UNIT])
         if failure := wait_until_working(module, is_worker=False):
             raise RuntimeError(failure)  # noqa: TRY301 - undone like a failed command
@@ -72,7 +72,11 @@ def main() -> None:
     module.exit_json(
         changed=True,
         terms=terms_in(answer.pop("join_token_commands")),
-        summary=answer,
+        summary=(
+            f"Restored {answer['jobs']} jobs from {answer['at']}. Runs marked as lost: "
+            f"{answer['lost']}; as skipped: {answer['not_launched'] + answer['skipped']}. "
+            "The users and API tokens of the backup now apply, including its admin token."
+        ),
         old_data=list(map(str, old_data(data_dir))),
     )
 
@@ -83,19 +87,16 @@ def _rehearse(module: AnsibleModule, data_dir: Path) -> None:
         delete(scratch)
         scratch.mkdir(mode=0o700)
     try:
-        _restore(module, data_dir, scratch)
+        with as_owner_of(data_dir):
+            copy_entries(OWN_FILES, data_dir, scratch)
+        _restore(module, scratch)
     finally:
         with as_owner_of(data_dir):
             delete(scratch)
 
 
-def _restore(module: AnsibleModule, source: Path | None, target: Path) -> dict[str, Any]:
-    """Restore into `target`, with the node's own files from `source`. Raises RuntimeError."""
-    if source is not None:
-        with as_owner_of(source):
-            for path in (source / name for name in OWN_FILES if os.path.lexists(source / name)):
-                copy = shutil.copytree if path.is_dir() else shutil.copy
-                copy(path, target / path.name)
+def _restore(module: AnsibleModule, target: Path) -> dict[str, Any]:
+    """Run the command for `target`. Raises RuntimeError."""
     command = [*module.params["command"], "--data-dir", str(target), "--json"]
     status, output, errors = module.run_command(command, cwd="/")
     if status:
@@ -108,7 +109,8 @@ def _put_back(aside: Path | None, data_dir: Path) -> None:
         for name in NODE_FILES:
             delete(data_dir / name)
         if aside is not None:
-            move_node_files(aside, data_dir)
+            for path in aside.iterdir():
+                path.rename(data_dir / path.name)
             aside.rmdir()
 
 

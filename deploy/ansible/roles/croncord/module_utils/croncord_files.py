@@ -125,21 +125,29 @@ def is_in_use(data_dir: Path) -> bool:
     return False
 
 
-def set_aside(data_dir: Path) -> Path | None:
-    """Move the node's files into a new subdirectory, which also works on a mount point."""
+def set_aside(data_dir: Path, keep: tuple[str, ...] = ()) -> Path | None:
+    """Move the node's files into a new subdirectory, which also works on a mount point.
+
+    The files in `keep` are copied instead.
+    """
     if not any(os.path.lexists(data_dir / name) for name in NODE_FILES):
         return None
     target = data_dir / f"replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     with as_owner_of(data_dir):
         target.mkdir(mode=0o700)
-        move_node_files(data_dir, target)
+        copy_entries(keep, data_dir, target)
+        for name in NODE_FILES:
+            if name not in keep and os.path.lexists(data_dir / name):
+                (data_dir / name).rename(target / name)
     return target
 
 
-def move_node_files(source: Path, target: Path) -> None:
-    for name in NODE_FILES:
-        with contextlib.suppress(FileNotFoundError):
-            (source / name).rename(target / name)
+def copy_entries(names: tuple[str, ...], source: Path, target: Path) -> None:
+    for path in (source / name for name in names):
+        if path.is_dir():
+            shutil.copytree(path, target / path.name)
+        elif path.exists():
+            shutil.copy2(path, target / path.name)
 
 
 def delete(path: Path) -> None:

@@ -3,7 +3,7 @@
   ansible.builtin.command:
     argv: >-
       {{ croncord_program + ['cluster', 'init', '--config', croncord_config_file, '--json']
-         + ['--raft', croncord_plan.node.settings.raft] + ([] if croncord_tls | bool else ['--no-tls']) }}
+         + ['--raft', croncord_plan.node.settings.raft | default(croncord_listen ~ ':' ~ croncord_raft_port)] + ([] if croncord_tls | bool else ['--no-tls']) }}
   environment: "{{ croncord_without_proxies }}"
   register: croncord_created
   changed_when: croncord_created.rc == 0

@@ -2,9 +2,15 @@
 - name: Inspect the hosts
   ansible.builtin.import_tasks: look.yml
 
+- name: Check that the hosts belong to one cluster
+  ansible.builtin.fail:
+    msg: "{{ croncord_cluster.conflicts | join(' ') }}"
+  run_once: true
+  when: croncord_cluster.conflicts | length > 0
+
 - name: Choose a ready member
   ansible.builtin.set_fact:
-    croncord_backup_host: "{{ croncord_cluster.ready | map(attribute='host') | intersect(ansible_play_batch) | first | default('') }}"
+    croncord_backup_host: "{{ croncord_cluster.ready | map(attribute='host') | select('in', ansible_play_batch) | first | default('') }}"
     croncord_backup_path: "{{ croncord_backup_dir }}/croncord-{{ now(utc=true).strftime('%Y%m%dT%H%M%SZ') }}.backup"
   run_once: true
 

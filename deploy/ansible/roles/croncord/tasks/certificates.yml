@@ -6,6 +6,8 @@
     ca_cert: "{{ croncord_tls_ca_cert }}"
     ca_key: "{{ croncord_tls_ca_key }}"
     present: "{{ croncord_found.certificate }}"
+    is_in_place: "{{ croncord_found.settings.tls_cert | default('') == croncord_config_dir ~ '/cert.pem' }}"
+    keeps_names: "{{ croncord_found.is_adopted }}"
     name: "{{ croncord_name }}"
     hosts: "{{ [croncord_address, inventory_hostname] + croncord_tls_hosts }}"
     days: "{{ croncord_tls_days }}"

@@ -24,6 +24,19 @@
           container_runtime: "{{ croncord_runtime != 'none' }}"
           git: "{{ croncord_install_git | bool and not croncord_is_worker }}"
 
+    # A single member raises the level when it starts, and the second secret may be the last copy of the old one.
+    - name: Hold the feature level, and re-encrypt what needs a cluster secret that is about to be removed
+      croncord_policy:
+        data_dir: "{{ croncord_cluster.contact.data_dir }}"
+        hold_level: "{{ true if croncord_holds else omit }}"
+        reseal: "{{ croncord_drops_secret }}"
+        seconds: "{{ croncord_ready_seconds }}"
+      delegate_to: "{{ croncord_cluster.contact.host }}"
+      vars:
+        croncord_drops_secret: "{{ ansible_play_batch | map('extract', hostvars, ['croncord_plan', 'drops_secret']) is any }}"
+      run_once: true
+      when: croncord_cluster.ready | length > 0 and (croncord_holds or croncord_drops_secret)
+
     - name: Configure the nodes that can change without downtime
       ansible.builtin.import_tasks: node.yml
 
@@ -58,6 +71,7 @@
       croncord_policy:
         data_dir: "{{ croncord_cluster.contact.data_dir }}"
         hold_level: "{{ croncord_hold_level if croncord_hold_level | string else omit }}"
+        level_before: "{{ croncord_cluster.level }}"
         nodes: "{{ ansible_play_batch | map('extract', hostvars, ['croncord_plan', 'terms']) | list }}"
         require_keys: "{{ croncord_require_node_keys if croncord_require_node_keys | string else omit }}"
         seconds: "{{ croncord_ready_seconds }}"

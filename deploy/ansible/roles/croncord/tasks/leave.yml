@@ -9,21 +9,25 @@
     quiet: true
 
 - name: Remove the node through a ready member
-  when: croncord_staying | length > 0 and not ansible_check_mode
+  when:
+    - croncord_staying | length > 0 and not ansible_check_mode
+    - croncord_found.cluster_id in ['', croncord_staying[0].cluster_id]  # in another cluster, its name means another node
+  vars:
+    croncord_leaving: "{{ croncord_found.name or croncord_name }}"
   delegate_to: "{{ croncord_staying[0].host | default(inventory_hostname) }}"
   environment:
     CRONCORD_DATA_DIR: "{{ croncord_staying[0].data_dir | default('') }}"
   block:
     - name: Drain the node
       ansible.builtin.command:
-        argv: "{{ croncord_staying[0].program + ['node', 'drain', croncord_name] }}"
+        argv: "{{ croncord_staying[0].program + ['node', 'drain', croncord_leaving] }}"
       register: croncord_drained
       changed_when: croncord_drained.rc == 0
       failed_when: croncord_drained.rc not in [0, 5]  # 5: the node is not in the cluster
 
     - name: Remove the node when its active runs have finished
       ansible.builtin.command:
-        argv: "{{ croncord_staying[0].program + ['node', 'remove', croncord_name] + (['--force'] if croncord_force | bool else []) }}"
+        argv: "{{ croncord_staying[0].program + ['node', 'remove', croncord_leaving] + (['--force'] if croncord_force | bool else []) }}"
       throttle: 1
       register: croncord_left
       # The wording depends on the cluster feature level: "runs in hand" below 4, "active runs" from 4.
@@ -37,10 +41,15 @@
       ansible.builtin.debug:
         msg: "{{ croncord_left.stdout_lines }}"
       when: croncord_is_worker and croncord_drained.rc == 0
+
+    - name: Report a node that the cluster does not know
+      ansible.builtin.debug:
+        msg: The cluster has no node named {{ croncord_leaving }}. If this host has another name in `croncord node list`, remove that.
+      when: croncord_drained.rc == 5
   rescue:
     - name: Undrain the node
       ansible.builtin.command:
-        argv: "{{ croncord_staying[0].program + ['node', 'undrain', croncord_name] }}"
+        argv: "{{ croncord_staying[0].program + ['node', 'undrain', croncord_leaving] }}"
       changed_when: true
       failed_when: false
 

@@ -27,12 +27,13 @@
   when: croncord_remove_data | bool and croncord_found.is_own_account
 
 # A node that has left the cluster cannot rejoin with its old data.
-- name: Delete the data, or move it aside
+- name: Delete the data and the configuration, or move the data aside
   croncord_data:
     data_dir: "{{ croncord_data_dir }}"
+    config_dir: "{{ croncord_config_dir }}"
     state: "{{ 'absent' if croncord_remove_data | bool else 'aside' }}"
   register: croncord_data_left
-  when: croncord_remove_data | bool or croncord_drained.rc is defined
+  when: croncord_remove_data | bool or croncord_drained is defined
 
 - name: Uninstall the package
   ansible.builtin.command:
@@ -50,11 +51,11 @@
     croncord_kept_lines: "{{ croncord_uninstalled.stdout_lines | default([]) | select('match', 'croncord: kept') | list }}"
   when: croncord_kept_lines | length > 0
 
-- name: Remove the program and the systemd unit, and with the data also the configuration
+- name: Remove the program and the systemd unit
   ansible.builtin.file:
     path: "{{ item }}"
     state: absent
-  loop: "{{ croncord_always + ([croncord_config_dir, croncord_drop_ins] if croncord_remove_data | bool else []) }}"
+  loop: "{{ croncord_always + ([croncord_drop_ins] if croncord_remove_data | bool else []) }}"
   vars:
     croncord_always:
       - /etc/systemd/system/croncord.service
@@ -67,7 +68,7 @@
     daemon_reload: true
   when: croncord_found.has_unit
 
-# Only an account whose home is the data directory: any other may be someone's login.
+# Only an account like the one that the role and the package create: any other may be someone's.
 - name: Remove the system user
   ansible.builtin.user:
     name: "{{ croncord_found.user }}"
@@ -77,6 +78,6 @@
 - name: Show the data that remains
   ansible.builtin.debug:
     msg: >-
-      Data, which can include the cluster secret, remains in
+      Files, which can include the cluster secret, remain in
       {{ croncord_data_left.old_data | default([croncord_data_dir]) | join(', ') }}.
   when: croncord_data_left.old_data | default(croncord_found.was) | length > 0

@@ -7,7 +7,8 @@
     croncord_first: >-
       {{ ansible_play_batch | map('extract', hostvars, 'croncord_host') | rejectattr('is_worker')
          | rejectattr('host', 'in', croncord_cluster.removed) | selectattr('node.was', 'equalto', 'member')
-         | rejectattr('node.is_observer') | map(attribute='host') | first | default('') }}
+         | rejectattr('node.is_observer') | sort(attribute='node.is_restoring', reverse=true)
+         | map(attribute='host') | first | default('') }}
   run_once: true
 
 - name: Check that the play includes every host of the cluster
@@ -16,6 +17,15 @@
     fail_msg: >-
       A restore must include every host, but these hosts would continue to run the old cluster:
       {{ croncord_hosts | difference(ansible_play_batch) | join(', ') }}. Run the playbook without --limit.
+    quiet: true
+  run_once: true
+
+- name: Check that the hosts belong to one cluster
+  ansible.builtin.assert:
+    that: croncord_cluster.conflicts | length == 0 or croncord_force | bool
+    fail_msg: >-
+      {{ croncord_cluster.conflicts | join(' ') }} To restore over all of them, as after an interrupted restore, set
+      croncord_force=true.
     quiet: true
   run_once: true
 
@@ -46,23 +56,24 @@
 
 - name: Restore the first member
   vars:
+    croncord_upload: "/var/lib/ansible-croncord-restore"
     croncord_restore_command: >-
-      {{ croncord_found.program + ['cluster', 'restore', croncord_upload.path ~ '/backup', '--config', croncord_config_file]
+      {{ croncord_found.program + ['cluster', 'restore', croncord_upload ~ '/backup', '--config', croncord_config_file]
          + croncord_restore_options }}
   block:
+    # Always the same one, so that the next restore removes the copy of an interrupted one.
     - name: Create a temporary directory
-      ansible.builtin.tempfile:
+      ansible.builtin.file:
+        path: "{{ croncord_upload }}"
         state: directory
-        path: /var/tmp
-        prefix: croncord-
-      register: croncord_upload
+        mode: "0700"
       check_mode: false
       when: inventory_hostname == croncord_first
 
     - name: Copy the backup
       ansible.builtin.copy:
         src: "{{ croncord_restore }}"
-        dest: "{{ croncord_upload.path }}/backup"
+        dest: "{{ croncord_upload }}/backup"
         mode: "0600"
       check_mode: false
       when: inventory_hostname == croncord_first
@@ -95,10 +106,10 @@
   always:
     - name: Remove the copy of the backup
       ansible.builtin.file:
-        path: "{{ croncord_upload.path }}"
+        path: "{{ croncord_upload }}"
         state: absent
       check_mode: false
-      when: croncord_upload.path is defined
+      when: inventory_hostname == croncord_first
 
 - name: Return to the old cluster
   when: not ansible_check_mode and hostvars[croncord_first].croncord_restored.terms is not defined
@@ -123,6 +134,7 @@
     - name: Move the old data aside
       croncord_data:
         data_dir: "{{ croncord_data_dir }}"
+        config_dir: "{{ croncord_config_dir }}"
         state: aside
       register: croncord_set_aside
 

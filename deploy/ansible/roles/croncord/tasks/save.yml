@@ -16,6 +16,9 @@
     content: "{{ croncord_saved[item].content }}\n"
     dest: "{{ croncord_saved[item].dest }}"
     mode: "0600"
+    # The file may have the token of a restored backup, which new hosts do not know.
+    force: "{{ item == 'ca' or croncord_cluster.founder | length > 0 }}"
+    backup: true
   loop: [token, ca]
   delegate_to: localhost
   become: false

@@ -2,6 +2,7 @@
 croncord_kept: "{{ croncord_found.kept | default({}) }}"
 croncord_hosts: "{{ groups[croncord_group] }}"
 croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
+croncord_holds: "{{ croncord_hold_level | default(false, true) | bool }}"
 croncord_config_file: "{{ croncord_config_dir }}/croncord.toml"
 croncord_tls_path: "{{ croncord_tls_dir | expanduser | realpath }}"
 croncord_drop_ins: /etc/systemd/system/croncord.service.d
@@ -40,9 +41,7 @@ croncord_package_tools:
     remove: [dnf, remove, --assumeyes, croncord]
     remove_all: [dnf, remove, --assumeyes, croncord]
 
-# Releases before 0.4 do not start with settings for container jobs or external secrets.
-croncord_is_before_0_4: "{{ croncord_wanted_release is match('(croncord[-_=])?0[.][0-3]([^0-9]|$)') }}"
-croncord_runtime: "{{ 'none' if croncord_is_before_0_4 else croncord_container_runtime }}"
+croncord_runtime: "{{ croncord_plan.node.settings.container_runtime | default('none', true) }}"
 croncord_installs_podman: "{{ croncord_runtime == 'podman' and croncord_install_podman | bool }}"
 croncord_wants_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
 croncord_is_rootless: "{{ croncord_wants_rootless and croncord_plan.node.user == croncord_run_as }}"
