@@ -18,6 +18,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 _UTC = timezone.utc  # noqa: UP017 - Ansible may run on Python 3.9
 _PEM = serialization.Encoding.PEM
@@ -46,7 +47,9 @@ def node_certificate(ca: tuple[str, str], args: dict[str, Any]) -> tuple[str, st
     key = serialization.load_pem_private_key(ca[1].encode(), password=None)
     if _public(key.public_key()) != _public(issuer.public_key()):
         raise ValueError("the CA's key does not belong to its certificate")
-    names = [x509.UniformResourceIdentifier(f"croncord:node:{quote(name, '')}")]
+    names: list[x509.GeneralName] = [
+        x509.UniformResourceIdentifier(f"croncord:node:{quote(name, '')}")
+    ]
     names += dict.fromkeys(map(_host_name, (*hosts, "localhost", "127.0.0.1", "::1")))
     try:
         found = x509.load_pem_x509_certificate(args["present"].encode())
@@ -82,7 +85,7 @@ def _issue(name: str, days: int, names: list[Any], ca: tuple[Any, Any] | None) -
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False)
     )
     if ca:
-        purposes = [x509.ExtendedKeyUsageOID.SERVER_AUTH, x509.ExtendedKeyUsageOID.CLIENT_AUTH]
+        purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         issuer = ca[0].extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
         for extension in (
             x509.ExtendedKeyUsage(purposes),

@@ -24,7 +24,7 @@ from ..module_utils.croncord_files import (
     settings_in,
     text_of,
 )
-from ..module_utils.croncord_service import unit_state, why_not_working
+from ..module_utils.croncord_service import is_working, unit_state
 
 DOCUMENTATION = """
 module: croncord_info
@@ -169,7 +169,7 @@ def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> 
     elif node["was"]:
         user = next(it for it in (data_dir / "node.json", data_dir) if it.exists()).owner()
     account = account_of(user)
-    is_ready = not why_not_working(unit, data_dir, is_worker=node["was"] == "worker")
+    is_ready = is_working(module, data_dir, is_worker=node["was"] == "worker")
     return {
         "user": account.pw_name if account else user,
         "is_own_account": account is not None

@@ -26,9 +26,9 @@ from ..module_utils.croncord_files import (
 )
 from ..module_utils.croncord_service import (
     UNIT,
+    is_working,
     unit_state,
     wait_until_working,
-    why_not_working,
 )
 
 DOCUMENTATION = """
@@ -188,7 +188,8 @@ class Node:
         if self._module.check_mode or not result["changed"]:
             return result
         if restarts:
-            is_ready = not why_not_working(unit, self._data_dir, is_worker=False)
+            is_member = (self._data_dir / "raft/journal").exists()
+            is_ready = is_member and is_working(self._module, self._data_dir, is_worker=False)
             # Members that are not ready start together, because none is ready without a quorum.
             if not params["is_turn"] and (is_ready or self._plan["is_or_was_worker"]):
                 return {**result, "changed": False, "needs_turn": True}

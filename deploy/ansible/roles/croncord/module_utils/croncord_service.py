@@ -15,6 +15,7 @@ _PROPERTIES = (
     "LoadState,ActiveState,UnitFileState,NeedDaemonReload,User,ExecStart,Environment,NRestarts,"
     "StatusText,ExecMainStatus,ExecMainStartTimestampMonotonic"
 )
+_ELECTION_SECONDS = 10
 _STARTS_MAX = 5
 """A service that has ended so often since the wait began does not recover by itself."""
 
@@ -28,7 +29,7 @@ def unit_state(module: AnsibleModule) -> dict[str, str]:
     return {**unit, "command": started_with[1] if started_with else ""}
 
 
-def why_not_working(unit: dict[str, str], data_dir: Path, *, is_worker: bool) -> str:
+def _why_not_working(unit: dict[str, str], data_dir: Path, *, is_worker: bool) -> str:
     """Return why the node is not a ready member or a connected worker; empty if it is."""
     if unit["ActiveState"] != "active":
         return f"the service is {unit['ActiveState']}"
@@ -39,13 +40,25 @@ def why_not_working(unit: dict[str, str], data_dir: Path, *, is_worker: bool) ->
     return why_not_ready((data_dir / "address").read_text().strip())
 
 
+def is_working(module: AnsibleModule, data_dir: Path, *, is_worker: bool) -> bool:
+    """Whether the node is ready. An election must not make all members look broken."""
+    deadline = time.monotonic() + _ELECTION_SECONDS
+    while True:
+        unit = unit_state(module)
+        if not _why_not_working(unit, data_dir, is_worker=is_worker):
+            return True
+        if unit["ActiveState"] != "active" or time.monotonic() > deadline:
+            return False
+        time.sleep(0.5)
+
+
 def wait_until_working(module: AnsibleModule, *, is_worker: bool) -> str:
     """Return why the node did not become ready, with the end of its log; empty if it did."""
     seconds, data_dir = module.params["seconds"], Path(module.params["data_dir"])
     deadline, restarts = time.monotonic() + seconds, int(unit_state(module)["NRestarts"])
     while True:
         unit = unit_state(module)
-        reason = why_not_working(unit, data_dir, is_worker=is_worker)
+        reason = _why_not_working(unit, data_dir, is_worker=is_worker)
         if not reason:
             return ""
         if unit["ActiveState"] in ("failed", "inactive"):

@@ -43,6 +43,6 @@
     hosts: "{{ ansible_play_batch | map('extract', hostvars, 'croncord_host') | list }}"
     others: "{{ croncord_outside.results | default([]) }}"
     is_whole: "{{ croncord_hosts | difference(ansible_play_batch) | length == 0 }}"
-    needs_health: "{{ croncord_is_upgrade | default(false) and not croncord_force | bool }}"
+    needs_health: "{{ croncord_is_upgrade | default(false) and not (croncord_force | bool or croncord_is_second_pass | default(false)) }}"
   register: croncord_cluster
   run_once: true
