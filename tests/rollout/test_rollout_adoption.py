@@ -136,10 +136,7 @@ def test_a_cluster_is_upgraded_and_gains_a_worker_without_losing_a_run(lab, meth
     assert members[0]("croncord job run there --follow").stdout == "24\n"
     ca = tmp_path / "croncord-tls/ca.pem"
     lab.run("exec", "curl", "--fail", "--cacert", str(ca), f"{lab.url(lab.hosts[2])}/readyz")
-    runs = assert_each_ran_once(shells)
-    tasks = len(re.findall(r"(?m)^TASK \[", again.output))
-    print(f"{method}: {runs} runs; an unchanged playbook run has {tasks} tasks")  # noqa: T201
-    print(again.output.rpartition("PLAY RECAP")[2])  # noqa: T201
+    assert_each_ran_once(shells)
 
 
 def test_a_single_member_keeps_its_feature_level_during_a_held_upgrade(lab, tmp_path):

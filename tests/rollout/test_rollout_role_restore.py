@@ -79,6 +79,13 @@ def leftovers(shell):
     ).stdout.split()
 
 
+def test_a_second_run_and_a_previewed_restore_change_nothing(shells, play, backups):
+    assert play("site.yml").changed == 0
+    play("backup.yml", "--check", croncord_restore=backups["own"])
+    assert jobs(shells[0]) == ["later", "tick"]
+    assert leftovers(shells[0]) == []
+
+
 def test_a_backup_with_another_secret_leaves_the_cluster_running(shells, play, backups):
     show = "systemctl show croncord -p InvocationID"
     before = [shell(show).stdout for shell in shells]

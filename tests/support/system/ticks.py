@@ -50,4 +50,3 @@ def assert_each_ran_once(shells):
     except AssertionError:
         raise AssertionError(f"of {len(due)} runs, these were lost: {missing()}") from None
     assert_none_ran_twice(shells)
-    return len(due)
