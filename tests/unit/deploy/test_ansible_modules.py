@@ -9,6 +9,7 @@ from croncord.config.data_files import REPLACED_FILES
 from croncord.daemon.recovery.restore import join_token_commands
 from croncord.domain.node_model import Node
 from tests.support.ansible_role import plugin
+from tests.support.releases import releases
 
 FILES = plugin("module_utils", "files")
 
@@ -103,6 +104,13 @@ def test_labels_that_are_not_in_the_inventory_are_reported():
 
 def test_the_role_moves_the_same_files_as_the_product():
     assert {*FILES.NODE_FILES} == {*REPLACED_FILES}
+
+
+def test_the_files_of_every_released_role_are_recognized():
+    folders = [it.source / "deploy/ansible/roles/croncord/templates" for it in releases()]
+    templates = [path for folder in folders for path in folder.iterdir()]
+    assert len(templates) > len(folders)
+    assert [path for path in templates if not FILES.is_from_older_role(path)] == []
 
 
 def test_data_is_moved_aside_without_the_files_of_jobs(tmp_path):

@@ -53,7 +53,7 @@ def text_of(path: Path) -> str:
 
 def is_from_older_role(path: Path) -> bool:
     """Whether the role of a release before 0.5 wrote the whole file."""
-    return text_of(path).startswith(("# Managed by Ansible. ", "# Written by Ansible;"))
+    return text_of(path).startswith(("# Managed by Ansible. ", "# Written by Ansible"))
 
 
 def settings_in(text: str) -> dict[str, Any]:
