@@ -1,14 +1,16 @@
 """The Ansible role's modules, on files and without hosts."""
 
 import fcntl
+import subprocess
 import tomllib
 
 import pytest
+import yaml
 
 from croncord.config.data_files import REPLACED_FILES
 from croncord.daemon.recovery.restore import join_token_commands
 from croncord.domain.node_model import Node
-from tests.support.ansible_role import plugin
+from tests.support.ansible_role import PLAYBOOKS, plugin
 from tests.support.releases import releases
 
 FILES = plugin("module_utils", "files")
@@ -161,3 +163,23 @@ def test_workers_get_the_labels_and_reservations_that_the_restore_prints():
     node = Node(name="w 1", labels=labels, only_for=("x", "y"), max_runs=2, **place, **times)
     terms = plugin("modules", "restore").terms_in(join_token_commands([node]))
     assert terms == {"w 1": {"labels": labels, "only_for": ["x", "y"]}}
+
+
+@pytest.mark.parametrize(
+    ("table", "expected"),
+    [
+        ("", "100000-165535"),
+        ("bob:165536:65536\nann:100000:65536\n", "231072-296607"),
+        ("root:1000000:3000000000\n", "3001000000-3001065535"),
+        ("#croncord:900000:65536\ncroncord2:100000:65536\n", "165536-231071"),
+        ("croncord:300000:65536\n", ""),
+        ("990:300000:65536\n", ""),
+    ],
+)
+def test_subordinate_ids_are_assigned_once_without_overlap(tmp_path, table, expected):
+    task = yaml.safe_load((PLAYBOOKS / "roles/croncord/tasks/rootless.yml").read_text())[0]
+    script = task["ansible.builtin.shell"]["cmd"].replace("{{ item }}", "uid").replace("/etc/", "")
+    (tmp_path / "subuid").write_text(table)
+    stand_ins = 'NAME=croncord; id() { echo 990; }; usermod() { echo "$2"; }\n'
+    printed = subprocess.check_output(["sh", "-c", stand_ins + script], cwd=tmp_path, text=True)
+    assert printed.partition("\n")[0] == expected
