@@ -74,6 +74,14 @@ SETTING_GROUPS: Final = MappingProxyType({
         Setting("max_runs", "N", "maximum number of concurrent runs on this node; 0 means no limit"),
         Setting("run_jobs", "", "whether this member runs jobs; a worker does not start if this is off"),
         Setting(
+            "discovery", "",
+            "whether admins can list this host's cron jobs and timers (`read`), and also adopt and release them (`adopt`)",
+        ),
+        Setting(
+            "discovery_samples", "DIR",
+            "for demos and tests: discover sample files, such as DIR/etc/crontab, instead of this host's own",
+        ),
+        Setting(
             "output_bytes", "SIZE", "maximum disk space for run logs on this node, such as 20G",
             "0, which means half of the file system that holds the data directory",
         ),

@@ -71,6 +71,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     label: tuple[str, ...] = ()
     max_runs: int = 0
     run_jobs: bool = True
+    discovery: Literal["off", "read", "adopt"] = "adopt"
+    discovery_samples: Path | None = None
     container_runtime: Literal["none", "podman", "docker"] = "none"
     container_volume: tuple[str, ...] = ()
     vault_address: str = ""

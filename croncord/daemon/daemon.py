@@ -53,6 +53,7 @@ from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
+from croncord.features.discovery.hosts import Hosts
 from croncord.features.secrets.checks import SecretChecks
 from croncord.features.sources.git_programs import ProgramCheck
 from croncord.features.sso.oidc import OidcProvider
@@ -468,6 +469,7 @@ class Daemon(BackgroundTasks):
                 audit=self._audit,
                 verify_audit=self._services.get(AuditVerifier).verify_for_peer,
                 check_secret=self._services.get(SecretChecks).check_here,
+                read_hosts=self._services.get(Hosts).read_nearby,
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
                 workers=WorkerEndpoint(self._workers),

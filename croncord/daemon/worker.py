@@ -31,6 +31,7 @@ from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
+from croncord.features.discovery.host_process import HostProcess
 from croncord.node.execution import build_execution
 from croncord.node.host.instance import instance_id
 from croncord.node.secret_stores.stores import ExternalStores
@@ -185,6 +186,7 @@ class Worker:
             on_members=self._store_member_urls,
             on_dismissed=self._leave,
             stores=stores,
+            ask_host=HostProcess(settings).answer,
         )
         self._outputs = RemoteLogs(self._attachment)
         self._execution = build_execution(

@@ -22,6 +22,7 @@ FEATURES: Final = (
     "notifications",
     "secrets",
     "imports",
+    "discovery",
     "sources",
     "saved_views",
     "audit",

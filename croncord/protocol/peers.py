@@ -14,6 +14,8 @@ from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.verification import Anchor, ChainReport
 from croncord.domain.node_model import FreezeOrder
 from croncord.domain.runs.record import Run
+from croncord.protocol import host_requests
+from croncord.protocol.host_requests import HostReply, HostRequest
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey, LogSearchRequest, LogStatus, SearchAnswer
 from croncord.protocol.secret_checks import WORKER_SECONDS, SecretCheckRequest
@@ -87,6 +89,14 @@ class Peers(ABC):
         "POST", "secret-check", body="secret check", read_seconds=WORKER_SECONDS + READ_SECONDS
     )
     """Return why the member or its worker cannot read a secret, or None if it can."""
+    read_hosts = PeerCall[[HostRequest], list[HostReply]](
+        "POST",
+        "hosts",
+        body="discovery request",
+        read_seconds=host_requests.READ_SECONDS + 2,
+        response_bytes_max=host_requests.NODES_MAX * host_requests.REPLY_BYTES_MAX + _MIB,
+    )
+    """Return the cron jobs and timers of the member or its workers, in the order of the request."""
 
     # These call the methods of `RunLogs`, `HistoryPages` and `AuditPages` on the other node.
     log_status = PeerCall[[LogKey], LogStatus | None](

@@ -140,6 +140,7 @@ class Attach(WorkerRequest, frozen=True, kw_only=True):
     salt: str = ""
     secret_proof: bytes = b""
     """See `cluster_secret_proof`."""
+    knows_ask_host: bool = False
 
 
 class RenewKey(WorkerRequest, frozen=True, kw_only=True):
@@ -204,6 +205,14 @@ class SecretChecked(WorkerRequest, frozen=True, kw_only=True):
     problem: str | None
 
 
+class HostAnswered(WorkerRequest, frozen=True, kw_only=True):
+    """The result of the `AskHost` with the same number."""
+
+    number: int
+    data: bytes = b""
+    error: str = ""
+
+
 class NumberedRequest(msgspec.Struct, frozen=True):
     """A request with its sequence number."""
 
@@ -220,6 +229,7 @@ class NumberedRequest(msgspec.Struct, frozen=True):
         | DeleteOutput
         | ReadOutput
         | SecretChecked
+        | HostAnswered
     )
 
 
@@ -303,7 +313,15 @@ class CheckSecret(msgspec.Struct, frozen=True, tag=True):
     reference: str
 
 
-MemberMessage = Answer | Orders | Dismissed | FileWatches | CheckSecret
+class AskHost(msgspec.Struct, frozen=True, tag=True):
+    """Read or change the host's crontabs and timers, and reply with `HostAnswered`."""
+
+    number: int
+    data: bytes
+    is_change: bool
+
+
+MemberMessage = Answer | Orders | Dismissed | FileWatches | CheckSecret | AskHost
 
 
 # Error serialization

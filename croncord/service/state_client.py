@@ -84,6 +84,25 @@ _KINDS: Final[Mapping[str, type[CronCordError]]] = MappingProxyType(
     }
 )
 """Exception classes for the rejection codes that need no hint."""
+_HINTED: Final[Mapping[str, tuple[type[CronCordError], str]]] = MappingProxyType(
+    {
+        "version": (VersionChanged, "Fetch the latest version and apply your change again."),
+        "managed": (
+            JobManaged,
+            (
+                "Change the job in the repository, or give a reason to override it: "
+                "`--override REASON`, or `?override=REASON` in the API."
+            ),
+        ),
+        "handover": (
+            Conflict,
+            (
+                "This usually takes less than a minute. `croncord discover list` shows what it "
+                "waits for, and `croncord discover release --job NAME` cancels an adoption."
+            ),
+        ),
+    }
+)
 
 
 caller_check: ContextVar[Callable[[], None] | None] = ContextVar("caller_check", default=None)
@@ -304,16 +323,9 @@ def error_of(refusal: Refusal) -> CronCordError:
         return key_reused()
     if refusal.code == "invalid":
         return Invalid([FieldError(refusal.field, refusal.message)])
-    if refusal.code == "version":
-        return VersionChanged(
-            refusal.message, hint="Fetch the latest version and apply your change again."
-        )
-    if refusal.code == "managed":
-        return JobManaged(
-            refusal.message,
-            hint="Change the job in the repository, or give a reason to override it: "
-            "`--override REASON`, or `?override=REASON` in the API.",
-        )
+    if refusal.code in _HINTED:
+        hinted, hint = _HINTED[refusal.code]
+        return hinted(refusal.message, hint=hint)
     kind = _KINDS.get(refusal.code)
     if kind is Conflict and refusal.field == "name":
         kind = NameTaken

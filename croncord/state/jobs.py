@@ -21,6 +21,7 @@ from croncord.domain.model import (
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill, Run
 from croncord.domain.source_model import SOURCE_ACTOR, is_same_definition
+from croncord.state.adoptions.table import refuse_during_handover
 from croncord.state.audit import code_text, container_changes, job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
@@ -111,6 +112,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             )
         if self.restores and self.job_id not in state.deleted_jobs:
             return refuse("version", "the deleted job was restored or purged by another request")
+        if moving := refuse_during_handover(state, self.job_id):
+            return moving
         managed = refuse_managed(state, old, self.spec, self.by, self.override)
         return managed or _check_names(state, self, old) or self.check_version(state)
 
@@ -409,6 +412,8 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
         job = state.jobs.get(self.job_id)
         if job is None:
             return refuse("not_found", "no such job")
+        if not self.paused and (moving := refuse_during_handover(state, job.id)):
+            return moving
         if job.spec.paused != self.paused:
             was, job = job, set_paused(job, self, paused=self.paused, by=self.by)
             state.put_job(job)
@@ -453,7 +458,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
 
     def check(self, state: ClusterState) -> Outcome[Never] | None:
         """See `PutJob.check`."""
-        if refusal := self.check_version(state):
+        if refusal := self.check_version(state) or refuse_during_handover(state, self.job_id):
             return refusal
         job = state.jobs[self.job_id]
         if refusal := refuse_managed(state, job, None, self.by, self.override):

@@ -45,7 +45,8 @@ class Refusal(msgspec.Struct, frozen=True):
     """The reason that a command was rejected."""
 
     code: str
-    """not_found, conflict, version, stale_term, behind, busy, invalid, forbidden, malformed, managed."""
+    """not_found, conflict, version, stale_term, behind, busy, invalid, forbidden, malformed, managed,
+    handover."""
     message: str
     field: str = ""
 

@@ -29,6 +29,7 @@ from croncord.errors import (
     Unauthenticated,
 )
 from croncord.net.peer_auth import PeerVerifier, body_digest
+from croncord.protocol.host_requests import HostReply, HostRequest
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, PREFIX, P, PeerCall, Peers, R
 from croncord.protocol.ports import (
@@ -94,6 +95,7 @@ def peer_routes(
     audit: AuditPages | None = None,
     verify_audit: VerifyAudit | None = None,
     check_secret: Callable[[SecretCheckRequest], Awaitable[str | None]] | None = None,
+    read_hosts: Callable[[HostRequest], Awaitable[list[HostReply]]] | None = None,
     wants_certificate: bool = False,
     status: Callable[[], PeerStatus] = PeerStatus,
     workers: WorkerEndpoint | None = None,
@@ -151,6 +153,8 @@ def peer_routes(
         routes.append(calls.route(Peers.audit_report, verify_audit))
     if check_secret is not None:
         routes.append(calls.route(Peers.check_secret, check_secret))
+    if read_hosts is not None:
+        routes.append(calls.route(Peers.read_hosts, read_hosts))
     return routes
 
 

@@ -46,6 +46,8 @@ Kind = Literal[
     "source_failure",
     "source_recovery",
     "source_warning",
+    "adoption_problem",
+    "adoption_recovery",
     "report",
     "test",
 ]
@@ -53,7 +55,16 @@ DEFAULT_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "
 """The job events that send notifications by default."""
 JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "warning", "success")
 RESOLVING_KINDS: frozenset[Kind] = frozenset(
-    {"recovery", "success", "quorum", "on_time", "node_up", "source_recovery", "test"}
+    {
+        "recovery",
+        "success",
+        "quorum",
+        "on_time",
+        "node_up",
+        "source_recovery",
+        "adoption_recovery",
+        "test",
+    }
 )
 """The notifications that report no problem."""
 CHANNEL_SEAL = "channel:"
@@ -246,7 +257,9 @@ class Notice(_Value, frozen=True, kw_only=True):
         feature_level.since(
             4, "delayed", "on_time", "warning", "source_failure", "source_recovery"
         ),
-        feature_level.since(5, "node_down", "node_up", "source_warning"),
+        feature_level.since(
+            5, "node_down", "node_up", "source_warning", "adoption_problem", "adoption_recovery"
+        ),
     ]
     at: _Moment
     job_id: str = ""

@@ -9,7 +9,7 @@ import hashlib
 import logging
 import ssl
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -27,6 +27,7 @@ from croncord.protocol.ports import LogKey, SecretStores
 from croncord.protocol.secret_checks import read_problem
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import (
+    AskHost,
     Attach,
     CatchUp,
     CheckSecret,
@@ -34,6 +35,7 @@ from croncord.protocol.worker import (
     Dismissed,
     DuplicateNode,
     FileWatches,
+    HostAnswered,
     MemberMessage,
     NextKey,
     Orders,
@@ -89,14 +91,17 @@ class Attachment:
         on_members: Callable[[Mapping[str, str]], None],
         on_dismissed: Callable[[Dismissed], None],
         stores: SecretStores,
+        ask_host: Callable[[bytes, bool], Awaitable[bytes]] | None = None,
     ) -> None:
         """`urls` are the members' URLs; `tls` returns the TLS context for a URL.
 
         `active_attempts` returns the attempts that this worker tracks. `on_members` receives the members'
         URLs by name when they change. `on_dismissed` is called when this worker is removed.
+        `ask_host` answers the data of an `AskHost`.
         """
         self._name, self._disk = greeting.name, greeting.disk
-        self._greeting = greeting
+        self._greeting = msgspec.structs.replace(greeting, knows_ask_host=ask_host is not None)
+        self._ask_host = ask_host
         self._credentials = credentials
         self._clock = clock
         self._urls = tuple(urls)
@@ -334,6 +339,19 @@ class Attachment:
         except CronCordError as error:
             log.warning("could not report the result of a secret check: %s", error.message)
 
+    async def _answer_for_host(self, link: MemberLink, asked: AskHost) -> None:
+        assert self._ask_host is not None, "the greeting says whether it may be asked"
+        try:
+            reply = HostAnswered(
+                number=asked.number, data=await self._ask_host(asked.data, asked.is_change)
+            )
+        except CronCordError as error:
+            reply = HostAnswered(number=asked.number, error=error.message)
+        try:
+            await link.ask(reply, type(None))
+        except CronCordError as error:
+            log.warning("could not report on this host's crontabs: %s", error.message)
+
     def _take(self, incoming: MemberMessage) -> None:
         if isinstance(incoming, Dismissed):
             self._on_dismissed(incoming)
@@ -341,6 +359,8 @@ class Attachment:
             self.on_file_watches(incoming.watches)
         if isinstance(incoming, CheckSecret) and self.link is not None:
             self.link.in_background(self._check_secret(self.link, incoming))
+        if isinstance(incoming, AskHost) and self.link is not None:
+            self.link.in_background(self._answer_for_host(self.link, incoming))
         if not isinstance(incoming, Orders):
             return
         self._state = state_of(incoming, self._state)

@@ -10,7 +10,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -26,8 +26,10 @@ from croncord.errors import (
     NoLeader,
     Unauthenticated,
     Unreachable,
+    Unsupported,
 )
 from croncord.protocol.file_checks import JobWatch
+from croncord.protocol.host_requests import REPLY_BYTES_MAX
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
 from croncord.protocol.secret_checks import WORKER_SECONDS
 from croncord.protocol.vitals import Vitals
@@ -35,6 +37,7 @@ from croncord.protocol.worker import (
     KEY_BYTES,
     Answer,
     AppendOutput,
+    AskHost,
     Attach,
     CatchUp,
     CheckSecret,
@@ -44,6 +47,7 @@ from croncord.protocol.worker import (
     Dismissed,
     DuplicateNode,
     FileWatches,
+    HostAnswered,
     MemberMessage,
     NextKey,
     NumberedRequest,
@@ -97,6 +101,7 @@ DUPLICATE_SECONDS: Final = 8.0
 """A process rejected for this long is a duplicate: a rebooted worker is marked down sooner."""
 DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
 
+_Reply = TypeVar("_Reply", SecretChecked, HostAnswered)
 SendMessage = Callable[[MemberMessage], Awaitable[None]]
 
 
@@ -263,9 +268,9 @@ class ConnectedWorker:
         self._send = send
         self._order_tracker = OrderTracker(greeting.name, greeting.in_hand, sessions.ended_run)
         self._send_lock = asyncio.Lock()
-        self._check_numbers = itertools.count(1)
-        self._secret_checks: dict[int, asyncio.Queue[SecretChecked | None]] = {}
-        """Each pending check receives its result, or None when the connection closes."""
+        self._question_numbers = itertools.count(1)
+        self._questions: dict[int, asyncio.Queue[WorkerRequest | None]] = {}
+        """Each question to the worker receives its reply, or None when the connection closes."""
         self._is_up_to_date = False
         """Whether this member has caught up since the worker connected. Until then, its state may
         be stale."""
@@ -378,21 +383,38 @@ class ConnectedWorker:
 
     async def check_secret(self, reference: str) -> str | None:
         """Return why the worker cannot read an external secret, or None. Raises CronCordError."""
+        result = await self._ask(
+            lambda it: CheckSecret(it, reference), SecretChecked, WORKER_SECONDS
+        )
+        return result.problem and result.problem[:PROBLEM_CHARACTERS_MAX]
+
+    async def ask_host(self, data: bytes, *, is_change: bool, seconds: float) -> bytes:
+        """Return the reply to a request about the worker's crontabs. Raises CronCordError."""
+        if not self._greeting.knows_ask_host:
+            raise Unsupported(f"the release on {self._name} cannot read crontabs; upgrade it")
+        reply = await self._ask(lambda it: AskHost(it, data, is_change), HostAnswered, seconds)
+        if reply.error or len(reply.data) > REPLY_BYTES_MAX:
+            raise Unreachable(reply.error[:PROBLEM_CHARACTERS_MAX] or "the reply is too large")
+        return reply.data
+
+    async def _ask(
+        self, question: Callable[[int], MemberMessage], kind: type[_Reply], seconds: float
+    ) -> _Reply:
         if (error := self._access_error()) is not None:
             raise error
-        number = next(self._check_numbers)
-        results = self._secret_checks[number] = asyncio.Queue(1)
+        number = next(self._question_numbers)
+        results = self._questions[number] = asyncio.Queue(1)
         try:
-            async with asyncio.timeout(WORKER_SECONDS):
-                await self._send(CheckSecret(number, reference))
+            async with asyncio.timeout(seconds):
+                await self._send(question(number))
                 result = await results.get()
         except OSError as failure:  # includes TimeoutError
             raise Unreachable(f"{self._name} did not respond to the check") from failure
         finally:
-            self._secret_checks.pop(number, None)
-        if result is None:
+            self._questions.pop(number, None)
+        if not isinstance(result, kind):
             raise Unreachable(f"{self._name} disconnected during the check")
-        return result.problem and result.problem[:PROBLEM_CHARACTERS_MAX]
+        return result
 
     def _concerns(self, command: Command) -> bool:
         """Check whether the command may change the worker's orders.
@@ -404,11 +426,11 @@ class ConnectedWorker:
         return not is_of_others or self._order_tracker.holds_back
 
     def leave(self) -> None:
-        """End this connection's secret checks and mark its log uploads as idle after it has closed."""
+        """End this connection's questions and mark its log uploads as idle after it has closed."""
         if self._sessions.reporting.get(self._name) is self:
             del self._sessions.reporting[self._name]
-        while self._secret_checks:
-            self._secret_checks.popitem()[1].put_nowait(None)
+        while self._questions:
+            self._questions.popitem()[1].put_nowait(None)
         for key in [key for key, by in self._sessions.feeding.items() if by is self]:
             del self._sessions.feeding[key]
             self._sessions.logs.rest(key)
@@ -465,8 +487,8 @@ class ConnectedWorker:
                 return milliseconds(self._sessions.now())
             case Propose():
                 return await self._propose(question.command)
-            case SecretChecked():
-                if (results := self._secret_checks.pop(question.number, None)) is not None:
+            case SecretChecked() | HostAnswered():
+                if (results := self._questions.pop(question.number, None)) is not None:
                     results.put_nowait(question)
                 return None
             case RenewKey():

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobSpec
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState, Outcome
@@ -71,4 +72,6 @@ class DraftState(ClusterState):
                 self.put_job(replace(job, next_due=None, decided_until=None))
                 if record := MANAGED_JOBS.of(self._real).get(job.id):
                     MANAGED_JOBS.of(self)[job.id] = record
+                if adoption := ADOPTIONS.of(self._real).get(job.id):
+                    ADOPTIONS.of(self)[job.id] = adoption
                 todo += job.spec.upstream_jobs

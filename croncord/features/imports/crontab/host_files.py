@@ -13,7 +13,7 @@ from croncord.features.imports.crontab.unix_users import find_user, has_unix_use
 from croncord.text.files import STANDARD_INPUT, decode_text, name_of, normalize_newlines, read_bytes
 
 SYSTEM_FILES = ("/etc/crontab", "/etc/cron.d")
-_SPOOLS = {
+SPOOLS = {
     "/var/spool/cron/crontabs": "",
     "/var/spool/cron/tabs": "cronie",
     "/var/spool/cron": "cronie",
@@ -23,7 +23,7 @@ _SPOOLS = {
 """Spool directories with one crontab per user, and the cron implementation if it is unique."""
 _DEBIANS_NAMES = re.compile(r"[A-Za-z0-9_-]+")
 _LEFT_OVER = re.compile(r"[.#].*|.*~|.*\.rpm(save|orig|new)")
-_BYTES_MAX = 2 * 2**20
+BYTES_MAX = 2 * 2**20
 _SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 _DEBIAN = Path("/etc/debian_version")
 _ZONE_LINK = Path("/etc/localtime")
@@ -43,7 +43,7 @@ class Found:
 
 def all_crontab_locations() -> list[str]:
     """Return the system and user crontab locations that exist on this host."""
-    return [place for place in (*SYSTEM_FILES, *_SPOOLS) if Path(place).exists()]
+    return [place for place in (*SYSTEM_FILES, *SPOOLS) if Path(place).exists()]
 
 
 def find_crontabs(
@@ -62,10 +62,10 @@ def find_crontabs(
             found.crontabs.append(_read(name, system=system, user=user, cron=cron))
             continue
         place = str(path.absolute())
-        found.folders.append("crontab of " if place in _SPOOLS else f"{place}/")
+        found.folders.append("crontab of " if place in SPOOLS else f"{place}/")
         is_system = system or place in SYSTEM_FILES
         for inner in _files(path):
-            if _is_read(inner.name, cron or machine_cron(), system=is_system):
+            if is_read(inner.name, cron or machine_cron(), system=is_system):
                 found.crontabs.append(_read(str(inner), system=system, user=user, cron=cron))
             elif not inner.name.startswith("."):  # Debian's packages leave a .placeholder
                 found.ignored.append(str(inner))
@@ -80,7 +80,7 @@ def _files(directory: Path) -> list[Path]:
         raise ConfigError(f"cannot read {directory}: {e.strerror}", hint=hint) from e
 
 
-def _is_read(name: str, cron: Cron, *, system: bool) -> bool:
+def is_read(name: str, cron: Cron, *, system: bool) -> bool:
     """Whether cron reads a file of that name. Debian's is strict about system crontabs."""
     if system and cron is CRONS["debian"]:
         return _DEBIANS_NAMES.fullmatch(name) is not None
@@ -95,8 +95,8 @@ def _read(name: str, *, system: bool, user: str, cron: Cron | None) -> Crontab:
         where = f"crontab of {user}" if user else UNNAMED
     elif str(place) in SYSTEM_FILES or str(place.parent) in SYSTEM_FILES:
         return Crontab(name, text, True, "", cron or machine_cron(), str(place), is_installed=True)
-    elif str(place.parent) in _SPOOLS:
-        cron = cron or CRONS.get(_SPOOLS[str(place.parent)]) or machine_cron()
+    elif str(place.parent) in SPOOLS:
+        cron = cron or CRONS.get(SPOOLS[str(place.parent)]) or machine_cron()
         user = user or place.name
         return Crontab(name, text, False, user, cron, f"crontab of {user}", is_installed=True)
     else:
@@ -108,7 +108,7 @@ def _read(name: str, *, system: bool, user: str, cron: Cron | None) -> Crontab:
 
 def _text(name: str) -> str:
     """Read a crontab. Invalid bytes are preserved so that the parser rejects their lines."""
-    data = read_bytes(name, at_most=_BYTES_MAX)
+    data = read_bytes(name, at_most=BYTES_MAX)
     try:
         text = decode_text(data, name_of(name))
     except Invalid:

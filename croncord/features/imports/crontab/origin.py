@@ -148,6 +148,14 @@ def may_come_from(spec: JobSpec, source: str) -> bool:
     return _DESCRIBED.fullmatch(spec.description) is not None
 
 
+def imported_from(spec: JobSpec) -> tuple[str, str] | None:
+    """Return the crontab, without any job name prefix, and the line that a job was imported from."""
+    if spec.origin.crontab:
+        return spec.origin.crontab.partition(", prefix ")[0], spec.origin.line
+    found = _DESCRIBED.fullmatch(spec.description)
+    return (found["file"], found["line"]) if found else None
+
+
 class JobsOfCrontabs:
     """A cluster's jobs, indexed by source crontab."""
 

@@ -163,7 +163,7 @@ def test_the_place_of_a_crontab_says_whose_it_is_and_which_cron_reads_it(
         host_files, "SYSTEM_FILES", (f"{tmp_path}/etc/crontab", f"{tmp_path}/etc/cron.d")
     )
     spools = {f"{tmp_path}/spool": "", f"{tmp_path}/tabs": "cronie"}
-    monkeypatch.setattr(host_files, "_SPOOLS", spools)
+    monkeypatch.setattr(host_files, "SPOOLS", spools)
     monkeypatch.setattr(host_files, "machine_cron", lambda: CRONS["debian"])
     path = tmp_path / place
     path.parent.mkdir(parents=True)

@@ -80,7 +80,7 @@ def host(tmp_path, monkeypatch, croncord, node):
     monkeypatch.setattr(crontab_pam, "find_user", USERS.get)
     monkeypatch.setattr(host_files, "find_user", USERS.get)
     monkeypatch.setattr(host_files, "SYSTEM_FILES", (f"{root}/etc/cron.d",))
-    monkeypatch.setattr(host_files, "_SPOOLS", {f"{root}/spool": ""})
+    monkeypatch.setattr(host_files, "SPOOLS", {f"{root}/spool": ""})
     monkeypatch.setattr(host_files, "machine_cron", lambda: CRONS["debian"])
     host = Host(root, croncord, node)
     host.write(DEBIAN)

@@ -1,0 +1,1 @@
+"""Reads and edits the crontabs and timers of one host. It runs in a subprocess of the node."""

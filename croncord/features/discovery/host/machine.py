@@ -1,0 +1,107 @@
+"""The host: where its files are, what time it is there, and what the node may do."""
+
+import os
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import cached_property
+from hashlib import blake2b
+from pathlib import Path
+from typing import Final, NamedTuple, Self
+
+from croncord.clock import SystemClock
+from croncord.domain.model import JobSpec
+from croncord.features.discovery.messages import Entry
+from croncord.features.imports.crontab.host_files import machine_zone
+from croncord.features.imports.crontab.marker import Marker
+from croncord.storage.file_modes import user_name
+
+_HOST: Final = Path("/")
+_PROCESSES: Final = Path("/proc")
+
+
+@dataclass
+class Found:
+    """An entry, with what is needed to adopt it."""
+
+    entry: Entry
+    marker: Marker | None = None
+    spec: JobSpec | None = None
+    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    mail_to: str = ""
+
+
+class Process(NamedTuple):
+    arguments: list[str]
+    uid: int
+
+
+@dataclass
+class Machine:
+    node: str
+    mode: str = "adopt"
+    """The setting `discovery`, or `no-jobs` if only `run_jobs` forbids changes."""
+    root: Path = _HOST
+    """Another directory holds samples, which no real cron or systemd runs."""
+    now: Callable[[], datetime] = field(default=SystemClock().now)
+    is_local: bool = False
+    """A user releases entries on the host itself, and accepts that nothing may run them."""
+
+    @classmethod
+    def of_node(cls, name: str, mode: str, samples: str) -> Self:
+        return cls(name, mode, Path(samples) if samples else _HOST)
+
+    @property
+    def is_sample(self) -> bool:
+        return self.root != _HOST
+
+    def path(self, name: str) -> Path:
+        """Return the file that has this absolute name on the host."""
+        return self.root / name.lstrip("/")
+
+    @property
+    def own_directory(self) -> Path:
+        """Holds backups and receipts. It outlasts the node's data directory."""
+        return self.path("/var/backups/croncord")
+
+    @cached_property
+    def zone(self) -> str:
+        """Raises ConfigError."""
+        return machine_zone()
+
+    @property
+    def read_only(self) -> str:
+        """Why no entry may be changed; empty if they may."""
+        if self.mode == "no-jobs":
+            return "the node is configured to run no jobs, so it never changes an entry"
+        if self.mode != "adopt":
+            return f"the node has the setting discovery = {self.mode}"
+        if os.geteuid() != 0 and not self.is_sample:
+            return (
+                f"the node runs as {user_name(os.geteuid())}, and only root can change an entry; "
+                "run `croncord service --run-as root` on that host"
+            )
+        return ""
+
+    def processes(self, *programs: str) -> Iterator[Process]:
+        """Yield the processes of these programs, except those in containers."""
+        for folder in () if self.is_sample else _PROCESSES.glob("[0-9]*"):
+            try:
+                arguments = os.fsdecode((folder / "cmdline").read_bytes()).split("\0")
+                if Path(arguments[0]).name in programs and _shares_root(folder):
+                    status = (folder / "status").read_text(errors="replace")
+                    yield Process(arguments, int(status.partition("\nUid:")[2].split()[0]))
+            except OSError:
+                continue  # it has ended, or is hidden from this user
+
+
+def _shares_root(process: Path) -> bool:
+    try:
+        return (process / "root").samefile(_HOST)
+    except PermissionError:
+        return True  # only root can tell
+
+
+def short_digest(*parts: object) -> str:
+    return blake2b(ascii(parts).encode(), digest_size=5).hexdigest()

@@ -1,0 +1,116 @@
+"""Answers a `Scan` or a `Move` from the host's crontabs and timers."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import nullcontext
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.jobs.timetable import Timetable
+from croncord.errors import ConfigError
+from croncord.features.discovery.host import files
+from croncord.features.discovery.host.crontab_moves import CrontabMoves
+from croncord.features.discovery.host.crontabs import Crontabs
+from croncord.features.discovery.host.machine import Found, Machine
+from croncord.features.discovery.host.masking import masked, shown
+from croncord.features.discovery.host.orders import fingerprint, waiting
+from croncord.features.discovery.host.packages import packages_of
+from croncord.features.discovery.host.timer_moves import TimerMoves
+from croncord.features.discovery.host.timers import Timers
+from croncord.features.discovery.messages import (
+    ENTRIES_MAX,
+    Draft,
+    Entry,
+    Inventory,
+    Move,
+    Results,
+    Scan,
+)
+from croncord.text.os_errors import os_error_text
+
+_TEXTS_MAX: Final = 50
+
+
+def find_entries(machine: Machine) -> tuple[list[Found], list[str]]:
+    """Return all entries, and what is missing from them."""
+    try:
+        crontabs, timers = Crontabs(machine), Timers(machine)
+    except ConfigError as error:
+        return [], [error.message]
+    unreadable = crontabs.unreadable | timers.unreadable
+    gaps = [f"cannot read {name}: {cause}" for name, cause in unreadable.items()]
+    found = [*crontabs.found, *timers.found.values()]
+    if len(found) > ENTRIES_MAX:
+        gaps.insert(0, f"only the first {ENTRIES_MAX:,} of {len(found):,} entries are listed")
+    return found[:ENTRIES_MAX], gaps
+
+
+def scan(machine: Machine, request: Scan) -> Inventory:
+    if machine.mode == "off":
+        return Inventory(is_off=True, gaps=(machine.read_only,), read_only=machine.read_only)
+    found, gaps = find_entries(machine)
+    if not request.is_brief:
+        packages = packages_of(machine, {it.entry.file for it in found})
+        for it in found:
+            it.entry = _with_next_runs(machine, it, packages.get(it.entry.file, ""))
+    if request.drafts == "all":
+        wanted = {it.entry.id for it in found if not it.entry.package}
+    else:
+        wanted = set(request.drafts)
+    # A receipt beside a marker is only the intent to restore a line.
+    marked = {it.entry.marker for it in found}
+    return Inventory(
+        entries=tuple(it.entry for it in found),
+        gaps=_limited([*map(shown, gaps)]),
+        read_only=machine.read_only,
+        released=tuple(it for it in files.Receipts(machine).job_ids() if it not in marked),
+        drafts=tuple(_drafts(it for it in found if it.entry.id in wanted)),
+    )
+
+
+def _with_next_runs(machine: Machine, found: Found, package: str) -> Entry:
+    entry, spec = replace(found.entry, package=shown(package)), found.spec
+    # The host draws a random value of its own for `H`, and counts intervals from its last run.
+    if (
+        spec is None
+        or not entry.is_active
+        or any("H(" in it or it.startswith(("@every", "@after")) for it in spec.schedule)
+    ):
+        return entry
+    timetable = Timetable.if_saved(spec, None, {}, machine.now())
+    return replace(entry, next_runs=tuple(islice(timetable.undecided(), 3)))
+
+
+def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
+    for it in found:
+        if it.spec is not None and it.entry.is_active and not it.entry.obstacle:
+            yield Draft(
+                id=it.entry.id,
+                spec=it.spec,
+                fingerprint=fingerprint(it),
+                notes=_limited([*map(masked, it.notes)]),
+                warnings=_limited([*map(shown, it.warnings)]),
+                mail_to=it.mail_to,
+            )
+
+
+def _limited(texts: Sequence[str]) -> tuple[str, ...]:
+    more = len(texts) - _TEXTS_MAX
+    return (*texts[:_TEXTS_MAX], f"and {more:,} more") if more > 0 else tuple(texts)
+
+
+def move(machine: Machine, request: Move) -> Results:
+    timers = [it for it in request.orders if it.entry.kind == "timer"]
+    lines = [it for it in request.orders if it.entry.kind == "crontab"]
+    try:
+        # Without the right to change an entry, a node can still report what it has done before.
+        with nullcontext() if machine.read_only else files.locked(machine):
+            results = CrontabMoves(machine).run(lines) if lines else {}
+            results |= TimerMoves(machine).run(timers) if timers else {}
+    except ConfigError as error:
+        results = {it.job_id: waiting(error.message) for it in request.orders}
+    except OSError as error:
+        reason = f"cannot use {machine.own_directory}: {os_error_text(error)}"
+        results = {it.job_id: waiting(reason) for it in request.orders}
+    return Results(results=tuple(results[it.job_id] for it in request.orders))

@@ -1,0 +1,205 @@
+"""The entries of all nodes with their states, from replies that are kept for a minute."""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from croncord.clock.pacing import paced
+from croncord.domain.node_model import Node
+from croncord.features.discovery.hosts import Hosts, NoReply
+from croncord.features.discovery.messages import Inventory, Scan
+from croncord.features.discovery.operations import DiscoveredEntry, DiscoveredNode, EntryState
+from croncord.features.discovery.ownership import (
+    HostEntries,
+    ImportedJobs,
+    Owned,
+    adoptions_by_node,
+    pair,
+    scheduler_of,
+)
+from croncord.features.imports.crontab.origin import digest_of
+from croncord.service import Services
+from croncord.state.adoptions.table import Adoption
+from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none
+
+KEPT_SECONDS: Final = 60.0
+_FAILURE_KEPT_SECONDS: Final = 10.0
+_NO_JOB: Final = (
+    "nothing runs this entry, because no job on this node owns it; release it to enable it again"
+)
+_GONE: Final = "the entry is no longer on the host; its job keeps running"
+
+
+class Reading(NamedTuple):
+    """A node's reply."""
+
+    reply: Inventory | NoReply
+    at: datetime
+    steps: dict[str, int]
+    """Of the node's adoptions when it was asked. The reply may be outdated for later steps."""
+
+
+class NodeEntries:
+    """A node's reply, combined with the current state."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        node: str,
+        reading: Reading,
+        adoptions: list[Adoption],
+        imported: ImportedJobs,
+    ) -> None:
+        self.node, self.reading = node, reading
+        reply = reading.reply
+        self.inventory = reply if isinstance(reply, Inventory) else Inventory()
+        self.host = HostEntries(self.inventory)
+        self.owned = pair(state, node, self.host, adoptions, imported)
+
+    @property
+    def view(self) -> DiscoveredNode:
+        reply = self.reading.reply
+        if isinstance(reply, NoReply):
+            return DiscoveredNode(
+                node=self.node,
+                status=reply.status,
+                problems=[reply.reason],
+                read_only="",
+                read_at=None,
+            )
+        return DiscoveredNode(
+            node=self.node,
+            status="off" if reply.is_off else "partial" if reply.gaps else "ok",
+            problems=list(reply.gaps),
+            read_only=reply.read_only,
+            read_at=iso_or_none(self.reading.at),
+        )
+
+    @property
+    def is_complete(self) -> bool:
+        return isinstance(self.reading.reply, Inventory) and not self.inventory.gaps
+
+    def entry_view(self, owned: Owned, now: datetime) -> DiscoveredEntry:
+        entry, adoption, job = owned
+        state, reason = self._state(owned)
+        next_run = next((it for it in entry.next_runs if it > now), None)
+        if job is not None and not entry.is_active:
+            next_run = None if job.spec.paused else job.next_due
+        is_owned = entry.marker is not None or (adoption is not None and adoption.is_owned)
+        is_usable = entry.is_active and not entry.obstacle and not self.inventory.read_only
+        return DiscoveredEntry(
+            id=f"{self.node}:{entry.id}",
+            node=self.node,
+            kind=entry.kind,
+            file=entry.file,
+            line=entry.line or None,
+            user=entry.user,
+            schedule=entry.schedule,
+            timezone=entry.timezone,
+            command=entry.command,
+            next_run=iso_or_none(next_run),
+            state=state,
+            reason=reason,
+            job=job.name if job else None,
+            package=entry.package or None,
+            group=digest_of((entry.file, entry.user, entry.schedule, entry.command))
+            + entry.command_digest,
+            can_adopt=is_usable and state in ("unmanaged", "conflict"),
+            can_release=is_owned and state != "releasing" and not self.inventory.read_only,
+        )
+
+    def _state(self, owned: Owned) -> tuple[EntryState, str]:
+        entry, adoption, job = owned
+        if adoption is not None:
+            if adoption.is_moving:
+                is_adopting = adoption.phase == "adopting" and not adoption.is_canceled
+                return "adopting" if is_adopting else "releasing", adoption.problem
+            if conflict := self._conflict(adoption, owned):
+                return "conflict", conflict
+            if adoption.phase == "adopted" and job is not None:
+                is_gone = self.is_complete and entry.marker is None and self._is_current(adoption)
+                return "adopted", adoption.problem or (_GONE if is_gone else "")
+        if entry.marker is not None and not entry.is_active:
+            return "conflict", _NO_JOB
+        is_draining = adoption is not None and adoption.phase == "draining"
+        if entry.is_active and job is not None and not job.spec.paused and not is_draining:
+            both = f"both {scheduler_of(entry.kind)} and the job {job.name}, which was imported from it,"
+            return "conflict", f"{both} run this entry; adopt it, or pause the job"
+        obstacle = entry.obstacle or self.inventory.read_only
+        problem = adoption.problem if adoption else ""
+        return ("unsupported", obstacle) if obstacle else ("unmanaged", problem)
+
+    def _is_current(self, adoption: Adoption) -> bool:
+        return self.reading.steps.get(adoption.key) == adoption.step
+
+    def _conflict(self, adoption: Adoption, owned: Owned) -> str:
+        found = self.host.conflict(adoption, owned.job) if self._is_current(adoption) else ""
+        is_known = self.is_complete and self._is_current(adoption)
+        return found or (adoption.alert if adoption.has_conflict and not is_known else "")
+
+
+class Fleet:
+    """Reads the entries of nodes."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._hosts = services.get(Hosts)
+        self._kept: dict[str, tuple[float, Reading]] = {}
+        """Each reading with its expiry on the monotonic clock."""
+        self._asking = asyncio.Lock()
+
+    async def entries(self, nodes: Sequence[Node], *, refresh: bool) -> list[NodeEntries]:
+        """Return the entries of these nodes. Concurrent calls share their replies."""
+        clock = self._services.clock
+        asked_at = clock.now()
+        async with self._asking:
+            self.drop_expired()
+            adoptions = adoptions_by_node(self._services.replica.state)
+            readings = {
+                node.name: kept[1]
+                for node in nodes
+                if node.up
+                and (kept := self._kept.get(node.name))
+                and kept[1].steps == _steps(adoptions.get(node.name, ()))
+                and not (refresh and kept[1].at <= asked_at)
+            }
+            fresh = await self.read([it for it in nodes if it.name not in readings], Scan())
+            for name, reading in fresh.items():
+                if isinstance(reading.reply, Inventory):
+                    self._kept[name] = clock.monotonic() + KEPT_SECONDS, reading
+                elif reading.reply.status != "down":
+                    self._kept[name] = clock.monotonic() + _FAILURE_KEPT_SECONDS, reading
+        return (await self.combined(readings | fresh))[0]
+
+    def drop_expired(self) -> None:
+        now = self._services.clock.monotonic()
+        self._kept = {name: kept for name, kept in self._kept.items() if kept[0] > now}
+
+    async def read(self, nodes: Sequence[Node], scan: Scan) -> dict[str, Reading]:
+        """Ask the nodes, regardless of earlier replies."""
+        adoptions = adoptions_by_node(self._services.replica.state)
+        at = self._services.clock.now()
+        return {
+            name: Reading(reply, at, _steps(adoptions.get(name, ())))
+            for name, reply in (await self._hosts.scan(nodes, scan)).items()
+        }
+
+    async def combined(
+        self, readings: dict[str, Reading]
+    ) -> tuple[list[NodeEntries], ImportedJobs]:
+        state = self._services.replica.state
+        imported = ImportedJobs()
+        async for job in paced(list(state.jobs.values())):
+            imported.add(state, job)
+        adoptions = adoptions_by_node(state)
+        found = [
+            NodeEntries(state, name, readings[name], adoptions.get(name, []), imported)
+            async for name in paced(sorted(readings))
+        ]
+        return found, imported
+
+
+def _steps(adoptions: Sequence[Adoption]) -> dict[str, int]:
+    return {it.key: it.step for it in adoptions}

@@ -1,0 +1,133 @@
+"""What a member asks a host about its entries, and the host's replies.
+
+A worker's reply is untrusted, so each field of a reply has a limit.
+"""
+
+from collections.abc import Iterable
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from croncord.domain.model import Instant, JobSpec
+from croncord.state.adoptions.table import AdoptedEntry
+
+ENTRIES_MAX: Final = 2000
+TEXT_MAX: Final = 1000
+
+Text = Annotated[str, msgspec.Meta(max_length=TEXT_MAX)]
+Texts = Annotated[tuple[Text, ...], msgspec.Meta(max_length=100)]
+Digest = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{8,16}\Z")]
+JobId = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9_-]{1,64}\Z")]
+Kind = Literal["crontab", "timer", "script"]
+
+
+class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """Base class. Unknown fields are ignored, so that releases can differ."""
+
+
+class Entry(Message, frozen=True, kw_only=True):
+    """A crontab line, a timer, or a script in a directory such as /etc/cron.daily."""
+
+    id: Digest
+    """Unique on its host. It depends on neither the line number nor the marker."""
+    kind: Kind
+    file: Text
+    line: int = 0
+    user: Text = ""
+    schedule: Text = ""
+    timezone: Text = ""
+    command: Text = ""
+    """With credentials masked."""
+    next_runs: Annotated[tuple[Instant, ...], msgspec.Meta(max_length=3)] = ()
+    package: Text = ""
+    """The package that installed it, unless it was edited since."""
+    is_active: bool = False
+    """Whether cron or systemd starts it."""
+    obstacle: Text = ""
+    """Why it cannot be adopted."""
+    marker: JobId | None = None
+    """The job in its marker."""
+    place: Text = ""
+    """The name of its crontab in the origin of imported jobs, without the host."""
+    line_digest: Text = ""
+    command_digest: Text = ""
+
+
+class Draft(Message, frozen=True, kw_only=True):
+    """The job that an entry is equivalent to."""
+
+    id: Digest
+    spec: JobSpec
+    fingerprint: Digest
+    notes: Texts = ()
+    warnings: Texts = ()
+    mail_to: Text = ""
+    """The recipients of cron's email."""
+
+
+class Inventory(Message, frozen=True, kw_only=True):
+    """The reply to `Scan`."""
+
+    entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
+    gaps: Texts = ()
+    """What is missing from `entries`, and why."""
+    read_only: Text = ""
+    """Why the node cannot change any entry."""
+    is_off: bool = False
+    released: tuple[JobId, ...] = ()
+    """The jobs whose entries the host has restored."""
+    drafts: tuple[Draft, ...] = ()
+
+
+class Result(Message, frozen=True, kw_only=True):
+    """The result of an order. With any outcome but `done` and `wait`, the entry is as it was."""
+
+    outcome: Literal["done", "ready", "wait", "refused"]
+    at: Instant | None = None
+    """The handover time; None if the entry had already come back."""
+    reason: Text = ""
+    retry_seconds: Annotated[float, msgspec.Meta(ge=0, le=60)] = 15
+
+
+class Results(Message, frozen=True, kw_only=True):
+    """The reply to `Move`, in the sequence of its orders."""
+
+    results: tuple[Result, ...]
+
+
+class Order(Message, frozen=True, kw_only=True):
+    """An order is safe to repeat: the host then reports the first result again."""
+
+    action: Literal["adopt", "cancel", "prepare_release", "release"]
+    """`cancel` only finishes an adoption that has begun. `prepare_release` changes nothing."""
+    job_id: JobId
+    entry: AdoptedEntry
+    after: Instant | None = None
+    """A lower limit for the handover time."""
+
+
+class Scan(Message, frozen=True, kw_only=True, tag=True):
+    is_brief: bool = False
+    """Omit next runs and packages."""
+    drafts: tuple[str, ...] | Literal["all"] = ()
+    """The entries for which the reply has a draft. `all` omits those of packages."""
+
+
+class Move(Message, frozen=True, kw_only=True, tag=True):
+    orders: tuple[Order, ...]
+
+
+def returned_entries(adopted: AdoptedEntry, job_id: str, entries: Iterable[Entry]) -> list[Entry]:
+    """Return the entries with which an adopted one has come back.
+
+    If its marker is gone, the file was replaced, and the new line may have another schedule.
+    """
+    related = [it for it in entries if it.command_digest == adopted.command_digest]
+    has_marker = any(it.marker == job_id for it in related)
+    return [
+        it
+        for it in related
+        if it.is_active
+        and it.id not in adopted.siblings
+        and (not has_marker or it.line_digest == adopted.line_digest)
+    ]

@@ -1,0 +1,151 @@
+"""Pairs a host's entries with adoptions and imported jobs, and finds conflicts. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from croncord.domain.model import Job
+from croncord.features.discovery.messages import Entry, Inventory, returned_entries
+from croncord.features.imports.crontab.origin import digest_of, imported_from
+from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.state import ClusterState
+
+
+class Owned(NamedTuple):
+    """An entry with what the cluster knows about it."""
+
+    entry: Entry
+    adoption: Adoption | None
+    job: Job | None
+
+
+def adoptions_by_node(state: ClusterState) -> dict[str, list[Adoption]]:
+    found = defaultdict(list)
+    for adoption in ADOPTIONS.of(state).values():
+        found[adoption.node].append(adoption)
+    return dict(found)
+
+
+class HostEntries:
+    """An inventory, indexed so that the work for each adoption does not grow with its size."""
+
+    def __init__(self, inventory: Inventory) -> None:
+        self.inventory = inventory
+        self.by_id = {it.id: it for it in inventory.entries}
+        self.by_marker = {it.marker: it for it in inventory.entries if it.marker}
+        self.by_command: dict[str, list[Entry]] = defaultdict(list)
+        for entry in self.by_id.values():
+            self.by_command[entry.command_digest].append(entry)
+
+    def returned(self, adoption: Adoption) -> list[Entry]:
+        related = self.by_command.get(adoption.entry.command_digest, ())
+        return returned_entries(adoption.entry, adoption.job_id, related)
+
+    def conflict(self, adoption: Adoption, job: Job | None) -> str:
+        """Return why a finished adoption or release does not leave exactly one owner."""
+        if job is None:
+            return ""
+        where = f"{adoption.entry.file} on {adoption.node}"
+        scheduler = scheduler_of(adoption.entry.kind)
+        if adoption.phase == "adopted" and (returned := self.returned(adoption)):
+            return (
+                f"{scheduler} runs the entry in {returned[0].file} on {adoption.node} again, "
+                "although the job has adopted it. Stop whatever restored the entry and adopt it "
+                "again, or release it"
+            )
+        if adoption.phase != "released":
+            return ""
+        if not job.spec.paused and self.returned(adoption):
+            return (
+                f"the job was resumed after its release, and {scheduler} also runs the entry in "
+                f"{where}. Adopt the entry, or pause the job"
+            )
+        if job.spec.paused and job.id in self.by_marker and not self.returned(adoption):
+            return (
+                f"the entry in {where} was released but is disabled again, so nothing runs it. "
+                "Release it again"
+            )
+        return ""
+
+
+def scheduler_of(kind: str) -> str:
+    return "systemd" if kind == "timer" else "cron"
+
+
+class ImportedJobs:
+    """The imported jobs that own no entry, by their crontab. Each is handed out only once."""
+
+    def __init__(self) -> None:
+        self._by_source: dict[str, dict[str, list[Job]]] = defaultdict(lambda: defaultdict(list))
+
+    def add(self, state: ClusterState, job: Job) -> None:
+        adoption = ADOPTIONS.of(state).get(job.id)
+        if not (adoption and adoption.is_owned) and (origin := imported_from(job.spec)):
+            self._by_source[origin[0]][digest_of(origin[1])].append(job)
+
+    def take(self, node: str, entry: Entry, taken: set[str]) -> Job | None:
+        """Return the job that was imported from this line, and add its ID to `taken`."""
+        for lines in self._of_crontab(node, entry):
+            for job in lines.get(entry.line_digest, ()):
+                if job.id not in taken and job.spec.target.nodes in ((), (node,)):
+                    taken.add(job.id)
+                    return job
+        return None
+
+    def remaining(self, node: str, entry: Entry, taken: set[str]) -> Iterator[Job]:
+        """Yield the other jobs from the entry's crontab on this node."""
+        for jobs in self._by_source.get(f"{entry.place} on {node}", {}).values():
+            yield from (job for job in jobs if job.id not in taken)
+
+    def _of_crontab(self, node: str, entry: Entry) -> Iterator[dict[str, list[Job]]]:
+        # Imports of pasted text, and those of release 0.1.0, may not name their host.
+        for source in (f"{entry.place} on {node}", entry.place, entry.file):
+            if source in self._by_source:
+                yield self._by_source[source]
+
+
+def pair(
+    state: ClusterState,
+    node: str,
+    host: HostEntries,
+    adoptions: list[Adoption],
+    imported: ImportedJobs,
+) -> list[Owned]:
+    """Return each entry of a node once, including adopted ones that the host did not report."""
+    records: dict[str, Adoption] = {}
+    missing = []
+    for record in sorted(adoptions, key=lambda it: (not it.is_owned, it.key)):
+        entry = _entry_of(record, host)
+        if entry is not None and entry.id not in records:
+            records[entry.id] = record
+        elif record.is_owned:
+            missing.append(record)
+    taken = {it.key for it in records.values()}
+    found = []
+    for entry in host.by_id.values():
+        adoption = records.get(entry.id)
+        job = state.jobs.get(adoption.key) if adoption else None
+        if adoption is None and entry.marker in taken:
+            continue  # the older marker of an entry that came back
+        if job is None and entry.marker is None and not (adoption and adoption.is_owned):
+            job = imported.take(node, entry, taken)
+        found.append(Owned(entry, adoption, job))
+    return found + [Owned(_remembered(it), it, state.jobs.get(it.key)) for it in missing]
+
+
+def _entry_of(adoption: Adoption, host: HostEntries) -> Entry | None:
+    same = host.by_id.get(adoption.entry.id)
+    if adoption.phase == "adopted" and (returned := host.returned(adoption)):
+        return returned[0]
+    if same is not None and same.marker == adoption.job_id:
+        return same
+    if marked := host.by_marker.get(adoption.job_id):
+        return marked
+    return same if same is not None and same.marker is None else None
+
+
+def _remembered(adoption: Adoption) -> Entry:
+    entry = adoption.entry
+    return Entry(
+        id=entry.id, kind=entry.kind, file=entry.file, user=entry.user, schedule=entry.schedule
+    )

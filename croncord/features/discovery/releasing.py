@@ -1,0 +1,94 @@
+"""Previews the release of entries, and builds the changes that start it. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.features.discovery.hosts import NoReply
+from croncord.features.discovery.inventory import NodeEntries
+from croncord.features.discovery.ownership import Owned, scheduler_of
+from croncord.features.discovery.selection import Selected, adopted_entry
+from croncord.features.imports.crontab.origin import field_digests
+from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.state import ClusterState
+
+_BEHAVIOR = ("schedule", "timezone", "script", "user", "environment", "working_directory")
+
+
+def preview_release(host: NodeEntries, item: Selected) -> None:
+    """Record in the item what its release would do."""
+    if item.owned is None or item.view is None:
+        return
+    entry, adoption, job = item.owned
+    is_owned = adoption is not None and adoption.is_owned
+    if item.view.state == "releasing":
+        item.result, item.reason = "unchanged", "the entry is already being released"
+    elif not is_owned and entry.marker is None:
+        item.result, item.reason = "unchanged", "the entry is not adopted"
+    elif host.inventory.read_only and item.view.state != "adopting":
+        item.refuse(
+            f"{host.inventory.read_only}; or run `croncord discover release --local` as root on the host"
+        )
+    elif item.view.state == "adopted" and host.is_complete and entry.marker is None:
+        item.refuse(
+            "the entry is no longer on the host, so there is nothing to restore; pause or delete the job instead"
+        )
+    elif job is not None and after_end_delay(job.spec):
+        item.refuse("the job now has an @after-end schedule; give it a fixed schedule first")
+    else:
+        item.result = "ready"
+        _explain(host, item, item.owned)
+
+
+def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
+    entry, adoption, job = owned
+    scheduler = scheduler_of(entry.kind)
+    if isinstance(host.reading.reply, NoReply):
+        item.warnings.append(
+            f"{host.reading.reply.reason}; the release finishes when the node responds"
+        )
+    if adoption is not None and adoption.phase == "adopting":
+        item.notes.append("this cancels the adoption, which has not finished")
+    elif entry.is_active:
+        item.notes.append(
+            f"{scheduler} keeps running the entry that came back, and any disabled copy is removed"
+        )
+    else:
+        item.notes.append(f"{scheduler} runs the entry again")
+    if job is None:
+        return
+    item.notes.append("the job is paused, and keeps its history")
+    imported = job.spec.origin.imported
+    digests = field_digests(job.spec, _BEHAVIOR)
+    if edited := [name for name, it in digests.items() if imported.get(name, it) != it]:
+        item.warnings.append(
+            f"the entry does not get what was edited in CronCord: {', '.join(edited)}"
+        )
+    if job.spec.paused and item.view is not None and item.view.state == "adopted":
+        item.warnings.append(f"the job is paused now, but {scheduler} will run the entry")
+
+
+def released(
+    state: ClusterState, host: NodeEntries, owned: Owned, *, request: str, at: datetime, by: str
+) -> Adoption:
+    """Return the record of an entry whose release is requested."""
+    adoption = owned.adoption
+    if adoption is None or not (adoption.is_owned or adoption.job_id == owned.entry.marker):
+        assert owned.entry.marker is not None, "the preview has checked this"
+        adoption = Adoption(
+            node=host.node,
+            entry=adopted_entry(owned.entry, host.host),
+            job_id=owned.entry.marker,
+            has_job=False,
+            phase="adopted",
+            request=request,
+            requested_at=at,
+            requested_by=by,
+        )
+        if known := ADOPTIONS.of(state).get(adoption.key):
+            adoption = replace(adoption, step=known.step)
+    adoption = replace(adoption, request=request, requested_at=at, requested_by=by, problem="")
+    if adoption.phase == "adopting":
+        return replace(adoption, is_canceled=True)
+    return replace(adoption, phase="releasing")

@@ -1,0 +1,89 @@
+"""The entries that a request names, and what the request does with each."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Literal
+
+from croncord.errors import FieldError, Invalid
+from croncord.features.discovery.inventory import NodeEntries
+from croncord.features.discovery.messages import Entry
+from croncord.features.discovery.operations import DiscoveredEntry, PlannedMove
+from croncord.features.discovery.ownership import HostEntries, Owned
+from croncord.state.adoptions.table import AdoptedEntry
+
+
+@dataclass
+class Selected:
+    """One entry of a request. Without `owned`, it was not found."""
+
+    id: str
+    owned: Owned | None = None
+    view: DiscoveredEntry | None = None
+    result: Literal["ready", "started", "unchanged", "refused"] = "refused"
+    reason: str = ""
+    job: str | None = None
+    change: Literal["create", "update", "unchanged"] | None = None
+    version: str = ""
+    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    @classmethod
+    def of(cls, host: NodeEntries, owned: Owned, now: datetime) -> "Selected":
+        view = host.entry_view(owned, now)
+        return cls(view.id, owned, view, job=view.job)
+
+    def refuse(self, reason: str) -> None:
+        self.result, self.reason, self.change = "refused", reason, None
+        self.job = self.view.job if self.view else None
+        self.notes, self.warnings = [], []
+
+    def as_planned(self) -> PlannedMove:
+        shown = ("file", "user", "schedule", "command")
+        fields = {name: getattr(self.view, name, "") for name in shown}
+        return PlannedMove.of(self, node=self.id.rpartition(":")[0], **fields)
+
+
+def ids_by_node(ids: Iterable[str]) -> dict[str, list[str]]:
+    """Split IDs into their node and their ID on that node. Raises Invalid."""
+    found = defaultdict(list)
+    for given in dict.fromkeys(it.strip() for it in ids):
+        node, _, entry = given.rpartition(":")
+        if not node or not entry.isalnum() or len(entry) > 16:
+            raise Invalid(
+                [FieldError("ids", f"{given!r} is not the ID of an entry")],
+                hint="IDs look like web1:3fa9c2d1e0. List them with `croncord discover list`.",
+            )
+        found[node].append(entry)
+    return found
+
+
+def select(host: NodeEntries, ids: Iterable[str], now: datetime) -> list[Selected]:
+    """Return an item for each ID on the node, which is refused if there is no such entry."""
+    known = {it.adoption.entry.id: it for it in host.owned if it.adoption and it.adoption.is_owned}
+    known |= {it.entry.id: it for it in host.owned}
+    missing = "the node has no such entry; it may have been changed or removed since it was listed"
+    if not host.is_complete:
+        missing = f"the entry was not found: {'; '.join(host.view.problems)}"
+    items = (
+        Selected.of(host, known[it], now)
+        if it in known
+        else Selected(f"{host.node}:{it}", reason=missing)
+        for it in ids
+    )
+    return list({it.id: it for it in items}.values())
+
+
+def adopted_entry(entry: Entry, host: HostEntries) -> AdoptedEntry:
+    related = host.by_command.get(entry.command_digest, ())
+    return AdoptedEntry(
+        id=entry.id,
+        kind="timer" if entry.kind == "timer" else "crontab",
+        file=entry.file,
+        user=entry.user,
+        schedule=entry.schedule,
+        line_digest=entry.line_digest,
+        command_digest=entry.command_digest,
+        siblings=tuple(it.id for it in related if it.id != entry.id),
+    )

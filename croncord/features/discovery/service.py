@@ -1,0 +1,210 @@
+"""Lists the entries of the nodes, and starts adoptions and releases. Only for admins."""
+
+import asyncio
+import secrets
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Literal
+
+from croncord.clock.pacing import checkpoint
+from croncord.domain.node_model import Node
+from croncord.errors import FieldError, Invalid, NotFound, NotReady, TooLarge
+from croncord.features.discovery import operations as ops
+from croncord.features.discovery.adopting import AdoptionPlan
+from croncord.features.discovery.hosts import NoReply
+from croncord.features.discovery.inventory import Fleet, NodeEntries, Reading
+from croncord.features.discovery.messages import Scan
+from croncord.features.discovery.releasing import preview_release, released
+from croncord.features.discovery.selection import Selected, ids_by_node, select
+from croncord.service import Caller, Services
+from croncord.service.idempotency import handling_repetition
+from croncord.service.implements import implements
+from croncord.service.lookup import find_job
+from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
+from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.cluster.feature_level import check_level
+from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none
+
+
+class DiscoveryService:
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._client = services.state_client
+        self._fleet = services.get(Fleet)
+
+    @implements(ops.LIST_DISCOVERED)
+    async def entries(self, caller: Caller, query: ops.DiscoveryQuery) -> ops.DiscoveredEntries:
+        caller.require("admin")
+        state = await self._client.read(stale=bool(query.stale))
+        nodes = _nodes(state, [query.node] if query.node else state.nodes)
+        hosts = await self._fleet.entries(nodes, refresh=query.refresh)
+        now, words = self._client.now(), query.q.casefold().split()
+        items, hidden = [], 0
+        for host in hosts:
+            for owned in host.owned:
+                await checkpoint()
+                view = host.entry_view(owned, now)
+                if not _matches(view, query, words):
+                    continue
+                if view.package and not query.system and view.state in ("unmanaged", "unsupported"):
+                    hidden += 1
+                else:
+                    items.append(view)
+        return ops.DiscoveredEntries(items=items, nodes=[it.view for it in hosts], hidden=hidden)
+
+    @implements(ops.ADOPT_ENTRIES)
+    async def adopt(self, caller: Caller, given: ops.EntryAdoption) -> ops.PlannedMoves:
+        caller.require("admin")
+        body, state = given.body, await self._read_for_move()
+        _require_one(ids=body.ids, node=body.node)
+        ids = ids_by_node(body.ids)
+        scans = {name: Scan(drafts=tuple(it)) for name, it in ids.items()}
+        readings = await self._read(state, scans or {body.node: Scan(drafts="all")})
+        hosts, imported = await self._fleet.combined(readings)
+        plan, items = AdoptionPlan(self._services, caller, body, imported), []
+        for host in hosts:
+            chosen = ids.get(host.node) or _whole_host(host, "adopt")
+            selected = select(host, chosen, self._client.now())
+            await plan.add(host, selected)
+            items += selected
+        await plan.check()
+        request = secrets.token_hex(8)
+        with handling_repetition():  # a repeated request finds its entries unchanged
+            has_started = not body.dry_run and await plan.start(request)
+        return _planned(request if has_started else None, items)
+
+    @implements(ops.RELEASE_ENTRIES)
+    async def release(self, caller: Caller, given: ops.EntryRelease) -> ops.PlannedMoves:
+        caller.require("admin")
+        body, state = given.body, await self._read_for_move()
+        _require_one(ids=body.ids, job=body.job, node=body.node)
+        ids = ids_by_node([_entry_of_job(state, caller, body.job)] if body.job else body.ids)
+        scans = dict.fromkeys(ids or [body.node], Scan(is_brief=True))
+        hosts, _ = await self._fleet.combined(await self._read(state, scans))
+        now, request = self._client.now(), secrets.token_hex(8)
+        items, changes = [], {}
+        for host in hosts:
+            for item in select(host, ids.get(host.node) or _whole_host(host, "release"), now):
+                await checkpoint()
+                preview_release(host, item)
+                items.append(item)
+                if item.result == "ready" and item.owned and not body.dry_run:
+                    record = released(
+                        state, host, item.owned, request=request, at=now, by=caller.name
+                    )
+                    changes[record.key], item.result = AdoptionChange(adoption=record), "started"
+        if changes:
+            with handling_repetition():
+                await self._client.propose(
+                    lambda at: ChangeAdoptions(
+                        at=at, by=caller.name, changes=tuple(changes.values())
+                    )
+                )
+        return _planned(request if changes else None, items)
+
+    @implements(ops.GET_MOVE_PROGRESS)
+    async def progress(self, caller: Caller, given: ops.MoveRef) -> ops.MoveProgress:
+        caller.require("admin")
+        state = await self._client.read(stale=bool(given.stale))
+        found = [it for it in ADOPTIONS.of(state).values() if it.request == given.request]
+        if not found:
+            raise NotFound(
+                f"no entry was last moved by the request {given.request[:64]!r}",
+                hint="See the current states with `croncord discover list`.",
+            )
+        found.sort(key=lambda it: (it.node, it.entry.file, it.entry.id))
+        return ops.MoveProgress(
+            is_finished=not any(it.is_moving for it in found),
+            items=[_status(state, it) for it in found],
+        )
+
+    async def _read_for_move(self) -> ClusterState:
+        state = await self._client.read()
+        check_level(state, ChangeAdoptions(at=self._client.now(), changes=()))
+        return state
+
+    async def _read(self, state: ClusterState, scans: dict[str, Scan]) -> dict[str, Reading]:
+        reads = [self._fleet.read([it], scans[it.name]) for it in _nodes(state, scans)]
+        return {name: it for found in await asyncio.gather(*reads) for name, it in found.items()}
+
+
+def _nodes(state: ClusterState, names: Iterable[str]) -> list[Node]:
+    if unknown := next((name for name in names if name not in state.nodes), None):
+        raise NotFound(
+            f"node {unknown[:128]!r} not found", hint="List nodes with `croncord node list`."
+        )
+    return [state.nodes[name] for name in names]
+
+
+def _matches(view: ops.DiscoveredEntry, query: ops.DiscoveryQuery, words: list[str]) -> bool:
+    if query.user not in ("", view.user) or query.state not in ("", view.state):
+        return False
+    text = f"{view.node} {view.user} {view.file} {view.command} {view.job or ''}".casefold()
+    return all(word in text for word in words)
+
+
+def _require_one(**fields: object) -> None:
+    if sum(map(bool, fields.values())) != 1:
+        raise Invalid([FieldError("ids", f"give exactly one of {', '.join(fields)}")])
+
+
+def _whole_host(host: NodeEntries, action: Literal["adopt", "release"]) -> list[str]:
+    """Return the IDs of the entries that a request for a whole node is about."""
+    reply = host.reading.reply
+    if isinstance(reply, NoReply) or reply.is_off:
+        raise NotReady(f"cannot list the entries of {host.node}: {'; '.join(host.view.problems)}")
+    if action == "adopt":
+        found = [it for it in host.owned if it.entry.is_active and not it.entry.package]
+    else:
+        found = [
+            it for it in host.owned if it.entry.marker or (it.adoption and it.adoption.is_owned)
+        ]
+    if len(found) > ops.IDS_MAX:
+        raise TooLarge(
+            f"{host.node} has {len(found):,} such entries; the limit for one request is {ops.IDS_MAX:,}",
+            hint="Select the entries by their IDs.",
+        )
+    return [it.entry.id for it in found]
+
+
+def _entry_of_job(state: ClusterState, caller: Caller, name: str) -> str:
+    job = find_job(state, caller, name, missing_ok=True)
+    job_ids = [job.id] if job else reversed(state.deleted.get(name, ()))
+    for adoption in filter(None, map(ADOPTIONS.of(state).get, job_ids)):
+        return f"{adoption.node}:{adoption.entry.id}"
+    problem = f"the job {job.name} has adopted no entry" if job else f"job {name[:128]!r} not found"
+    raise NotFound(
+        problem, hint="List the adopted entries with `croncord discover list --state adopted`."
+    )
+
+
+def _planned(request: str | None, items: Iterable[Selected]) -> ops.PlannedMoves:
+    return ops.PlannedMoves(request=request, items=[it.as_planned() for it in items])
+
+
+def _status(state: ClusterState, adoption: Adoption) -> ops.MoveStatus:
+    status: Literal["adopting", "releasing", "adopted", "released", "failed"]
+    reason, job = adoption.problem, state.jobs.get(adoption.key)
+    handed_over_at: datetime | None = None
+    if adoption.is_moving:
+        status = (
+            "adopting" if adoption.phase == "adopting" and not adoption.is_canceled else "releasing"
+        )
+        if (node := state.nodes.get(adoption.node)) and not node.up:
+            reason = "the node is down"
+    elif adoption.problem:
+        status = "failed"
+    else:
+        status = "adopted" if adoption.phase == "adopted" else "released"
+        handed_over_at = adoption.handed_over_at
+    return ops.MoveStatus(
+        id=f"{adoption.node}:{adoption.entry.id}",
+        node=adoption.node,
+        file=adoption.entry.file,
+        schedule=adoption.entry.schedule,
+        job=job.name if job else None,
+        status=status,
+        reason=reason,
+        handed_over_at=iso_or_none(handed_over_at),
+    )

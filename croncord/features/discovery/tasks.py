@@ -1,0 +1,245 @@
+"""Moves entries, and watches adopted ones. Each member does so for itself and its workers."""
+
+import asyncio
+import logging
+from collections.abc import Iterable, Sequence
+from datetime import timedelta
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.clock.pacing import paced
+from croncord.config.settings import Settings
+from croncord.errors import CronCordError, VersionChanged
+from croncord.features.discovery.host_process import HostProcess
+from croncord.features.discovery.hosts import Hosts
+from croncord.features.discovery.inventory import Fleet
+from croncord.features.discovery.messages import Inventory, Result, Scan
+from croncord.features.discovery.ownership import HostEntries, adoptions_by_node, scheduler_of
+from croncord.features.discovery.steps import Steps, order_for
+from croncord.service import Services
+from croncord.service.state_client import error_of
+from croncord.service.supervisor import Tasks, report_failure
+from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
+from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.leader_task import LeaderTask
+from croncord.state.port import ReplicaStatus
+
+_log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 60.0
+UNFINISHED_AFTER: Final = timedelta(minutes=5)
+WATCHED_AFTER_RELEASE: Final = timedelta(days=1)
+"""An editor that was opened before the release can still save the marker."""
+_POLL_SECONDS: Final = 0.5
+_RETRY_SECONDS: Final = 3.0
+_ORDERS_MAX: Final = 50
+
+
+def tasks(services: Services, settings: Settings) -> Tasks:
+    services.get(Hosts).own = HostProcess(settings)
+    yield "adoptions", Handovers(services).run
+    yield "unfinished-adoptions", UnfinishedAdoptions(services).run
+
+
+async def _commit(services: Services, changes: Iterable[AdoptionChange]) -> None:
+    table = ADOPTIONS.of(services.replica.state)
+    needed = tuple(it for it in changes if it.forgets or it.adoption != table.get(it.adoption.key))
+    if needed:
+        command = ChangeAdoptions(
+            at=services.state_client.now(), by=f"node:{services.name}", changes=needed
+        )
+        if refusal := (await services.replica.propose(command)).refusal:
+            raise error_of(refusal)
+
+
+class NodeHandover:
+    """The work for one node. Its steps never overlap, and each begins with the latest state."""
+
+    def __init__(self, services: Services, node: str) -> None:
+        self._services, self._node = services, node
+        self._hosts = services.get(Hosts)
+        self._check_at = 0.0
+        self._retry_at: dict[tuple[str, str], float] = {}
+        """By the key and request of an adoption that waits."""
+        self.task: asyncio.Task[None] | None = None
+
+    def is_due(self, adoptions: Sequence[Adoption]) -> bool:
+        return bool(
+            self._moving(adoptions) or self._drained(adoptions) or self._to_check(adoptions)
+        )
+
+    async def run(self, keys: Sequence[str]) -> None:
+        try:
+            await self.step(keys)
+        except VersionChanged:
+            pass  # a user's request came first, and the next step includes it
+        except CronCordError as error:
+            _log.warning("could not move or check the entries of %s: %s", self._node, error)
+            await self._services.clock.sleep(_RETRY_SECONDS)
+        except Exception as bug:  # noqa: BLE001 - a restart would interrupt the other nodes
+            report_failure(f"moving the entries of {self._node}", bug)
+            await self._services.clock.sleep(CHECK_SECONDS)
+
+    async def step(self, keys: Sequence[str]) -> None:
+        # An order from an outdated state could undo a later one.
+        await self._services.replica.barrier()
+        table = ADOPTIONS.of(self._services.replica.state)
+        adoptions = [it for it in map(table.get, keys) if it and it.node == self._node]
+        if moving := self._moving(adoptions):
+            await self._move(moving[:_ORDERS_MAX])
+        elif drained := self._drained(adoptions):
+            await _commit(self._services, drained)
+        elif watched := self._to_check(adoptions):
+            await self._check(watched)
+
+    def _steps(self, adoption: Adoption) -> Steps:
+        return Steps(self._services.replica.state, adoption, self._services.state_client.now())
+
+    def _moving(self, adoptions: Sequence[Adoption]) -> list[Adoption]:
+        """Return those that are due. Stopped releases come first, because nothing runs them."""
+        now = self._services.clock.monotonic()
+        self._retry_at = {key: at for key, at in self._retry_at.items() if at > now}
+        due = [
+            it for it in adoptions if it.is_moving and (it.key, it.request) not in self._retry_at
+        ]
+        return [it for it in due if it.phase == "returning"] or due
+
+    def _drained(self, adoptions: Sequence[Adoption]) -> list[AdoptionChange]:
+        changes = (self._steps(it).end_draining() for it in adoptions if it.phase == "draining")
+        return [it for it in changes if it]
+
+    def _to_check(self, adoptions: Sequence[Adoption]) -> list[Adoption]:
+        if self._services.clock.monotonic() < self._check_at:
+            return []
+        return [it for it in adoptions if self._is_watched(it)]
+
+    def _is_watched(self, adoption: Adoption) -> bool:
+        job = self._services.replica.state.jobs.get(adoption.key)
+        if adoption.phase not in ("adopted", "released"):
+            return False
+        if job is None or adoption.has_conflict:
+            return adoption.has_conflict
+        is_recent = (
+            self._services.state_client.now() - adoption.requested_at < WATCHED_AFTER_RELEASE
+        )
+        return adoption.phase == "adopted" or not job.spec.paused or is_recent
+
+    async def _move(self, adoptions: Sequence[Adoption]) -> None:
+        services = self._services
+        orders = [order_for(services.replica.state, it) for it in adoptions]
+        try:
+            results = await self._hosts.move(self._node, orders)
+        except CronCordError as error:
+            results = [
+                Result(outcome="wait", reason=error.message, retry_seconds=_RETRY_SECONDS)
+            ] * len(orders)
+        changes = []
+        async for adoption, result in paced(zip(adoptions, results, strict=True)):
+            changes.append(self._steps(adoption).after(result))
+            if result.outcome == "wait" or result.reason:
+                seconds = max(result.retry_seconds, 1.0)
+                self._retry_at[adoption.key, adoption.request] = (
+                    services.clock.monotonic() + seconds
+                )
+        await _commit(services, changes)
+
+    async def _check(self, adoptions: Sequence[Adoption]) -> None:
+        services = self._services
+        self._check_at = services.clock.monotonic() + CHECK_SECONDS
+        node = services.replica.state.nodes[self._node]
+        # It is connected, even if the leader has not noticed that yet.
+        reply = (await self._hosts.scan([replace(node, up=True)], Scan(is_brief=True)))[node.name]
+        if not isinstance(reply, Inventory):
+            _log.warning("could not check the adopted entries of %s: %s", node.name, reply.reason)
+            return
+        host = HostEntries(reply)
+        await _commit(services, [self._checked(host, it) async for it in paced(adoptions)])
+
+    def _checked(self, host: HostEntries, adoption: Adoption) -> AdoptionChange:
+        conflict = host.conflict(adoption, self._services.replica.state.jobs.get(adoption.key))
+        if conflict and adoption.phase == "adopted" and adoption.job_id in host.inventory.released:
+            now, by = self._services.state_client.now(), f"node:{self._node}"  # `release --local`
+            adoption = replace(adoption, phase="releasing", requested_at=now, requested_by=by)
+        elif conflict or not host.inventory.gaps:
+            adoption = replace(adoption, has_conflict=bool(conflict), alert=conflict)
+        return AdoptionChange(adoption=adoption)
+
+
+class Handovers:
+    """Starts the steps of the nearby nodes."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+
+    async def run(self) -> None:
+        services = self._services
+        nodes: dict[str, NodeHandover] = {}
+        digest, by_node = 0, adoptions_by_node(services.replica.state)
+        async with asyncio.TaskGroup() as group:
+            while True:
+                state = services.replica.state
+                if digest != ADOPTIONS.of(state).digest:
+                    digest, by_node = ADOPTIONS.of(state).digest, adoptions_by_node(state)
+                nearby = services.get(Hosts).nearby() & by_node.keys() & state.nodes.keys()
+                busy = {name for name, it in nodes.items() if it.task and not it.task.done()}
+                nodes = {
+                    name: nodes.get(name) or NodeHandover(services, name) for name in nearby | busy
+                }
+                async for name in paced(nearby - busy):
+                    if services.state_client.leader() and nodes[name].is_due(by_node[name]):
+                        keys = [it.key for it in by_node[name]]
+                        nodes[name].task = group.create_task(nodes[name].run(keys))
+                services.get(Fleet).drop_expired()
+                await services.clock.sleep(_POLL_SECONDS)
+
+
+class UnfinishedAdoptions(LeaderTask):
+    """Raises the alert for a move that takes too long, and ends records that nothing else will."""
+
+    interval_seconds = 10.0
+
+    def __init__(self, services: Services) -> None:
+        super().__init__(services.replica, services.clock)
+        self._services = services
+
+    async def step(self, _status: ReplicaStatus) -> None:
+        adoptions = list(ADOPTIONS.of(self._replica.state).values())
+        changes = [change async for it in paced(adoptions) if (change := self._change(it))]
+        for start in range(0, len(changes), _ORDERS_MAX):
+            await _commit(self._services, changes[start : start + _ORDERS_MAX])
+
+    def _change(self, adoption: Adoption) -> AdoptionChange | None:
+        state, now = self._replica.state, self._services.state_client.now()
+        node, age = state.nodes.get(adoption.node), now - adoption.requested_at
+        if node is None and adoption.phase == "draining":
+            return Steps(state, adoption, now).end_draining()
+        if node is None and adoption.is_moving:
+            return Steps(state, adoption, now).abandon("the node was removed from the cluster")
+        if node is None and adoption.alert:
+            return AdoptionChange(adoption=replace(adoption, has_conflict=False, alert=""))
+        if (
+            node is not None
+            and adoption.is_moving
+            and not adoption.alert
+            and age >= UNFINISHED_AFTER
+        ):
+            cause = adoption.problem if node.up else "the node is down"
+            return AdoptionChange(adoption=replace(adoption, alert=_unfinished(adoption, cause)))
+        has_job = adoption.key in state.jobs or adoption.key in state.deleted_jobs
+        if not has_job and not adoption.is_moving and age >= WATCHED_AFTER_RELEASE:
+            return AdoptionChange(adoption=adoption, forgets=True)
+        return None
+
+    def log_failure(self, error: CronCordError) -> None:
+        _log.warning("could not update unfinished adoptions: %s", error)
+
+
+def _unfinished(adoption: Adoption, cause: str) -> str:
+    entry = adoption.entry
+    action = "adoption" if adoption.phase == "adopting" else "release"
+    text = f"the {action} of an entry in {entry.file} on {adoption.node} has not finished"
+    risk = f"Until it does, neither {scheduler_of(entry.kind)} nor the job may be running it"
+    return f"{text}: {cause or 'the node has not replied'}" + (
+        f". {risk}" if adoption.is_stopped else ""
+    )

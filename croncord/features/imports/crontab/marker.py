@@ -1,0 +1,32 @@
+"""The comment that disables an adopted crontab line. The original line follows it unchanged."""
+
+import re
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+_MARKED: Final = re.compile(
+    r"# CronCord runs this since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ) \(job ([\w-]{1,64})\): (.*)",
+    re.ASCII | re.DOTALL,
+)
+
+
+class Marker(NamedTuple):
+    job_id: str
+    at: datetime
+    """The job owns the scheduled times after this."""
+
+
+def mark(line: str, marker: Marker) -> str:
+    since = marker.at.astimezone(UTC)
+    return f"# CronCord runs this since {since:%Y-%m-%dT%H:%M:%SZ} (job {marker.job_id}): {line}"
+
+
+def unmark(line: str) -> tuple[str, Marker | None]:
+    """Return the original line and its marker, if it has one."""
+    found = _MARKED.fullmatch(line)
+    if found is None:
+        return line, None
+    try:
+        return found[3], Marker(found[2], datetime.fromisoformat(found[1]))
+    except ValueError:
+        return line, None

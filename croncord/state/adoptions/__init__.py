@@ -1,0 +1,1 @@
+"""Crontab lines and systemd timers that jobs have taken over."""

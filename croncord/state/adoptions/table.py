@@ -1,0 +1,83 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The record of each adopted entry. `croncord/features/discovery/DESIGN.md` explains its phases."""
+
+from typing import Literal, Never
+
+from croncord.domain.model import Instant, Value
+from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
+
+Phase = Literal["adopting", "failed", "adopted", "releasing", "returning", "draining", "released"]
+
+
+class AdoptedEntry(Value, frozen=True, kw_only=True):
+    """What identifies an entry on its node. The command itself is only in the job."""
+
+    id: str
+    kind: Literal["crontab", "timer"]
+    file: str
+    user: str = ""
+    schedule: str = ""
+    fingerprint: str = ""
+    """Of the job that the entry was equivalent to when its adoption was requested."""
+    line_digest: str = ""
+    command_digest: str = ""
+    siblings: tuple[str, ...] = ()
+    """The other entries that had the same command then, and are therefore no conflict."""
+
+
+class Adoption(Value, frozen=True, kw_only=True):
+    """An entry that is adopted, or was until recently."""
+
+    node: str
+    entry: AdoptedEntry
+    job_id: str
+    """The ID in the entry's marker."""
+    has_job: bool = True
+    """False if only the marker is known, because the job was purged or is not this node's."""
+    phase: Phase
+    step: int = 0
+    """Counts the changes of this record."""
+    request: str
+    requested_at: Instant
+    requested_by: str
+    is_canceled: bool = False
+    """A release was requested before the adoption had finished."""
+    is_repeated: bool = False
+    """The job had already adopted the entry, which then came back."""
+    is_stopped: bool = False
+    """The job has no next scheduled time, and cannot be changed, until its node has reported."""
+    stopped_due: Instant | None = None
+    """The job's `next_due` when it was stopped."""
+    handed_over_at: Instant | None = None
+    """The scheduled times after this belong to the current owner."""
+    has_conflict: bool = False
+    problem: str = ""
+    """Why the last request waits or has failed."""
+    alert: str = ""
+    """The text of its open alert."""
+
+    @property
+    def key(self) -> str:
+        return self.job_id if self.has_job else f"{self.node}:{self.entry.id}"
+
+    @property
+    def is_moving(self) -> bool:
+        """Whether the node has yet to change its entry."""
+        return self.phase in ("adopting", "releasing", "returning")
+
+    @property
+    def is_owned(self) -> bool:
+        """Whether the entry belongs to the job, or may do so by now."""
+        return self.is_moving or self.phase == "adopted"
+
+
+ADOPTIONS = FeatureTable("adoptions", Adoption)
+"""By `Adoption.key`."""
+
+
+def refuse_during_handover(state: ClusterState, job_id: str) -> Outcome[Never] | None:
+    """Reject a change that could start a job while cron may still, or again, run its entry."""
+    adoption = ADOPTIONS.of(state).get(job_id)
+    if adoption is None or not adoption.is_stopped:
+        return None
+    return refuse("handover", f"the job is being moved to or from {adoption.node}'s own scheduler")
