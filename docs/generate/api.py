@@ -49,6 +49,9 @@ _RESOURCES: Final = (
     _Resource("notifications", "Notifications", "Manage channels and settings; read the delivery history", "notifications"),
     _Resource("secrets", "Secrets", "Manage and check secrets", "secrets"),
     _Resource("sources", "Git sources", "Manage and sync git sources", "sources"),
+    _Resource(
+        "discovery", "Discovery", "List, adopt and release the cron jobs and timers of the nodes", "discovered"
+    ),
     _Resource("nodes", "Nodes", "List, drain, reserve and remove nodes", "nodes"),
     _Resource(
         "cluster", "Cluster", "Health, metrics, pauses, join tokens, backups and the OpenAPI document",

@@ -46,6 +46,9 @@ _OF_CLUSTER: Final[dict[Kind, str]] = {
     "row failed.",
     "source_recovery": "After `source_failure`, the problem is gone or the source was deleted.",
     "source_warning": "A commit discarded an override or ended a rollback.",
+    "adoption_problem": "An [adopted entry](../start/discover.md) is in conflict, or its adoption or release has not "
+    "finished after five minutes. It goes to the job's channels, regardless of `notify.on`.",
+    "adoption_recovery": "After `adoption_problem`, the conflict is over, or the adoption or release has ended.",
     "clock": "The cluster's clock was ahead and has been set back, so the next scheduled times were recalculated.",
     "calendar": "A [calendar URL](../jobs/calendars.md#subscribing-to-a-calendar-url) cannot be downloaded, or can be "
     "downloaded again.",

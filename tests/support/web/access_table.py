@@ -197,6 +197,16 @@ ROWS = (
         "PUT /api/v1/users/{name}/password",
     ),
     Row(
+        "List, adopt and release the cron jobs and timers of the nodes",
+        "– – ✓ – – – – – – –",
+        """
+        GET /api/v1/discovered
+        POST /api/v1/discovered:adopt
+        POST /api/v1/discovered:release
+        GET /api/v1/discovered/requests/{request}
+        """,
+    ),
+    Row(
         "Manage users, tokens, sessions, secrets, channels, git sources, nodes and the cluster; create backups",
         "– – ✓ – – – – – – –",
         """

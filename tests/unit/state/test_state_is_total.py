@@ -31,8 +31,10 @@ from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import COMMAND_TYPES, decode_command, encode_command
 from croncord.state.deleted_jobs import ABSENCES
 from croncord.state.jobs import DeleteJob, PutJob
+from croncord.state.plans.batch import JobBatch
 from croncord.state.runs.backfills import Backfill
 from tests.support.builders import NOON, Cluster, at, node
+from tests.support.state.adoption_records import set_adoption
 from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
 pytestmark = pytest.mark.heavy
@@ -189,6 +191,23 @@ def test_jobs_can_be_restored_whatever_became_of_their_runs(commands):
         snapshot_of(BATCH.state), [*deletions, *commands[:half], *restores, *commands[half:]]
     )
     assert ABSENCES.of(state).keys() == BATCH.state.jobs.keys()
+
+
+ADOPTION_FIELDS = BATCH_FIELDS | {"step": st.integers(0, 1), "batch": st.just(JobBatch())}
+ADOPTION_TYPES = ("StartAdoptions", "ChangeAdoptions", "PauseJob", "DeleteJob", "PurgeJobs")
+ADOPTION_COMMANDS = st.one_of(
+    *(struct_of(BY_NAME[it], BATCH_WORDS, ADOPTION_FIELDS) for it in ADOPTION_TYPES)
+)
+
+
+@settings(
+    max_examples=60,
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+)
+@given(commands=st.lists(ADOPTION_COMMANDS, min_size=2, max_size=8))
+def test_no_command_breaks_a_job_that_is_stopped_for_a_handover(commands):
+    stops = [set_adoption(BATCH.state, it, at(60), is_stopped=True) for it in BATCH.state.jobs]
+    apply_all(snapshot_of(BATCH.state), [*stops, *commands])
 
 
 def apply_all(start, commands):

@@ -36,7 +36,12 @@ QUERIES = {
     "/api/v1/runs": ["", "skipped=series", "state=pending"],
     "/api/v1/audit": ["", "by=absent", "format=csv", "format=ndjson&by=absent"],
 }
-NOT_FOUND = ("/api/v1/started/", "/api/v1/ping/", "/api/v1/runs/{run}/files/{path}")
+NOT_FOUND = (
+    "/api/v1/started/",
+    "/api/v1/ping/",
+    "/api/v1/runs/{run}/files/{path}",
+    "/api/v1/discovered/requests/",
+)
 """These get made-up names; their cost does not depend on the size of the state."""
 JOB = {"name": "new", "script": "true"}
 VALIDATIONS = {
@@ -108,7 +113,7 @@ def requests(run_id):
     """Yield name, method, path, role, body and expected status of each request."""
     parts = {"name": "n1", "job": "job-0", "run": run_id, "flow": run_id, "calendar": "never"}
     parts |= {"job_id": "a", "run_id": "b", "proof": "c", "path": "d", "key": "e", "event": "start"}
-    parts |= {"source": "shop", "deleted_job": "old"}
+    parts |= {"source": "shop", "deleted_job": "old", "request": "f"}
     for endpoint in ENDPOINTS:
         if endpoint.method == "GET" and endpoint.path not in ENDLESS:
             status = 404 if endpoint.path.startswith(NOT_FOUND) else 200

@@ -20,6 +20,7 @@ from croncord.protocol.worker import (
     CatchUp,
     CloseOutput,
     DeleteOutput,
+    HostAnswered,
     NumberedRequest,
     OpenOutput,
     Pieces,
@@ -109,7 +110,7 @@ async def newest_orders(site):
 
 
 def test_every_kind_of_request_has_a_test_here():
-    about_itself = {SecretChecked, Attach, RenewKey, CatchUp}
+    about_itself = {SecretChecked, HostAnswered, Attach, RenewKey, CatchUp}
     tested = {*WRITES, ReadOutput, Propose, Report}
     assert set(get_args(get_type_hints(NumberedRequest)["question"])) == about_itself | tested
 

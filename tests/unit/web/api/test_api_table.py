@@ -28,6 +28,7 @@ from tests.support.backend.artifacts import leave
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
 from tests.support.backend.workers import introduce, join
+from tests.support.state.adoption_records import ENTRY, REQUEST, set_adoption
 
 pytestmark = pytest.mark.heavy
 
@@ -95,6 +96,8 @@ WORKS = {
     ("PUT", "/api/v1/calendars/{calendar}"): ({"json": {"dates": ["12-25"]}}, 200),
     ("POST", "/api/v1/calendars/{calendar}/import"): ({"json": {"text": ICALENDAR}}, 200),
     ("PUT", "/api/v1/sources/{source}"): ({"json": {"repository": "file:///srv/shop"}}, 200),
+    ("POST", "/api/v1/discovered:adopt"): ({"json": {"ids": [f"n1:{ENTRY.id}"]}}, 200),
+    ("POST", "/api/v1/discovered:release"): ({"json": {"ids": [f"n1:{ENTRY.id}"]}}, 200),
 }
 CREATES = {
     ("PUT", "/api/v1/sources/{source}"),
@@ -111,9 +114,17 @@ STREAMS = {"/api/v1/events"}
 by_name = pytest.mark.parametrize("endpoint", ENDPOINTS, ids=lambda e: f"{e.method} {e.path}")
 
 
+async def add_job_owner(backend, endpoint, job):
+    """Create the git source or the adoption that the endpoint is about."""
+    if "{source}" in endpoint.path:
+        await GitSource(backend).create()
+    if "/discovered" in endpoint.path:
+        await backend.do(set_adoption(backend.replica.state, job.id, backend.clock.now()))
+
+
 async def address(api, endpoint, deleted_tags=()):
     """Make what the endpoint is about; returns its path with everything filled in."""
-    await api.backend.job(schedule="@daily")
+    job = await api.backend.job(schedule="@daily")
     await api.backend.add_user("zed")
     services = api.backend.services
     await services.get(SecretService).put(
@@ -133,8 +144,7 @@ async def address(api, endpoint, deleted_tags=()):
     )
     await api.backend.job("old", tags=list(deleted_tags))
     await services.jobs.delete(ADMIN, "old")
-    if "{source}" in endpoint.path:
-        await GitSource(api.backend).create()
+    await add_job_owner(api.backend, endpoint, job)
     backfill = ""
     if "{backfill}" in endpoint.path:
         since, until = (datetime.fromisoformat(PAST[name]) for name in ("since", "until"))
@@ -195,6 +205,7 @@ async def address(api, endpoint, deleted_tags=()):
         version="1",
         listing="jobs",
         view="mine",
+        request=REQUEST,
     )
 
 

@@ -19,6 +19,7 @@ WRITES = [it for it in ENDPOINTS if it.method != "GET" and it.role]
 NEW_CREDENTIAL = {"tokens", "tokens/{id}/rotate", "setup-link", "signin-link", "cluster/join-token"}
 """These ignore the key, because they never return the same credential twice."""
 CURRENT_REPORT = {"jobs:edit", "jobs:import", "sources/{source}/sync"}
+CURRENT_REPORT |= {"discovered:adopt", "discovered:release"}
 """These compare the request with the current state."""
 
 
