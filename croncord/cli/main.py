@@ -55,7 +55,7 @@ NOUNS: Nouns = {
 
 _SECTIONS = {
     "basic commands": ("job", "run", "failure", "node", "doctor"),
-    "getting started": ("demo", "crontab", "import", "completion"),
+    "getting started": ("demo", "discover", "crontab", "import", "completion"),
     "more job commands": ("schedule", "notification", "secret", "workflow", "calendar", "webhook"),
     "cluster commands": ("cluster", "join", "service", "serve"),
     "access commands": ("user", "token", "setup-link", "audit"),

@@ -1,0 +1,174 @@
+"""`croncord discover release --local`: restore this host's entries without a cluster."""
+
+import argparse
+import os
+import socket
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.cli import format as fmt
+from croncord.cli.output import echo, note, print_json
+from croncord.cli.progress import Progress
+from croncord.errors import Forbidden, NotFound
+from croncord.features.discovery.cli_output import (
+    PATIENCE_SECONDS,
+    count_entries,
+    is_confirmed,
+    print_preview,
+    print_remarks,
+)
+from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.requests import find_entries, move
+from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
+from croncord.features.discovery.operations import PlannedMove
+from croncord.features.discovery.ownership import HostEntries
+from croncord.features.discovery.selection import adopted_entry
+
+_NODE_RUNS: Final = (
+    "warning: a node runs on this host. The cluster notices this release within about a minute of "
+    "the node being connected, and then pauses the jobs. Until then, an entry may run twice. "
+    "If the cluster works, omit --local to avoid that."
+)
+_NODE_RETURNS: Final = (
+    "note: if this host's node connects to its cluster again, an entry may run twice for about a "
+    "minute, until the cluster has paused its job."
+)
+_DUPLICATE: Final = "the same entry is also enabled, so it will run twice; remove one afterward"
+_STILL_MARKED: Final = "the entry still has its marker; run this command again"
+
+
+def this_machine() -> Machine:
+    samples = os.environ.get("CRONCORD_DISCOVERY_SAMPLES") or "/"
+    return Machine(socket.gethostname(), root=Path(samples).absolute(), is_local=True)
+
+
+def release_here(args: argparse.Namespace) -> int:
+    machine = this_machine()
+    if machine.read_only:
+        raise Forbidden(
+            "only root can restore this host's entries", hint="Run the command again with sudo."
+        )
+    found, gaps = find_entries(machine)
+    host = HostEntries(Inventory(entries=tuple(it.entry for it in found)))
+    for gap in gaps:
+        note(f"warning: this host may have more adopted entries: {fmt.printable(gap)}")
+    chosen = _chosen(args, [it.entry for it in found if it.entry.marker])
+    items = [_previewed(machine, host, it) for it in chosen]
+    print_preview(args, items, "No adopted entries were found on this host.")
+    if items:
+        note(_NODE_RUNS if _has_node(machine) else _NODE_RETURNS)
+    if args.dry_run or not items:
+        note("Nothing was changed.")
+    elif not is_confirmed(args, len(items)):
+        return 1
+    else:
+        items = _checked(machine, items, _restore(machine, host, chosen))
+        if not args.json:
+            _print_outcome(items)
+    if args.json:
+        print_json({"items": items, "problems": gaps})
+    may_have_missed = bool(gaps) and not args.trailing and args.job is None
+    return int(may_have_missed or any(it.result == "refused" for it in items))
+
+
+def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
+    hint = "List them with `croncord discover release --local --dry-run`."
+    if args.job is not None:
+        if chosen := [it for it in marked if it.marker == args.job]:
+            return chosen
+        raise NotFound(f"no adopted entry on this host has the job ID {args.job!r}", hint=hint)
+    by_id = {it.id: it for it in marked}
+    jobs = set()
+    for given in args.trailing:
+        if (entry := by_id.get(given.rpartition(":")[2])) is None:
+            raise NotFound(f"no adopted entry on this host has the ID {given!r}", hint=hint)
+        jobs.add(entry.marker)
+    return [it for it in marked if it.marker in jobs or not args.trailing]
+
+
+def _previewed(machine: Machine, host: HostEntries, entry: Entry) -> PlannedMove:
+    warnings = [entry.obstacle] if entry.obstacle else []
+    # Only the cluster knows whether such an entry came back, or has always been there.
+    if any(
+        it.is_active and it.id != entry.id and it.line_digest == entry.line_digest
+        for it in host.by_command.get(entry.command_digest, ())
+    ):
+        warnings.append(_DUPLICATE)
+    return PlannedMove.of(
+        entry,
+        node=machine.node,
+        result="ready",
+        reason="",
+        job=entry.marker,
+        change=None,
+        version="",
+        notes=[],
+        warnings=warnings,
+    )
+
+
+def _has_node(machine: Machine) -> bool:
+    programs = ("croncord", "python", "python3", Path(sys.executable).name)
+    return any(
+        "serve" in it.arguments and "croncord" in (Path(word).name for word in it.arguments)
+        for it in machine.processes(*programs)
+    )
+
+
+def _restore(machine: Machine, host: HostEntries, entries: Sequence[Entry]) -> dict[str, Result]:
+    """Repeat the orders while the host says to wait. Return the last result by job ID."""
+    orders = {
+        it.marker: Order(action="release", job_id=it.marker, entry=adopted_entry(it, host))
+        for it in entries
+        if it.marker
+    }
+    results: dict[str, Result] = {}
+    waited = 0.0
+    with Progress("Release") as bar:
+        while True:
+            results.update(
+                zip(orders, move(machine, Move(orders=tuple(orders.values()))).results, strict=True)
+            )
+            orders = {k: it for k, it in orders.items() if results[k].outcome in ("ready", "wait")}
+            if not orders or waited >= PATIENCE_SECONDS:
+                return results
+            first = min((results[it] for it in orders), key=lambda it: it.retry_seconds)
+            bar.tell(1 - len(orders) / len(results), first.reason)
+            seconds = max(first.retry_seconds, 1)
+            time.sleep(seconds)
+            waited += seconds
+
+
+def _checked(
+    machine: Machine, items: Sequence[PlannedMove], results: dict[str, Result]
+) -> list[PlannedMove]:
+    """Return the items with their results, and with what the host's files say now."""
+    entries = {it.entry.id: it.entry for it in find_entries(machine)[0]}
+    checked = []
+    for item in items:
+        result, entry = results[item.job or ""], entries.get(item.id)
+        if result.outcome != "done":
+            checked.append(replace(item, result="refused", reason=result.reason))
+        elif entry and entry.marker == item.job:
+            checked.append(replace(item, result="refused", reason=_STILL_MARKED))
+        else:
+            warnings = [it for it in item.warnings if it == _DUPLICATE]
+            if entry and not entry.is_active and not entry.marker:
+                warnings.append(f"nothing runs the restored entry: {entry.obstacle}")
+            checked.append(replace(item, result="started", warnings=warnings))
+    return checked
+
+
+def _print_outcome(items: Sequence[PlannedMove]) -> None:
+    print_remarks(
+        [
+            *((it.id, f"warning: {text}") for it in items for text in it.warnings),
+            *((it.id, f"not released: {it.reason}") for it in items if it.reason),
+        ]
+    )
+    echo(f"Released {count_entries(sum(it.result != 'refused' for it in items))}.")

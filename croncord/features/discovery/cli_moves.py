@@ -1,0 +1,199 @@
+"""`croncord discover adopt` and `release`: the preview, the confirmation and the progress."""
+
+import argparse
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.cli import format as fmt
+from croncord.cli.output import echo, note, print_json
+from croncord.cli.progress import Progress
+from croncord.client.http import Transport
+from croncord.client.waiting import OUTAGE_SECONDS
+from croncord.errors import Conflict, CronCordError, NotFound, OutcomeUnknown
+from croncord.features.discovery import operations as ops
+from croncord.features.discovery.cli_list import warn_of_gaps
+from croncord.features.discovery.cli_output import (
+    PATIENCE_SECONDS,
+    count_entries,
+    is_confirmed,
+    print_preview,
+    print_remarks,
+)
+
+_POLL_SECONDS: Final = 0.5
+_CONTINUES: Final = "continues in the cluster. To check on it: croncord discover list"
+_MOVES: Final = {"adopt": "adoption", "release": "release"}
+_MOVING: Final = ("adopting", "releasing")
+
+Start = Callable[[Sequence[ops.PlannedMove]], Awaitable[ops.PlannedMoves]]
+"""Starts moving exactly these entries of the preview."""
+
+
+async def adopt(client: Transport, args: argparse.Namespace) -> int:
+    async def call(body: ops.AdoptionRequest) -> ops.PlannedMoves:
+        body = replace(body, tags=tuple(args.tag))
+        given = ops.EntryAdoption(body=body)
+        return (await client.call(ops.ADOPT_ENTRIES, given, is_idempotent=body.dry_run)).value
+
+    async def start(ready: Sequence[ops.PlannedMove]) -> ops.PlannedMoves:
+        versions = {it.id: it.version for it in ready}
+        return await call(ops.AdoptionRequest(ids=tuple(versions), versions=versions))
+
+    ids = await _entry_ids(client, args.trailing)
+    preview = await call(ops.AdoptionRequest(ids=ids, node=args.node or "", dry_run=True))
+    return await _move(client, args, preview, start)
+
+
+async def release(client: Transport, args: argparse.Namespace) -> int:
+    async def call(body: ops.ReleaseRequest) -> ops.PlannedMoves:
+        given = ops.EntryRelease(body=body)
+        return (await client.call(ops.RELEASE_ENTRIES, given, is_idempotent=body.dry_run)).value
+
+    async def start(ready: Sequence[ops.PlannedMove]) -> ops.PlannedMoves:
+        return await call(ops.ReleaseRequest(ids=tuple(it.id for it in ready)))
+
+    ids = await _entry_ids(client, args.trailing)
+    body = ops.ReleaseRequest(ids=ids, job=args.job or "", node=args.node or "", dry_run=True)
+    return await _move(client, args, await call(body), start)
+
+
+async def _entry_ids(client: Transport, given: Sequence[str]) -> tuple[str, ...]:
+    """Replace the ID of each group with the IDs of its entries."""
+    if all(":" in it for it in given):
+        return tuple(given)
+    query = ops.DiscoveryQuery(system=True, refresh=True)
+    found = (await client.call(ops.LIST_DISCOVERED, query)).value
+    warn_of_gaps(found.nodes)
+    ids = []
+    for word in given:
+        members = [word] if ":" in word else [it.id for it in found.items if it.group == word]
+        if not members:
+            raise NotFound(
+                f"no entry or group has the ID {word!r}",
+                hint="Copy the whole ID from `croncord discover list`.",
+            )
+        ids += members
+    return tuple(ids)
+
+
+async def _move(
+    client: Transport, args: argparse.Namespace, preview: ops.PlannedMoves, start: Start
+) -> int:
+    print_preview(args, preview.items, f"No entries to {args.verb} were found.")
+    if args.node:
+        query = ops.DiscoveryQuery(node=args.node, refresh=True)
+        warn_of_gaps((await client.call(ops.LIST_DISCOVERED, query)).value.nodes)
+    ready = [it for it in preview.items if it.result == "ready"]
+    if args.dry_run or not ready:
+        note("Nothing was changed.")
+        return _finish(args, preview, None)
+    if not is_confirmed(args, len(ready)):
+        return 1
+    try:
+        started = await start(ready)
+    except asyncio.CancelledError:
+        note(f"If the {_MOVES[args.verb]} has started, it {_CONTINUES}")
+        raise
+    if not args.json:
+        print_remarks((it.id, f"{it.result}: {it.reason}") for it in started.items if it.reason)
+    results = {it.id: it for it in (*preview.items, *started.items)}
+    moves = replace(started, items=list(results.values()))
+    progress = None
+    if started.request and not args.no_wait:
+        try:
+            progress = await _follow(client, started.request, _MOVES[args.verb])
+        except (asyncio.CancelledError, CronCordError):
+            note(f"The {_MOVES[args.verb]} {_CONTINUES}")
+            raise
+    if not args.json:
+        _print_outcome(args, moves, progress)
+    return _finish(args, moves, progress)
+
+
+async def _follow(client: Transport, request: str, move: str) -> ops.MoveProgress:
+    """Return the progress once it is finished, or once no entry has finished for a long time."""
+    note(f"Waiting for the {move}, which usually takes less than a minute.")
+    left, changed_at = 0, time.monotonic()
+    with Progress(move.capitalize()) as bar:
+        while True:
+            progress = await _progress(client, request)
+            waiting = [it for it in progress.items if it.status in _MOVING]
+            if len(waiting) != left:
+                left, changed_at = len(waiting), time.monotonic()
+            if not waiting or time.monotonic() - changed_at >= PATIENCE_SECONDS:
+                return progress
+            first = waiting[0]
+            bar.tell(
+                1 - left / len(progress.items), f"{first.node}: {first.reason or first.status}"
+            )
+            await asyncio.sleep(_POLL_SECONDS)
+
+
+async def _progress(client: Transport, request: str) -> ops.MoveProgress:
+    client.avoid_stale_node()
+    try:
+        reply = await client.call(
+            ops.GET_MOVE_PROGRESS,
+            ops.MoveRef(request=request),
+            retry_unreachable_seconds=OUTAGE_SECONDS,
+        )
+    except NotFound:  # later requests have moved all of its entries again
+        return ops.MoveProgress(is_finished=True, items=[])
+    return reply.value
+
+
+def _superseded(moves: ops.PlannedMoves, progress: ops.MoveProgress) -> list[str]:
+    followed = {it.id for it in progress.items}
+    return [it.id for it in moves.items if it.result == "started" and it.id not in followed]
+
+
+def _print_outcome(
+    args: argparse.Namespace, moves: ops.PlannedMoves, progress: ops.MoveProgress | None
+) -> None:
+    refused = sum(it.result == "refused" for it in moves.items)
+    rest = (
+        f" {count_entries(refused)} {'was' if refused == 1 else 'were'} refused." if refused else ""
+    )
+    if progress is None:
+        started = sum(it.result == "started" for it in moves.items)
+        echo(f"Started the {_MOVES[args.verb]} of {count_entries(started)}.{rest}")
+        return
+    waiting = [it for it in progress.items if it.status in _MOVING]
+    print_remarks(
+        [
+            *((it.id, f"failed: {it.reason}") for it in progress.items if it.status == "failed"),
+            *(
+                (it.id, f"not finished: {it.reason or 'the node has not replied'}")
+                for it in waiting
+            ),
+            *((it, "a later request has moved the entry") for it in _superseded(moves, progress)),
+        ]
+    )
+    done = [it for it in progress.items if it.status in ("adopted", "released")]
+    past = "Adopted" if args.verb == "adopt" else "Released"
+    echo(f"{past} {count_entries(len(done))}.{rest}")
+    sys.stdout.flush()
+    if waiting:
+        note(f"The {_MOVES[args.verb]} of {count_entries(len(waiting))} {_CONTINUES}")
+    elif done and args.verb == "adopt":
+        ids = fmt.printable(done[0].id) if len(done) == 1 else "ID..."
+        note(f"To undo this: croncord discover release {ids}")
+
+
+def _finish(
+    args: argparse.Namespace, moves: ops.PlannedMoves, progress: ops.MoveProgress | None
+) -> int:
+    """Print the result for `--json`, and return the exit status."""
+    if args.json:
+        print_json({"request": moves.request, "items": moves.items, "progress": progress})
+    if progress is not None:
+        if _superseded(moves, progress) or any(it.status == "failed" for it in progress.items):
+            return 1
+        if not progress.is_finished:
+            return OutcomeUnknown.exit_code
+    return Conflict.exit_code if any(it.result == "refused" for it in moves.items) else 0
