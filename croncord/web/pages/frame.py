@@ -34,6 +34,7 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.service import ClusterService, Peer
 from croncord.text.manual import reason_link
+from croncord.text.printable import printable
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
 from croncord.web.manual.library import Manual
@@ -120,6 +121,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "look": look,
         "reason": format.reason_words,
         "quoted": quoted,
+        "printable": printable,
         "sentence": sentence,
         "local_times": local_times,
         "notice_kind": format.notice_kind,

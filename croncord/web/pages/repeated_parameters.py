@@ -8,7 +8,15 @@ from aiohttp.typedefs import Handler
 from croncord.web.app_keys import is_api
 from croncord.web.query import JOB_FILTERS, NODE_FILTERS, RUN_FILTERS, single_valued
 
-_REPEATABLE = MappingProxyType({"/jobs": JOB_FILTERS, "/runs": RUN_FILTERS, "/nodes": NODE_FILTERS})
+_REPEATABLE = MappingProxyType(
+    {
+        "/jobs": JOB_FILTERS,
+        "/runs": RUN_FILTERS,
+        "/nodes": NODE_FILTERS,
+        "/discover/adopt": ("id", "group"),
+        "/discover/release": ("id", "group"),
+    }
+)
 _FORMS_IN_QUERY = ("/jobs/new", "/jobs/preview")
 
 
