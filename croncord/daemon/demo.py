@@ -18,7 +18,7 @@ from yarl import URL
 from croncord.cli.parser import Nouns, at_least_one
 from croncord.client.connection import Connection
 from croncord.client.http import Transport
-from croncord.daemon import demo_data
+from croncord.daemon import demo_data, demo_hosts
 from croncord.daemon.bootstrap import admin_token
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
@@ -83,6 +83,9 @@ class _DemoCluster:
         http = [_port(HTTP_PORT + index) for index in range(count)]
         raft = [_port(0) for _ in range(count)]
         self._urls = [f"http://127.0.0.1:{port}" for port in http]
+        samples = [directory / f"n{index + 1}-host" for index in range(count)]
+        for index, root in enumerate(samples):
+            demo_hosts.write_samples(root, index, count)
         self._arguments = [
             [
                 "--name",
@@ -93,6 +96,8 @@ class _DemoCluster:
                 f"127.0.0.1:{http[index]}",
                 "--raft",
                 f"127.0.0.1:{raft[index]}",
+                "--discovery-samples",
+                str(samples[index]),
             ]
             for index in range(count)
         ]
@@ -184,6 +189,7 @@ class _DemoCluster:
         _say("  - Find out why the workflow daily-sales failed, fix it and retry the step.")
         _say("  - Rerun the three crm jobs, which failed with the same error.")
         _say("  - Approve the waiting run of refund-order and download its artifact.")
+        _say("  - Adopt a sample cron job under Jobs > Discover, or with `croncord discover`.")
         _say("")
         _say("Press Ctrl-C to stop the demo and delete its data.")
 
