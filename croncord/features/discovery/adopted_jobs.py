@@ -76,7 +76,7 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec) -> ExistingJob:
     if spec.script == listed.script:
         spec = replace(spec, script=job.spec.script)
     changed = [name for name in fields if getattr(spec, name) != getattr(job.spec, name)]
-    if not changed:
+    if set(changed) <= {"description"}:  # it also names the options of the import
         return ExistingJob(job.spec, [], kept)
     if job.spec.secrets or job.spec.target.nodes != wanted.target.nodes:
         raise Conflict(
