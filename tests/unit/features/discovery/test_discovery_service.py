@@ -193,7 +193,7 @@ async def test_a_host_cannot_reach_secrets_other_nodes_or_other_jobs(host):
 
     spec = host.backend.state.job_named(item.job).spec
     assert (spec.name, spec.target) == ("build-n1", Target(nodes=("n1",)))
-    assert not (spec.secrets or spec.tags or spec.locks or spec.after)
+    assert (spec.secrets, spec.tags, spec.locks, spec.after) == ((), (), (), ())
 
 
 async def test_a_host_cannot_change_a_job_that_runs_elsewhere(host):
