@@ -268,6 +268,8 @@ class Notice(_Value, frozen=True, kw_only=True):
     """For `calendar`: the calendar's name."""
     git_source: Annotated[str, feature_level.since(4)] = ""
     """For `source_failure`, `source_recovery` and `source_warning`: the source's name."""
+    adoption: Annotated[str, feature_level.since(5)] = ""
+    """For `adoption_problem` and `adoption_recovery`: the key of the adoption."""
     run_id: str = ""
     state: str = ""
     reason: str = ""

@@ -53,6 +53,8 @@ def headline(notice: Notice) -> str:
     """Return one sentence without a final period, suitable as an email subject."""
     if notice.outage is not None:
         return outage_headline(notice, notice.outage)
+    if notice.adoption:
+        return _adoption_headline(notice)
     job = notice.job or "a job"
     sentences = {
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_streak(notice)}",
@@ -104,6 +106,8 @@ def circumstances(notice: Notice) -> list[str]:
         return readable(notice.detail).split("\n")[1:]
     if notice.outage is not None:
         return [readable(line) for line in outage_lines(notice, notice.outage)]
+    if notice.adoption:
+        return [readable(f"{notice.detail[:1].upper()}{notice.detail[1:]}.")]
     lines = []
     if (error := error_of(notice)) and error not in notice.detail:
         lines.append(f"Cause: {error}")
@@ -137,6 +141,8 @@ def link_to(url: str, notice: Notice) -> str:
         return f"{url.rstrip('/')}/nodes"
     if notice.git_source and notice.reason != "deleted":
         return f"{url.rstrip('/')}/sources/{notice.git_source}"
+    if notice.adoption and not notice.job_id:
+        return f"{url.rstrip('/')}/discover?node={notice.node}"
     has_no_record_yet = notice.state == "running" and not notice.node  # an external run
     if notice.run_id and not has_no_record_yet:
         return f"{url.rstrip('/')}/runs/{notice.run_id}"
@@ -203,6 +209,15 @@ def _iso(instant: datetime | None) -> str | None:
 
 def _clock(instant: datetime) -> str:
     return f"{instant:%Y-%m-%d %H:%M:%S} UTC"
+
+
+def _adoption_headline(notice: Notice) -> str:
+    subject, is_open = notice.job or "an entry", notice.kind == "adoption_problem"
+    if notice.reason == "conflict":
+        how = "is in conflict" if is_open else "is no longer in conflict"
+        return f"{subject} {how} with cron or systemd on {notice.node}"
+    how = "has not finished" if is_open else "has ended"
+    return f"the handover of {subject} on {notice.node} {how}"
 
 
 def _ending(notice: Notice) -> str:

@@ -7,15 +7,14 @@ from typing import Never
 from msgspec.structs import replace
 
 from croncord.domain.model import Instant
-from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.record import Run
+from croncord.state.adoptions.alerts import notify_adoption
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.audit import job_audit
 from croncord.state.business_days import calendar_revision
 from croncord.state.command import AuditText, Command, Part
 from croncord.state.deleted_jobs import job_event
 from croncord.state.jobs import PauseJob
-from croncord.state.notifications.alerts import notify_cluster, notify_job
 from croncord.state.plans.batch import JobBatch, apply_batch
 from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
 from croncord.state.state import ClusterState, Outcome, StepReport, refuse
@@ -111,8 +110,7 @@ def _apply_changes(
             new = replace(new, alert="")
         else:
             table[new.key] = new
-        if bool(new.alert) != bool(old and old.alert):
-            _notify(state, command, new)
+        notify_adoption(state, old, new, command.at)
         if old is None or (old.phase, old.has_conflict) != (new.phase, new.has_conflict):
             reports.append(_report(state, new))
     return Outcome(rows=tuple(rows), steps=tuple(reports))
@@ -145,22 +143,6 @@ def _continue_job(
     next_due = None if change.adoption.is_stopped else change.next_due
     state.put_job(replace(job, next_due=next_due, anchor=change.anchor or job.anchor))
     return rows
-
-
-def _notify(state: ClusterState, command: Command, adoption: Adoption) -> None:
-    job = state.jobs.get(adoption.key)
-    notice = Notice(
-        kind="adoption_problem" if adoption.alert else "adoption_recovery",
-        at=command.at,
-        job_id=job.id if job else "",
-        job=job.name if job else "",
-        node=adoption.node,
-        detail=adoption.alert,
-    )
-    if job is None:
-        notify_cluster(state, notice, f"{notice.kind}:{adoption.key}", command.at)
-    elif not job.spec.notify.muted:
-        notify_job(state, job, notice, command.at)
 
 
 def _report(state: ClusterState, adoption: Adoption) -> StepReport:

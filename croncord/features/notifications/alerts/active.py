@@ -10,6 +10,8 @@ from typing import Final
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import Kind, Notice, Watch
 from croncord.domain.notifications.routing import kinds_of
+from croncord.state.adoptions.alerts import alert_notice, notified_job
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
 from croncord.state.notifications.node_alerts import NODE_ALERTS
 from croncord.state.sources.table import SOURCES
@@ -26,6 +28,7 @@ _NAME_AND_SEVERITY: Final[dict[Kind, tuple[str, str]]] = {
     "approval": ("CronCordApprovalPending", "info"),
     "no_quorum": ("CronCordNoQuorum", "critical"),
     "node_down": ("CronCordNodeDown", "critical"),
+    "adoption_problem": ("CronCordAdoptionProblem", "critical"),
     "delayed": ("CronCordRunsDelayed", "warning"),
     "calendar": ("CronCordCalendarUnavailable", "warning"),
     "source_failure": ("CronCordSourceFailed", "warning"),
@@ -47,7 +50,7 @@ def labels_of(state: ClusterState, notice: Notice) -> Labels:
     named = _RATE_LIMITED if notice.reason == "rate_limit" else _NAME_AND_SEVERITY.get(notice.kind)
     if named is None or (notice.kind == "calendar" and not notice.detail):
         return frozenset()
-    job = state.jobs.get(notice.job_id)
+    job = notified_job(state, notice.job_id)
     tags = sorted(job.spec.tags) if job else []
     labels = {
         "alertname": named[0],
@@ -57,7 +60,8 @@ def labels_of(state: ClusterState, notice: Notice) -> Labels:
         "job_name": job.name if job else notice.job,
         "tags": f",{','.join(tags)}," if tags else "",
         "run": notice.run_id if notice.kind == "approval" else "",
-        "node": "" if notice.job_id else notice.node,
+        "node": notice.node if notice.adoption or not notice.job_id else "",
+        "adoption": notice.adoption,
         "outage": notice.outage.id if notice.outage else "",
         "calendar": notice.calendar,
         "source": notice.git_source,
@@ -68,15 +72,25 @@ def labels_of(state: ClusterState, notice: Notice) -> Labels:
 def jobs_with_alerts(state: ClusterState) -> set[str]:
     """Return the IDs of the jobs for which `job_alerts` may return an alert."""
     waiting = {run.job_id for run in state.open_runs.values() if run.awaits_approval}
-    return waiting | {
+    adopting = {key for key, it in ADOPTIONS.of(state).items() if it.alert}
+    watched = {
         job_id
         for job_id, watch in state.watches.items()
         if watch.trouble or watch.is_late or watch.long_runs or watch.deadlines
     }
+    return waiting | adopting | watched
 
 
 def job_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]:
-    """Yield the job's active alerts for the events that it has turned on."""
+    """Yield the active alerts that the job has turned on. A deleted job has only its adoption's."""
+    adoption = ADOPTIONS.of(state).get(job.id)
+    if adoption is not None and adoption.alert and not job.spec.notify.muted:
+        yield alert_notice(state, adoption, now)
+    if job.id in state.jobs:
+        yield from _run_alerts(state, job, now)
+
+
+def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]:
     watch = state.watches.get(job.id, Watch())
     kinds = set(watch.trouble.values())
     if "missed" in kinds and job.failures:  # a missed run replaces the entry of an earlier failure
@@ -111,3 +125,6 @@ def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
     for name, source in SOURCES.of(state).items():
         if source.alert:
             yield Notice(kind="source_failure", at=now, git_source=name, detail=source.alert)
+    for key, adoption in ADOPTIONS.of(state).items():
+        if adoption.alert and notified_job(state, key) is None:
+            yield alert_notice(state, adoption, now)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
-from croncord.domain.notifications.model import Channel, Delivery, Notice
+from croncord.domain.notifications.model import Channel, Delivery, Kind, Notice
 from croncord.domain.notifications.routing import channels_of
 from croncord.domain.notifications.text import circumstances, headline, link_to, output
 from croncord.errors import CronCordError
@@ -27,6 +27,7 @@ from croncord.features.notifications.alerts.active import (
 )
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt, post_json
+from croncord.state.adoptions.alerts import notified_job
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 
@@ -43,6 +44,10 @@ _SUBJECTS_PER_REQUEST: Final = 100
 _CLUSTER: Final = ":cluster"
 _QUORUM: Final = ":quorum"
 """Alerts are grouped by subject, which is one of these two or a job ID."""
+_RESOLVES: Final[Mapping[Kind, Kind]] = {
+    "node_up": "node_down",
+    "adoption_recovery": "adoption_problem",
+}
 
 _Json = dict[str, Any]
 
@@ -123,9 +128,9 @@ class Alertmanagers:
             destination.alerts[subject] = {
                 labels_of(state, it): _Alert(notice, starts_at=notice.at) for it in possible
             }
-        if notice.kind == "node_up":  # as above
+        if notice.kind in _RESOLVES:  # as above
             alerts = destination.alerts.setdefault(subject, {})
-            alert_labels = labels_of(state, replace(notice, kind="node_down"))
+            alert_labels = labels_of(state, replace(notice, kind=_RESOLVES[notice.kind]))
             alerts.setdefault(alert_labels, _Alert(notice, starts_at=notice.at))
         self._update(subject, {labels: notice})
         return await self._send_subjects(destination, [subject])
@@ -188,7 +193,7 @@ class Alertmanagers:
             return state.notify_rule.channels, [self._no_quorum] if self._no_quorum else []
         if subject == _CLUSTER:
             return state.notify_rule.channels, cluster_alerts(state, now)
-        if (job := state.jobs.get(subject)) is None:
+        if (job := notified_job(state, subject)) is None:
             return (), ()
         return channels_of(job, state.notify_rule), job_alerts(state, job, now)
 

@@ -1,6 +1,6 @@
 """Senders for PagerDuty and Opsgenie.
 
-An alert opens an incident and its recovery closes it. Each job has at most one open incident.
+An alert opens an incident and its recovery closes it. A job's runs share one incident.
 """
 
 from typing import Any, Final
@@ -16,7 +16,7 @@ from croncord.features.notifications.channels.chats import (
 )
 from croncord.features.notifications.channels.webhook import Answer, Receipt, post_json
 
-_URGENT: Final = frozenset({"failure", "lost", "no_quorum", "node_down"})
+_URGENT: Final = frozenset({"failure", "lost", "no_quorum", "node_down", "adoption_problem"})
 _NOT_SENT: Final = "not sent: this notification neither opens nor closes an incident"
 
 
@@ -84,6 +84,8 @@ def incident(outbound: OutboundNotification) -> str:
     notice = outbound.notice
     if notice.outage is not None:
         return f"croncord/{outbound.cluster_id}/nodes/{notice.outage.id}"
+    if notice.adoption:
+        return f"croncord/{outbound.cluster_id}/adoption/{notice.adoption}"
     about = {
         "no_quorum": f"quorum/{notice.node}",
         "quorum": f"quorum/{notice.node}",

@@ -26,6 +26,7 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.tables.notify_tables import NOTIFY_KEY
 from tests.support.builders import NOON, node
 from tests.support.servers.notification_sinks import http_sink
+from tests.support.state.adoption_records import set_adoption
 from tests.support.state.notifier_cluster import Seat
 
 FAILED, LATE = "CronCordJobFailed", "CronCordJobLate"
@@ -125,6 +126,40 @@ async def test_a_recovery_resolves_the_alert_that_the_failures_fired(failing, ha
     assert len(failing.alerts) == 1
     await harness.fails()
     assert await failing.deliver() == [FAILED]
+
+
+ADOPTION = "CronCordAdoptionProblem"
+
+
+async def set_alert(harness, text, job_id="id-job"):
+    fields = {"has_conflict": bool(text), "alert": text}
+    await harness.do(set_adoption(harness.state, job_id, harness.clock.now(), **fields))
+
+
+async def test_an_adoption_alert_is_independent_of_the_failures_of_its_job(failing, harness):
+    await set_alert(harness, "cron runs the entry again")
+    assert await failing.deliver() == [ADOPTION, FAILED]
+    await failing.succeeds()
+    assert await failing.deliver() == [ADOPTION]
+    failing.fail_over()
+    assert await failing.resend(LIFETIME.total_seconds()) == [ADOPTION]
+    (alert,) = failing.firing()
+    assert (alert["labels"]["node"], alert["labels"]["job_name"]) == ("n1", "job")
+    assert alert["annotations"]["description"] == "Cron runs the entry again."
+    await harness.fails()
+    await set_alert(harness, "")
+    assert await failing.deliver() == [FAILED]
+
+
+@pytest.mark.parametrize("job_id", ["id-job", "purged"])
+async def test_an_adoption_alert_without_a_job_lasts_until_its_recovery(failing, harness, job_id):
+    await set_alert(harness, "cron runs the entry again", job_id)
+    await failing.deliver()
+    await harness.do(DeleteJob(at=NOON, job_id="id-job"))
+    assert await failing.resend(LIFETIME.total_seconds()) == [ADOPTION]
+    failing.start("n1")
+    await set_alert(harness, "", job_id)
+    assert await failing.deliver() == []
 
 
 async def test_good_news_and_unusual_runs_send_nothing(cluster):

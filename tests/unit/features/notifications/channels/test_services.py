@@ -27,8 +27,8 @@ from tests.support.servers.service_mocks import CHAT, KEY, RULES, odd_output, se
 
 VAULT = SecretVault(CLUSTER_SECRET)
 TROUBLE = ("failure", "missed", "lost", "late", "too_long", "no_quorum", "clock", "delayed")
-TROUBLE += ("node_down",)
-GOOD = ("recovery", "quorum", "on_time", "node_up", "test")
+TROUBLE += ("node_down", "adoption_problem")
+GOOD = ("recovery", "quorum", "on_time", "node_up", "adoption_recovery", "test")
 
 
 @pytest.fixture
@@ -65,6 +65,9 @@ def delivery(kind="failure", **fields):
         about = {"node": "n1"}
     if kind in ("node_down", "node_up"):
         about = {"outage": Outage(id="o1", nodes=("n2",))}
+    if kind.startswith("adoption_"):
+        about = {"job_id": "j1", "job": "nightly_backup", "node": "n1", "adoption": "j1"}
+        about |= {"reason": "conflict", "detail": "cron runs the entry in /etc/cron.d/<b> again"}
     notice = Notice(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
     return Delivery(id=f"id-{kind}", channel="ops", notice=notice, created_at=NOON, next_at=NOON)
 
@@ -134,6 +137,25 @@ async def test_one_incident_of_a_job_is_opened_and_closed(senders, kind):
         assert await tell("test") == 1
         assert await tell("calendar", calendar="de", detail="404") == 2
         assert await tell("calendar", calendar="de") == 1
+
+
+@pytest.mark.parametrize("kind", ["pagerduty", "opsgenie"])
+async def test_each_adoption_has_its_own_incident(senders, kind):
+    with service(kind) as there:
+
+        async def tell(what, **fields):
+            await senders.send(state(), channel(kind, there.url), delivery(what, **fields))
+            return {it.removeprefix("croncord/c1/") for it in there.open}
+
+        await tell("failure")
+        assert await tell("adoption_problem") == {"job/j1", "adoption/j1"}
+        assert await tell("recovery") == {"adoption/j1"}
+        await tell("failure")
+        assert await tell("adoption_recovery") == {"job/j1"}
+        for key in ("n1:a", "n1:b"):
+            await tell("adoption_problem", job_id="", job="", adoption=key)
+        left = await tell("adoption_recovery", job_id="", job="", adoption="n1:a")
+        assert left == {"job/j1", "adoption/n1:b"}
 
 
 async def test_the_response_of_a_slack_workflow_confirms_the_delivery(senders):

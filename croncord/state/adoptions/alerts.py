@@ -1,0 +1,61 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Notifications about conflicts and unfinished handovers."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Job
+from croncord.domain.notifications.model import Notice
+from croncord.state.adoptions.table import Adoption
+from croncord.state.notifications.alerts import notify_cluster, notify_job
+from croncord.state.state import ClusterState
+
+
+def notified_job(state: ClusterState, key: str) -> Job | None:
+    """Return the job whose channels get the alerts, even if it was deleted since the alert."""
+    deleted = state.deleted_jobs.get(key)
+    return deleted.job if deleted else state.jobs.get(key)
+
+
+def alert_notice(state: ClusterState, adoption: Adoption, at: datetime) -> Notice:
+    """Describe an adoption's open alert."""
+    job = notified_job(state, adoption.key)
+    return Notice(
+        kind="adoption_problem",
+        at=at,
+        adoption=adoption.key,
+        job_id=job.id if job else "",
+        job=job.name if job else "",
+        node=adoption.node,
+        reason="conflict" if adoption.has_conflict else "unfinished",
+        detail=adoption.alert,
+    )
+
+
+def notify_adoption(state: ClusterState, old: Adoption | None, new: Adoption, at: datetime) -> None:
+    """Queue a notification if the change opens or ends the adoption's alert."""
+    if new.alert and not (old and old.alert):
+        notice = alert_notice(state, new, at)
+    elif old and old.alert and not new.alert:
+        ended = alert_notice(state, old, at)
+        notice = replace(ended, kind="adoption_recovery", detail=_outcome(state, new))
+    else:
+        return
+    job = notified_job(state, new.key)
+    if job is None:
+        notify_cluster(state, notice, f"{notice.kind}:{new.key}", at)
+    elif not job.spec.notify.muted:
+        notify_job(state, job, notice, at)
+
+
+def _outcome(state: ClusterState, adoption: Adoption) -> str:
+    """Explain the end of an alert, which does not mean that the request has succeeded."""
+    if adoption.node not in state.nodes:
+        return "the node was removed from the cluster, so its entry can no longer be checked"
+    if adoption.problem:
+        action = "release" if adoption.is_owned else "adoption"
+        return f"the {action} has not succeeded: {adoption.problem}"
+    if adoption.is_owned and adoption.key not in state.jobs:
+        return "the job was deleted"
+    return "the job owns the entry" if adoption.is_owned else "the entry is not adopted"
