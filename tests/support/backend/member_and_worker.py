@@ -71,6 +71,7 @@ class Site:
         self.machine = ScriptedMachine(self.clock, lambda r: self.plays.get(r.key.run_id, Play()))
         self.plays = {}
         self.stores = None
+        self.ask_host = None
         self.journal = VolatileJournal()
         self.tasks = []
         self.links = []
@@ -169,6 +170,7 @@ class Site:
             on_members=lambda _: None,
             on_dismissed=lambda _: self.dismissed.set(),
             stores=self.stores,
+            ask_host=self.ask_host,
         )
         outputs = RemoteLogs(self.attachment)
         agent = Agent(
