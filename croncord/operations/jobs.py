@@ -376,6 +376,8 @@ class JobWarningList(View, frozen=True, kw_only=True):
     """The warnings that currently apply to a saved job."""
 
     warnings: list[str]
+    adopted_from: str
+    """The file and the node of the cron job or timer that it runs instead; empty for none."""
 
 
 class Sentence(View, frozen=True, kw_only=True):

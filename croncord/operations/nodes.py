@@ -145,6 +145,8 @@ class NodeView(View, frozen=True, kw_only=True):
     runs_jobs: Annotated[bool, msgspec.Meta(extra={"if_missing": True})]
     capabilities: tuple[str, ...]
     """What its settings enable: `containers`, `vault` and `secret-command:NAME`."""
+    adopted_entries: int
+    """The number of its cron jobs and timers that are disabled there, because jobs run them."""
 
 
 class NodeList(View, frozen=True, kw_only=True):

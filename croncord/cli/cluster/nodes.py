@@ -10,7 +10,15 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.cluster.node_drain import add_drain, add_label_option, label_selector
 from croncord.cli.cluster.node_trust import add_node_trust, print_secrets
-from croncord.cli.output import Column, echo, print_fields, print_json, print_table, state_colour
+from croncord.cli.output import (
+    Column,
+    echo,
+    note,
+    print_fields,
+    print_json,
+    print_table,
+    state_colour,
+)
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.client.http import Transport
 from croncord.errors import CronCordError, NotFound
@@ -32,6 +40,7 @@ from croncord.operations.nodes import (
     Space,
     WantedLogLevel,
 )
+from croncord.text.format import count
 
 _LEVELS = ("debug", "info", "warning", "error", "default")
 _FORCE = (
@@ -202,6 +211,7 @@ def _print_node(node: NodeView) -> None:
             ("ephemeral", _ephemeral(node.ephemeral_seconds)),
             ("credential", _credential(node, now)),
             ("version", fmt.cell(node.version)),
+            ("adopted entries", fmt.cell(node.adopted_entries or None)),
             ("running runs", _number(node.running_runs)),
             ("CPU", _number(node.cpu_percent, " %")),
             ("memory", _used(node.memory)),
@@ -241,7 +251,7 @@ async def _connected_node(client: Transport) -> str:
 async def leave_cluster(client: Transport, args: argparse.Namespace) -> None:
     """Remove the connected node from the cluster. Its process then exits."""
     name = await _connected_node(client)
-    await client.call(REMOVE_NODE, NodeRemoval(name=name, force=args.force))
+    await _remove(client, NodeRemoval(name=name, force=args.force))
     if args.json:
         print_json({"name": name, "state": "left"})
     else:
@@ -258,8 +268,8 @@ async def remove_node(client: Transport, args: argparse.Namespace) -> None:
     token = report.value.join_token if report and args.revoke_token else None
     # Do not re-read a member's list: it is complete, and the member may be the connected node.
     may_grow = report is not None and report.value.cluster_secret != "current"  # noqa: S105
-    await client.call(
-        REMOVE_NODE, NodeRemoval(name=args.node, force=args.force, revoke_token=args.revoke_token)
+    await _remove(
+        client, NodeRemoval(name=args.node, force=args.force, revoke_token=args.revoke_token)
     )
     if may_grow or token:
         with contextlib.suppress(CronCordError):  # the removal has succeeded
@@ -284,6 +294,18 @@ async def remove_node(client: Transport, args: argparse.Namespace) -> None:
         echo("It has no valid join token to revoke.")
     if report:
         print_secrets(report.value)
+
+
+async def _remove(client: Transport, removal: NodeRemoval) -> None:
+    """Remove a node, and warn if that leaves cron jobs or timers without a scheduler."""
+    nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
+    await client.call(REMOVE_NODE, removal)
+    if adopted := sum(it.adopted_entries for it in nodes if it.name == removal.name):
+        note(
+            f"warning: nothing runs {count(adopted, 'adopted entry', 'adopted entries')} of "
+            f"{fmt.cell(removal.name)} now. For cron or systemd to take over again, run "
+            "`croncord discover release --local` as root on that host."
+        )
 
 
 def _requested_labels(node: NodeView) -> str:

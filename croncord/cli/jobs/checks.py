@@ -78,11 +78,15 @@ def _with_fitting_scripts(specs: Iterable[JobSpec]) -> list[Json]:
 
 
 async def warnings_of(client: Transport, job_id: str) -> list[str]:
+    return (await remarks_of(client, job_id)).warnings
+
+
+async def remarks_of(client: Transport, job_id: str) -> ops.JobWarningList:
     """Ignore errors: older nodes have no warnings, and a saved change must not look failed."""
     try:
-        return (await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))).value.warnings
+        return (await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))).value
     except CronCordError:
-        return []
+        return ops.JobWarningList(warnings=[], adopted_from="")
 
 
 def print_with_warnings(reply: Reply[object], warnings: list[str]) -> None:

@@ -11,7 +11,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs import apply, edit, lifecycle, tags, versions
 from croncord.cli.jobs import run as job_run
-from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
+from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, remarks_of
 from croncord.cli.jobs.managed import source_cell, source_facts
 from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.output import (
@@ -206,19 +206,26 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
             note(f"{fmt.cell(job.name)} has no script: it runs a command in a container.")
         print_bytes(job.script.encode())
         return
-    warnings = await warnings_of(client, job.id)
+    remarks = await remarks_of(client, job.id)
     if args.json:
-        print_with_warnings(reply, warnings)
+        print_with_warnings(reply, remarks.warnings)
     else:
         echo(_summary(job, datetime.now(UTC)))
         if job.open_failures:
             command = f"croncord failure show --job {shlex.quote(job.name)}"
             echo(f"It has {fmt.plural(job.open_failures, 'open failure')}: {fmt.cell(command)}")
+        if remarks.adopted_from:
+            command = f"croncord discover release --job {shlex.quote(job.name)}"
+            echo(
+                fmt.printable(
+                    f"It has adopted an entry in {remarks.adopted_from}. To undo that: {command}"
+                )
+            )
         print_fields(_facts(job, datetime.now(UTC)))
         if job.managed_by and job.managed_by.diff:
             echo("\nDifferences between the repository (-) and the cluster (+):")
             versions.print_diff(job.managed_by.diff)
-        note_warnings(warnings)
+        note_warnings(remarks.warnings)
 
 
 def _summary(job: ops.JobAnswer, now: datetime) -> str:

@@ -232,6 +232,7 @@ def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up
         lines.append(f"Create the first admin within 15 minutes: {link}")
     options = "" if settings.tls_auto else " --format join"
     lines.append(f"To add a host: croncord cluster join-token{options} [--role worker]")
+    lines.append("To see the cron jobs and timers of all nodes: croncord discover list")
     result = {
         "name": settings.name,
         "url": settings.http_url,

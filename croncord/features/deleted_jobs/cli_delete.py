@@ -73,7 +73,8 @@ async def _delete_one(client: Transport, args: argparse.Namespace) -> int:
     print_done(args, f"Deleted {fmt.cell(name)}.", job=name, state="deleted")
     quoted = fmt.printable(shlex.quote(name))
     for job in result.items if result else ():
-        note_warnings(f"{it} To kill: croncord run kill {quoted} --all" for it in job.warnings)
+        kill = f" To kill: croncord run kill {quoted} --all"
+        note_warnings(it + kill if it.endswith(ops.STILL_ACTIVE) else it for it in job.warnings)
     await _finish(client, args, result, quoted)
     return 0
 
@@ -83,7 +84,9 @@ async def _delete_many(client: Transport, args: argparse.Namespace) -> int:
     versions = {it.job["id"]: it.job["version"] for it in items}
     body = ops.DeletionBody(jobs=tuple(versions), versions=versions, kill=args.kill)
     if (args.dry_run or not args.yes) and not any(it.exit_code for it in items):
-        note(_undo_text(args, await _call(client, args, replace(body, dry_run=True))))
+        preview = await _call(client, args, replace(body, dry_run=True))
+        _note_other_warnings(preview)
+        note(_undo_text(args, preview))
     if (status := confirm_bulk(args, items, "always")) is not None:
         return status
     try:
@@ -97,8 +100,15 @@ async def _delete_many(client: Transport, args: argparse.Namespace) -> int:
     for item in items:
         item.result = "deleted"
     print_results(items, as_json=args.json)
+    _note_other_warnings(result)
     await _finish(client, args, result, f"--deletion {result.deletion}")
     return 0
+
+
+def _note_other_warnings(result: ops.DeletionResult | None) -> None:
+    """Print the warnings except those about active runs, which the list of jobs shows."""
+    for job in result.items if result else ():
+        note_warnings((it for it in job.warnings if not it.endswith(ops.STILL_ACTIVE)), job.name)
 
 
 async def _checked_items(client: Transport, args: argparse.Namespace) -> list[Item]:

@@ -11,6 +11,8 @@ from croncord.operations.job_plans import CHANGES_MAX
 from croncord.operations.jobs import OverrideReason
 
 JOBS_MAX: Final = 100_000
+STILL_ACTIVE: Final = "still active."
+"""The end of the warning about the runs of a deleted job."""
 _BODY_BYTES_MAX: Final = 8 * 2**20
 _WORK_SECONDS: Final = 300
 _ATOMIC: Final = (

@@ -4,6 +4,7 @@ The replicated status can be stale: without a leader, no node can be marked down
 counts as up if this node or the leader can reach it. Otherwise the view gives the cause.
 """
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 
@@ -16,6 +17,7 @@ from croncord.protocol.capability_faults import fault_checks
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import StateClient
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.cluster.workers import identity_of
 from croncord.state.port import ReplicaStatus
@@ -40,6 +42,8 @@ class NodeWatch:
         self._name = name
         self._node_reports = node_reports
         self._answers = answers
+        self._adopted: tuple[int | None, Counter[str]] = None, Counter()
+        """The digest of the adoptions, and their number by node."""
 
     def views(self) -> list[NodeView]:
         """Return all nodes, sorted by name."""
@@ -156,7 +160,14 @@ class NodeWatch:
             ephemeral_seconds=node.ephemeral_seconds,
             runs_jobs=node.runs_jobs,
             capabilities=node.capabilities,
+            adopted_entries=self._adopted_entries(node.name),
         )
+
+    def _adopted_entries(self, name: str) -> int:
+        table = ADOPTIONS.of(self._state_client.state)
+        if self._adopted[0] != table.digest:
+            self._adopted = table.digest, Counter(it.node for it in table.values() if it.is_owned)
+        return self._adopted[1][name]
 
     def _state(self, node: Node, problem: str | None, vitals: Vitals | None) -> str:
         answer = self._answers().get(node.name)

@@ -41,6 +41,7 @@ from croncord.service.lookup import find_job, new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.script_checker import Script, ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
@@ -70,7 +71,11 @@ class JobCheck:
         state = await self._state_client.read(stale=bool(query.stale))
         job = find_job(state, caller, query.job)
         [found] = await self.warnings_of(caller, [job])
-        return ops.JobWarningList(warnings=found)
+        adoption = ADOPTIONS.of(state).get(job.id)
+        origin = (
+            f"{adoption.entry.file} on {adoption.node}" if adoption and adoption.is_owned else ""
+        )
+        return ops.JobWarningList(warnings=found, adopted_from=origin)
 
     async def warnings_of(self, caller: Caller, jobs: Sequence[Job]) -> list[list[str]]:
         """Return the warnings of each saved job. The caller must be allowed to see the jobs."""

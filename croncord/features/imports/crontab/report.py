@@ -121,6 +121,8 @@ def print_next_steps(items: Sequence[ImportedLine]) -> None:
         echo("Cron still runs the same commands. Remove them from the crontabs, or disable cron")
         echo(f"(`{off}`).")
     echo("Disabling cron also stops every crontab that you have not imported.")
+    echo("If their host is a node, `croncord discover adopt` switches these jobs over instead,")
+    echo("without losing a run. Find their entries with `croncord discover list`.")
 
 
 def as_json(item: ImportedLine) -> dict[str, Any]:

@@ -165,3 +165,8 @@ def _print_next_steps(items: Sequence[ImportedJob]) -> None:
             echo(f"  {fmt.printable(command)}")
     if any(item.waits and not item.refusal for item in items):
         echo("The jobs are paused. Once the timers are stopped, import again without --paused.")
+    if commands:
+        echo(
+            "If their host is a node, `croncord discover adopt` can switch system timers over instead,"
+        )
+        echo("without losing a run. Find them with `croncord discover list`.")

@@ -81,3 +81,16 @@
       Files, which can include the cluster secret, remain in
       {{ croncord_data_left.old_data | default([croncord_data_dir]) | join(', ') }}.
   when: croncord_data_left.old_data | default(croncord_found.was) | length > 0
+
+- name: Find the cron jobs and timers that the node had adopted
+  ansible.builtin.script:
+    cmd: adopted-entries
+    executable: /bin/sh
+  register: croncord_adopted
+  check_mode: false
+  changed_when: false
+
+- name: Show how to restore the adopted cron jobs and timers
+  ansible.builtin.debug:
+    msg: "{{ croncord_adopted.stdout_lines }}"
+  when: croncord_adopted.stdout | trim | length > 0
