@@ -3,13 +3,10 @@
 import argparse
 import os
 import socket
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
-
-from msgspec.structs import replace
 
 from croncord.cli import format as fmt
 from croncord.cli.output import echo, note, print_json
@@ -25,9 +22,10 @@ from croncord.features.discovery.cli_output import (
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import find_entries, move
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
-from croncord.features.discovery.operations import PlannedMove
+from croncord.features.discovery.operations import MoveProgress, MoveStatus, PlannedMove
 from croncord.features.discovery.ownership import HostEntries
 from croncord.features.discovery.selection import adopted_entry
+from croncord.text.timestamps import iso_or_none
 
 _NODE_RUNS: Final = (
     "warning: a node runs on this host. The cluster notices this release within about a minute of "
@@ -39,7 +37,7 @@ _NODE_RETURNS: Final = (
     "minute, until the cluster has paused its job."
 )
 _DUPLICATE: Final = "the same entry is also enabled, so it will run twice; remove one afterward"
-_STILL_MARKED: Final = "the entry still has its marker; run this command again"
+_STILL_MARKED: Final = "another copy of the entry was restored; this one still has its marker"
 
 
 def this_machine() -> Machine:
@@ -62,18 +60,22 @@ def release_here(args: argparse.Namespace) -> int:
     print_preview(args, items, "No adopted entries were found on this host.")
     if items:
         note(_NODE_RUNS if _has_node(machine) else _NODE_RETURNS)
+    statuses = []
     if args.dry_run or not items:
         note("Nothing was changed.")
     elif not is_confirmed(args, len(items)):
         return 1
     else:
-        items = _checked(machine, items, _restore(machine, host, chosen))
-        if not args.json:
-            _print_outcome(items)
+        statuses = _statuses(machine, items, _restore(machine, host, chosen))
+    failed = [it for it in statuses if it.status == "failed"]
     if args.json:
-        print_json({"items": items, "problems": gaps})
-    may_have_missed = bool(gaps) and not args.trailing and args.job is None
-    return int(may_have_missed or any(it.result == "refused" for it in items))
+        progress = MoveProgress(is_finished=True, items=statuses) if statuses else None
+        print_json({"request": None, "items": items, "progress": progress})
+    elif statuses:
+        print_remarks((it.id, f"failed: {it.reason}") for it in failed)
+        echo(f"Released {count_entries(len(statuses) - len(failed))}.")
+    may_have_missed = gaps and not args.trailing and args.job is None
+    return 1 if failed or may_have_missed else 0
 
 
 def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
@@ -113,7 +115,7 @@ def _previewed(machine: Machine, host: HostEntries, entry: Entry) -> PlannedMove
 
 
 def _has_node(machine: Machine) -> bool:
-    programs = ("croncord", "python", "python3", Path(sys.executable).name)
+    programs = ("croncord", "python", "python3", *(f"python3.{it}" for it in range(11, 30)))
     return any(
         "serve" in it.arguments and "croncord" in (Path(word).name for word in it.arguments)
         for it in machine.processes(*programs)
@@ -144,31 +146,21 @@ def _restore(machine: Machine, host: HostEntries, entries: Sequence[Entry]) -> d
             waited += seconds
 
 
-def _checked(
+def _statuses(
     machine: Machine, items: Sequence[PlannedMove], results: dict[str, Result]
-) -> list[PlannedMove]:
-    """Return the items with their results, and with what the host's files say now."""
-    entries = {it.entry.id: it.entry for it in find_entries(machine)[0]}
-    checked = []
+) -> list[MoveStatus]:
+    """Return the results, checked against the files: a job can have markers in several."""
+    markers = {(it.entry.id, it.entry.marker) for it in find_entries(machine)[0]}
+    statuses = []
     for item in items:
-        result, entry = results[item.job or ""], entries.get(item.id)
-        if result.outcome != "done":
-            checked.append(replace(item, result="refused", reason=result.reason))
-        elif entry and entry.marker == item.job:
-            checked.append(replace(item, result="refused", reason=_STILL_MARKED))
-        else:
-            warnings = [it for it in item.warnings if it == _DUPLICATE]
-            if entry and not entry.is_active and not entry.marker:
-                warnings.append(f"nothing runs the restored entry: {entry.obstacle}")
-            checked.append(replace(item, result="started", warnings=warnings))
-    return checked
-
-
-def _print_outcome(items: Sequence[PlannedMove]) -> None:
-    print_remarks(
-        [
-            *((it.id, f"warning: {text}") for it in items for text in it.warnings),
-            *((it.id, f"not released: {it.reason}") for it in items if it.reason),
-        ]
-    )
-    echo(f"Released {count_entries(sum(it.result != 'refused' for it in items))}.")
+        result = results[item.job or ""]
+        is_done = result.outcome == "done" and (item.id, item.job) not in markers
+        statuses.append(
+            MoveStatus.of(
+                item,
+                status="released" if is_done else "failed",
+                reason="" if is_done else result.reason or _STILL_MARKED,
+                handed_over_at=iso_or_none(result.at) if is_done else None,
+            )
+        )
+    return statuses

@@ -1,0 +1,66 @@
+"""The notice about adopted entries that the packages and the Ansible role print on removal."""
+
+import subprocess
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.timers import marker_path
+from croncord.features.imports.crontab.host_files import SPOOLS
+from croncord.features.imports.crontab.marker import Marker, mark
+
+DEPLOY = Path(__file__).parents[2] / "deploy"
+MARKER = Marker("60e7e20d3aae0a37", datetime(2026, 3, 2, tzinfo=UTC))
+
+
+def notice(root):
+    script = DEPLOY / "ansible/roles/croncord/files/adopted-entries"
+    return subprocess.check_output(["/bin/sh", script, root], text=True, stderr=subprocess.STDOUT)
+
+
+def test_a_host_without_adopted_entries_gets_no_notice(tmp_path):
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/crontab").write_text("0 3 * * * root backup\n")
+    assert notice(tmp_path) == ""
+
+
+@pytest.mark.parametrize("name", ["/etc/crontab", "/etc/cron.d/a", *(f"{it}/ada" for it in SPOOLS)])
+def test_the_printed_command_restores_a_crontab_exactly(tmp_path, name):
+    line = " 0 3 * * * backup --password=hunter2 (job x): caf\xe9"
+    file = tmp_path / name[1:]
+    file.parent.mkdir(parents=True)
+    file.write_text(f"# \xff\n{mark(line, MARKER)}\n", "latin-1")
+    text = notice(tmp_path)
+    assert f"{file}, line 2" in text
+    assert "hunter2" not in text
+    command = next(it for it in text.splitlines() if "sed " in it).removeprefix("croncord:")
+    subprocess.run(["/bin/sh", "-c", command.replace("FILE", str(file))], check=True)
+    assert file.read_text("latin-1") == f"# \xff\n{line}\n"
+
+
+def test_an_adopted_timer_gets_its_commands(tmp_path):
+    file = marker_path(Machine("n1", root=tmp_path), "backup.timer")
+    file.parent.mkdir(parents=True)
+    file.write_text(mark("disabled", MARKER) + "\n")
+    commands = f"rm '{file}' && systemctl daemon-reload && systemctl enable --now 'backup.timer'"
+    assert commands in notice(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("package", "action", "expected"),
+    [("deb", "remove", True), ("deb", "upgrade", False), ("rpm", "0", True), ("rpm", "1", False)],
+)
+def test_only_a_removal_prints_the_notice_and_never_fails_for_it(
+    tmp_path, package, action, expected
+):
+    script = (DEPLOY / "packages/deb/prerm").read_text()
+    if package == "rpm":
+        spec = (DEPLOY / "packages/croncord.spec").read_text()
+        script = spec.partition("%preun\n")[2].partition("%postun")[0]
+    script = script.replace("/usr/lib/croncord", str(tmp_path)).replace("/run/", f"{tmp_path}/run/")
+    (tmp_path / "adopted-entries").write_text("#!/bin/sh\necho NOTICE\nexit 1\n")
+    (tmp_path / "adopted-entries").chmod(0o700)
+    output = subprocess.check_output(["/bin/sh", "-ec", script, "prerm", action], text=True)
+    assert ("NOTICE" in output) == expected
