@@ -19,7 +19,7 @@ from croncord.web import auth
 from croncord.web.forms import Form, form_of
 from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.bulk import JOBS_MAX, NAMED
-from croncord.web.pages.jobs.detail import DELETION_NOTE
+from croncord.web.pages.jobs.detail import DELETION_NOTE, DELETION_WARNING
 from croncord.web.pages.jobs.selection import Selection
 from croncord.web.pages.paging import SIZE, shown, sliced
 from croncord.web.query import job_path
@@ -81,6 +81,7 @@ class DeletionPages:
         undo = self._deleter.preview(plan).undo
         context = {
             "action": {"verb": "Delete", "warning": f"{_CONSEQUENCES} {undo}"},
+            "warning": await self._frame.slot(request, DELETION_WARNING, jobs),
             "path": "/jobs/bulk/delete",
             "jobs": jobs,
             "named": jobs[:NAMED],

@@ -87,8 +87,8 @@ class MovePages:
         if given.get("job") and not is_adoption:
             return Chosen(job=given["job"])
         if given.get("undo"):
-            moved = await self._service.progress(caller, ops.MoveRef(request=given["undo"]))
-            return Chosen(tuple(it.id for it in moved.items if it.status != "failed"))
+            moved = await self._moved(caller, given["undo"])
+            return Chosen(tuple(it.id for it in moved if it.status != "failed"))
         ids, groups = given.getall("id", []), set(given.getall("group", ()))
         if not groups and not given.get("all"):
             return Chosen(tuple(ids[: ops.IDS_MAX]), excess=len(ids[ops.IDS_MAX :]))

@@ -16,6 +16,7 @@ from croncord.web import auth
 from croncord.web.format import sentence
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame
+from croncord.web.pages.jobs.detail import RESUME_WARNING
 from croncord.web.pages.jobs.selection import Selection
 from croncord.web.query import spread
 
@@ -115,7 +116,9 @@ class BulkPages:
             "after": {job.id: _after(name, job) for job in jobs[:NAMED]},
         }
         if post.get("confirmed") != "yes":
-            return await self._frame.page(request, "bulk.html", context)
+            is_resume = name == "resume"
+            warning = await self._frame.slot(request, RESUME_WARNING, jobs) if is_resume else ""
+            return await self._frame.page(request, "bulk.html", context | {"warning": warning})
         caller, notes = caller.overriding(override), list[str]()
         if name == "spread":
             outcomes, notes = await self._spread(caller, jobs)

@@ -38,12 +38,18 @@ _STRIP, _PLACES_MIN = 90, 60
 _SHOWN = 25
 
 
+JOB_NOTES = Slot[JobAnswer]()
+"""Below the job's heading and buttons."""
 JOB_CARDS = Slot[JobAnswer]()
 """Cards between the job's definition and its versions."""
 JOB_LINKS = Slot[JobAnswer]()
 """Entries of the card "More", for features that need no card of their own."""
 DELETION_NOTE = Slot[str]()
 """In the dialog that deletes the job with this ID."""
+DELETION_WARNING = Slot[Sequence[JobAnswer]]()
+"""In the dialog or on the page that deletes these jobs."""
+RESUME_WARNING = Slot[Sequence[JobAnswer]]()
+"""On the page that resumes these jobs. A single job needs that page only if the slot is filled."""
 
 
 class JobPage:
@@ -89,6 +95,8 @@ class JobPage:
             else None,
             "links": await self._frame.slot(request, JOB_LINKS, job),
             "deletion_note": await self._frame.slot(request, DELETION_NOTE, job.id),
+            "deletion_warning": await self._frame.slot(request, DELETION_WARNING, [job]),
+            "notes": await self._frame.slot(request, JOB_NOTES, job),
             "definition": msgspec.to_builtins(job),
             "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
             "rows": rows,
@@ -167,9 +175,16 @@ class JobPage:
         )
 
     async def resume(self, request: web.Request) -> web.Response:
-        job = await self._frame.services.jobs.resume(
-            auth.caller(request), request.match_info["job"]
-        )
+        caller, post = auth.caller(request), await form_of(request)
+        jobs, name = self._frame.services.jobs, request.match_info["job"]
+        caller.require_some_job("run")
+        job = await jobs.get(caller, name)
+        needs_check = caller.may_job("run", job.tags) and post.get("confirmed") != "yes"
+        if needs_check and (warning := await self._frame.slot(request, RESUME_WARNING, [job])):
+            back = local_path(str(post.get("next", "")), job_path(job.name, job.id))
+            context = {"job": job, "warning": warning, "back": back}
+            return await self._frame.page(request, "resume.html", context)
+        job = await jobs.resume(caller, name)
         return await _back(request, job, f"Job {job.name} resumed.")
 
 
