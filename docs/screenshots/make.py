@@ -27,6 +27,7 @@ WIDTH, HEIGHT = 1280, 800
 PAGES = {
     "overview": "/",
     "jobs": "/jobs",
+    "discover": "/discover",
     "logs": "/logs?q=failed+to+connect",
     "schedule": "/schedule",
     "settings": "/settings/notifications/channels?kind=slack",

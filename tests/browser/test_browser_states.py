@@ -44,6 +44,7 @@ SECTIONS = (
     "/jobs/new",
     "/jobs/{job}/",
     "/jobs",
+    "/discover",
     "/calendar",
     "/sources",
     "/runs",

@@ -51,6 +51,7 @@ FORMS = {
     "POST /calendars/new": "/jobs | press Calendars | press New calendar | fill Name: holidays | fill Dates: 12-25 | press Save | see Calendar holidays saved.",
     "POST /calendar/{name}/edit": "/calendar/holidays | press Edit | choose Effect: Allow runs only at these times | press Save | see Jobs that use this calendar run only at these times.",
     "POST /calendar/{name}/delete": "/calendar/holidays | press Delete | press Delete | see Calendar holidays deleted.",
+    "POST /discover/{action}": "/jobs | crontabs | tick rotate | press Adopt selected… | press Adopt 2 entries | handover | press Undo: release… | press Release 2 entries | handover | see 2 entries released",
     # Git sources
     "POST /new-source": "/sources | press Add source | fill Name: new | fill Repository URL: file:///nonexistent/shop | press Save source | see Source new saved.",
     "POST /sources/{source}/edit": "/sources/new | press Edit | fill Polling interval: 5m | press Save source | see checked every 300 s",

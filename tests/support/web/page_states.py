@@ -10,6 +10,7 @@ JOB = "/jobs/nightly%20backup"
 BACKFILL = f"{JOB}/backfill | fill From: 2026-01-01 | fill Until: 2026-01-03 | press Preview"
 EDIT = "/jobs/crm-sync/edit | open Description and tags | fill Owner: ops | fill Script: echo three"
 NOTIFY = "/settings/notifications"
+CRONTABS = "/help | crontabs"
 
 STATES = {
     "GET /": [
@@ -81,6 +82,7 @@ STATES = {
         "/jobs/missing",
         "/ | deleted gone | go /jobs/gone | see Job gone was deleted",
         "/ | source held | go /jobs/held-drifted | see Differences from the repository",
+        f"{CRONTABS} | go /discover/adopt?all=1&q=rotate | press Adopt 2 entries | handover | press rotate | see Adopted | press Delete | see Nothing will run",
     ],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
@@ -158,6 +160,29 @@ STATES = {
         "/ | source failed | go /sources/failed | see jobs/failed-job.toml:3",
     ],
     "GET /sources/{source}/edit": ["/ | source held | go /sources/held | press Edit"],
+    "GET /discover": [
+        "/discover",
+        f"{CRONTABS} | tick rotate | see The list is incomplete",
+        f"{CRONTABS} | press 2 nodes | see Nodes with this entry",
+        f"{CRONTABS} | go /discover?node=n1&system=true | see package e2fsprogs",
+        f"{CRONTABS} | fill Search entries: nothing | press Search | see may have matching entries",
+    ],
+    "GET /discover/{action}": [
+        f"{CRONTABS} | tick Select all | press Adopt selected… | see Puppet manages",
+        f"{CRONTABS} | go /discover/adopt?host=n1 | see Cannot be adopted",
+        "/discover/release | see Nothing to release",
+    ],
+    "POST /discover/{action}": [
+        f"{CRONTABS} | press Adopt 2… | fill Tags: {'x' * 129} | press Adopt 2 entries | see at most 50 tags"
+    ],
+    "GET /discover/requests/{request}": [
+        f"{CRONTABS} | press Adopt 2… | press Adopt 2 entries | see 0 of 2 finished",
+        f"{CRONTABS} | tick Select all | press Adopt selected… | press Adopt 2 entries | handover | see 1 entry adopted, 1 failed",
+        "/discover/requests/unknown",
+    ],
+    "POST /jobs/{job}/resume": [
+        f"{CRONTABS} | go /discover/adopt?all=1&q=vacuum | press Adopt 1 entry | handover | go /jobs/vacuum | press Release… | press Release 1 entry | handover | press vacuum | press Resume | see will run twice"
+    ],
     "GET /calendars": ["/calendars", "/calendars | as eve"],
     "GET /calendars/new": ["/calendars/new"],
     "POST /calendars/new": [

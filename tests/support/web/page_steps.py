@@ -10,6 +10,7 @@ from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.sources.table import SOURCES
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.leaderless_replica import Cut
+from tests.support.backend.listed_hosts import finish_moves, sample_hosts
 from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_directory
 from tests.support.backend.workers import introduce, join
 from tests.support.waiting import eventually
@@ -46,6 +47,7 @@ class Player:
         self.page = watched.page
         self.backend = backend
         self.is_ada = False
+        self.hosts = None
 
     async def play(self, line):
         """Go through the steps of a line."""
@@ -168,6 +170,16 @@ class Player:
         schedule = "soon" if state == "failed" else "@daily"
         source.push(**{job: f'schedule = "{schedule}"', old: None})
         await source.poll()
+
+    async def _crontabs(self, _):
+        """Give the nodes sample entries, unless they have them, and open their list."""
+        self.hosts = self.hosts or sample_hosts(self.backend)
+        await self.watched.go("/discover?refresh=true")
+
+    async def _handover(self, _):
+        """Let the hosts finish the requested moves, and reload the page."""
+        await finish_moves(self.backend)
+        await self.page.reload()
 
     async def _level(self, level):
         """Have the cluster in the middle of an upgrade, or behind it."""
