@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from croncord.domain.calendar_model import MovedRun
 from croncord.domain.model import Instant, Job, JobSpec, MovedTimes
+from croncord.state.adoptions.table import put_rescheduled
 from croncord.state.command import Part
 from croncord.state.state import ClusterState, refuse
 from croncord.text.schedule_syntax import is_extended
@@ -80,7 +81,8 @@ def are_current(state: ClusterState, calendar: str, moves: Sequence[JobMove]) ->
 def move_jobs(state: ClusterState, moves: Sequence[JobMove]) -> tuple[MovedRun, ...]:
     """Apply current moves, and return those that changed a next scheduled time."""
     for it in moves:
-        state.put_job(replace(state.jobs[it.job_id].with_moved(it.moved), next_due=it.next_due))
+        job = state.jobs[it.job_id].with_moved(it.moved)
+        put_rescheduled(state, replace(job, next_due=it.next_due))
     return tuple(
         MovedRun(
             job_id=it.job_id,

@@ -20,6 +20,7 @@ from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.failures.recording import close_for_former_nodes, record_run
@@ -105,6 +106,8 @@ class Restoring:
             state.run_summaries[job_id] = msgspec.structs.replace(
                 summary, recent=recent, ended_since=ended
             )
+        for key, adoption in list(ADOPTIONS.of(state).items()):
+            ADOPTIONS.of(state)[key] = msgspec.structs.replace(adoption, restored_at=beginning.at)
         _take_over(state, beginning)
         restart_after_restore(state, beginning.at)
         state.rebuild_indexes()

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from croncord.domain.model import Job
 from croncord.features.discovery.messages import Entry, Inventory, returned_entries
 from croncord.features.imports.crontab.origin import digest_of, imported_from
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.state.state import ClusterState
 
 
@@ -66,10 +66,6 @@ class HostEntries:
                 "Release it again"
             )
         return ""
-
-
-def scheduler_of(kind: str) -> str:
-    return "systemd" if kind == "timer" else "cron"
 
 
 class ImportedJobs:

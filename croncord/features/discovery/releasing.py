@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.features.discovery.hosts import NoReply
 from croncord.features.discovery.inventory import NodeEntries
-from croncord.features.discovery.ownership import Owned, scheduler_of
+from croncord.features.discovery.ownership import Owned
 from croncord.features.discovery.selection import Selected, adopted_entry
 from croncord.features.imports.crontab.origin import field_digests
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.state.state import ClusterState
 
 _BEHAVIOR = ("schedule", "timezone", "script", "user", "environment", "working_directory")

@@ -28,6 +28,7 @@ _FUTURE_MAX: Final = timedelta(hours=1)
 """Limits for a handover time, which comes from the host's clock."""
 _SCANNED_MAX: Final = 5000
 _INTERRUPTED: Final = "the job's handover between cron or systemd and CronCord was interrupted"
+_RESTORED: Final = "this run was due before the restore; the old cluster may have run it"
 
 
 def order_for(state: ClusterState, adoption: Adoption) -> Order:
@@ -70,7 +71,7 @@ class Steps:
             return self._run_again(replace(adoption, phase="releasing", problem=result.reason))
         return self._hand_back(at)
 
-    def abandon(self, reason: str) -> AdoptionChange:
+    def abandon(self, reason: str, *, is_unconfirmed: bool = False) -> AdoptionChange:
         """Leave the entry with the owner that it had before the request."""
         adoption = self._adoption
         ended = replace(
@@ -81,9 +82,11 @@ class Steps:
         if adoption.is_repeated:
             ended = replace(ended, phase="releasing" if adoption.is_canceled else "adopted")
         else:
-            ended = replace(ended, phase="failed", has_conflict=False, alert="")
+            ended = replace(
+                ended, phase="failed", is_unconfirmed=is_unconfirmed, has_conflict=False, alert=""
+            )
         if adoption.is_canceled:
-            ended = replace(ended, problem="", is_canceled=False)
+            ended = replace(ended, problem="", is_canceled=ended.is_unconfirmed)
         return self._change(replace(ended, is_stopped=False), next_due=self._next_due())
 
     def end_draining(self) -> AdoptionChange | None:
@@ -190,6 +193,10 @@ class Steps:
             environment=timetable.parameter_values(tick),
         )
         not_run = replace(decision, due_at=tick, trigger=Trigger.SCHEDULE)
+        if (restored_at := self._adoption.restored_at) and tick <= restored_at:
+            return replace(
+                not_run, state=RunState.SKIPPED, reason=Reason.RESTORED, detail=_RESTORED
+            )
         if cause := skip_cause(self._state, job, GATES[Source.SCHEDULE], tick):
             return replace(not_run, state=RunState.SKIPPED, reason=cause[0], detail=cause[1])
         if missed or job.spec.target.every_node:
@@ -201,7 +208,13 @@ class Steps:
 
 def _settled(adoption: Adoption, at: datetime | None) -> Adoption:
     return replace(
-        adoption, handed_over_at=at, is_repeated=False, has_conflict=False, problem="", alert=""
+        adoption,
+        handed_over_at=at,
+        is_repeated=False,
+        is_unconfirmed=False,
+        has_conflict=False,
+        problem="",
+        alert="",
     )
 
 

@@ -10,18 +10,19 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.config.settings import Settings
+from croncord.domain.model import Job
 from croncord.errors import CronCordError, VersionChanged
 from croncord.features.discovery.host_process import HostProcess
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.inventory import Fleet
 from croncord.features.discovery.messages import Inventory, Result, Scan
-from croncord.features.discovery.ownership import HostEntries, adoptions_by_node, scheduler_of
+from croncord.features.discovery.ownership import HostEntries, adoptions_by_node
 from croncord.features.discovery.steps import Steps, order_for
 from croncord.service import Services
 from croncord.service.state_client import error_of
 from croncord.service.supervisor import Tasks, report_failure
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.state.leader_task import LeaderTask
 from croncord.state.port import ReplicaStatus
 
@@ -116,13 +117,14 @@ class NodeHandover:
 
     def _is_watched(self, adoption: Adoption) -> bool:
         job = self._services.replica.state.jobs.get(adoption.key)
+        if adoption.phase == "failed":
+            return adoption.is_unconfirmed
         if adoption.phase not in ("adopted", "released"):
             return False
         if job is None or adoption.has_conflict:
             return adoption.has_conflict
-        is_recent = (
-            self._services.state_client.now() - adoption.requested_at < WATCHED_AFTER_RELEASE
-        )
+        since = max(adoption.requested_at, adoption.restored_at or adoption.requested_at)
+        is_recent = self._services.state_client.now() - since < WATCHED_AFTER_RELEASE
         return adoption.phase == "adopted" or not job.spec.paused or is_recent
 
     async def _move(self, adoptions: Sequence[Adoption]) -> None:
@@ -158,11 +160,17 @@ class NodeHandover:
 
     def _checked(self, host: HostEntries, adoption: Adoption) -> AdoptionChange:
         conflict = host.conflict(adoption, self._services.replica.state.jobs.get(adoption.key))
-        if conflict and adoption.phase == "adopted" and adoption.job_id in host.inventory.released:
+        if adoption.phase == "failed" and adoption.job_id in host.by_marker:
+            adoption = _resumed(adoption, self._services.replica.state.jobs.get(adoption.key))
+        elif (
+            conflict and adoption.phase == "adopted" and adoption.job_id in host.inventory.released
+        ):
             now, by = self._services.state_client.now(), f"node:{self._node}"  # `release --local`
             adoption = replace(adoption, phase="releasing", requested_at=now, requested_by=by)
         elif conflict or not host.inventory.gaps:
-            adoption = replace(adoption, has_conflict=bool(conflict), alert=conflict)
+            adoption = replace(
+                adoption, is_unconfirmed=False, has_conflict=bool(conflict), alert=conflict
+            )
         return AdoptionChange(adoption=adoption)
 
 
@@ -215,14 +223,16 @@ class UnfinishedAdoptions(LeaderTask):
         if node is None and adoption.phase == "draining":
             return Steps(state, adoption, now).end_draining()
         if node is None and adoption.is_moving:
-            return Steps(state, adoption, now).abandon("the node was removed from the cluster")
+            return Steps(state, adoption, now).abandon(
+                "the node was removed from the cluster", is_unconfirmed=True
+            )
         if node is None and adoption.alert:
             return AdoptionChange(adoption=replace(adoption, has_conflict=False, alert=""))
         if (
             node is not None
             and adoption.is_moving
             and not adoption.alert
-            and age >= UNFINISHED_AFTER
+            and abs(age) >= UNFINISHED_AFTER  # the clock may have been set back
         ):
             cause = adoption.problem if node.up else "the node is down"
             return AdoptionChange(adoption=replace(adoption, alert=_unfinished(adoption, cause)))
@@ -233,6 +243,14 @@ class UnfinishedAdoptions(LeaderTask):
 
     def log_failure(self, error: CronCordError) -> None:
         _log.warning("could not update unfinished adoptions: %s", error)
+
+
+def _resumed(adoption: Adoption, job: Job | None) -> Adoption:
+    """Return to an adoption that its node had carried out before it left and joined again."""
+    is_stopped = job is not None and job.spec.paused
+    return replace(
+        adoption, phase="adopting", is_stopped=is_stopped, is_unconfirmed=False, problem=""
+    )
 
 
 def _unfinished(adoption: Adoption, cause: str) -> str:

@@ -24,6 +24,7 @@ from croncord.service.auth.redaction import redacted_errors, with_hidden_upstrea
 from croncord.service.lookup import new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
+from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.command import Command
 from croncord.state.jobs import DeleteJob, PutJob
@@ -116,7 +117,9 @@ def restorable_spec(state: ClusterState, deleted: DeletedJob) -> JobSpec:
     found = (
         (it.name, state.jobs.get(it.id)) for it in deleted.upstream if it.name not in suspended
     )
-    return deleted.job.spec.with_upstream_renamed({name: it.name for name, it in found if it})
+    spec = deleted.job.spec.with_upstream_renamed({name: it.name for name, it in found if it})
+    # The entry may have been released since the deletion.
+    return replace(spec, paused=True) if is_left_to_host(state, deleted.job.id) else spec
 
 
 async def delete_job(

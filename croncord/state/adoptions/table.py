@@ -3,7 +3,9 @@
 
 from typing import Literal, Never
 
-from croncord.domain.model import Instant, Value
+from msgspec.structs import replace
+
+from croncord.domain.model import Instant, Job, Value
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 
 Phase = Literal["adopting", "failed", "adopted", "releasing", "returning", "draining", "released"]
@@ -46,6 +48,10 @@ class Adoption(Value, frozen=True, kw_only=True):
     """The job had already adopted the entry, which then came back."""
     is_stopped: bool = False
     """The job has no next scheduled time, and cannot be changed, until its node has reported."""
+    is_unconfirmed: bool = False
+    """The adoption failed because its node left, so the entry may be disabled after all."""
+    restored_at: Instant | None = None
+    """When the cluster was restored from a backup. The host may have moved on until then."""
     stopped_due: Instant | None = None
     """The job's `next_due` when it was stopped."""
     handed_over_at: Instant | None = None
@@ -73,6 +79,26 @@ class Adoption(Value, frozen=True, kw_only=True):
 
 ADOPTIONS = FeatureTable("adoptions", Adoption)
 """By `Adoption.key`."""
+
+
+def scheduler_of(kind: str) -> str:
+    return "systemd" if kind == "timer" else "cron"
+
+
+def is_left_to_host(state: ClusterState, job_id: str) -> bool:
+    """Whether the job's entry was released, or its adoption failed, so that the host runs it."""
+    adoption = ADOPTIONS.of(state).get(job_id)
+    return adoption is not None and not adoption.is_owned and not adoption.is_unconfirmed
+
+
+def put_rescheduled(state: ClusterState, job: Job) -> None:
+    """Store a job with a recomputed `next_due`. A stopped job gets it only if it runs again."""
+    adoption = ADOPTIONS.of(state).get(job.id)
+    if adoption is not None and adoption.is_stopped:
+        due = min(filter(None, (adoption.stopped_due, job.next_due)), default=None)
+        ADOPTIONS.of(state)[job.id] = replace(adoption, stopped_due=due, step=adoption.step + 1)
+        job = replace(job, next_due=None)
+    state.put_job(job)
 
 
 def refuse_during_handover(state: ClusterState, job_id: str) -> Outcome[Never] | None:

@@ -15,6 +15,7 @@ from croncord.domain.model import AHEAD, Instant, Job, ScheduleState, SetBack, s
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
+from croncord.state.adoptions.table import put_rescheduled
 from croncord.state.business_days import calendar_revision
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.notifications.alerts import notify_cluster, store_watch
@@ -131,7 +132,7 @@ def _reschedule(
         ),
         set_back=SetBack(at=at, until=until, done=tick.done),
     )
-    state.put_job(job)
+    put_rescheduled(state, job)
     future_runs = [
         run
         for run in state.runs_of_job(job.id)

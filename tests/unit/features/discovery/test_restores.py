@@ -1,0 +1,139 @@
+"""Adoptions after a restore from a backup, the restore of a job, and a change of the clock."""
+
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from croncord.domain.calendars import read_calendar
+from croncord.domain.model import BusinessDays
+from croncord.features.calendars.moves import CalendarChange
+from croncord.features.deleted_jobs import operations as deleted_ops
+from croncord.features.deleted_jobs.service import DeletedJobService
+from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.restoring import RestoreParameters, Restoring
+from tests.support.backend.cron_host import cron_host
+from tests.support.backend.services import ADMIN
+from tests.support.builders import NOON, Cluster, at
+from tests.support.state.adoption_records import set_adoption
+from tests.support.state.snapshots import through_snapshot
+from tests.unit.state.test_restoring import Disk
+
+JOB = "app-report"
+
+
+@pytest.fixture
+async def host():
+    async with cron_host() as opened:
+        await opened.wait(20)
+        yield opened
+
+
+async def restore(host, backup, *, is_worker):
+    """Continue with the backup's state. A worker joins the new cluster only after a while."""
+    backend, now = host.backend, host.clock.now()
+    nodes = backend.state.nodes
+    members = tuple(it for it in nodes.values() if not (is_worker and it.name == "n1"))
+    beginning = RestoreParameters(
+        at=now,
+        backup_at=now,
+        cluster_id="new",
+        session_key=b"s" * 32,
+        nodes=members,
+        rows_per_job=9,
+    )
+    for _ in Restoring(backup, beginning, Disk()).steps():
+        pass
+    backend.replica._applier.state = backup
+    host.restart()
+    if is_worker:
+        host.is_up = False
+        await host.wait(2)
+        await backend.do(PutNode(at=host.clock.now(), node=replace(nodes["n1"], disk="new")))
+        host.is_up = True
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("is_worker", [False, True])
+@pytest.mark.parametrize("phase", ["adopting", "adopted", "releasing", "returning"])
+async def test_a_restored_cluster_follows_the_host_and_repeats_no_run(host, phase, is_worker):
+    backups = {}
+
+    async def back_up_until(last):
+        while last not in backups:
+            backups.setdefault(host.adoptions[0].phase, through_snapshot(host.backend.state))
+            await host.wait(1)
+
+    await host.adopt()
+    await back_up_until("adopted")
+    if phase != "adopting":
+        await host.release()
+        await back_up_until("released")
+    await host.wait(120)
+
+    await restore(host, backups[phase], is_worker=is_worker)
+    await host.wait(140)
+
+    assert host.owners("report", JOB) == ["job" if phase == "adopting" else "cron"] * 4
+    assert host.adoptions[0].phase == ("adopted" if phase == "adopting" else "released")
+
+
+@pytest.mark.heavy
+async def test_an_adoption_after_the_backup_raises_an_alert_for_its_paused_job(host):
+    for move in (host.adopt, host.release):
+        await move()
+        await host.settle()
+    backup = through_snapshot(host.backend.state)
+    await host.adopt()
+    await host.settle()
+    await host.clock.advance(timedelta(days=2).total_seconds())
+
+    await restore(host, backup, is_worker=False)
+    await host.wait(1)
+
+    assert "nothing runs it" in host.adoptions[0].alert
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+async def test_a_deleted_job_comes_back_paused_if_its_entry_was_released(host, is_released):
+    services = host.backend.services
+    await host.adopt()
+    await host.settle()
+    await services.jobs.delete(ADMIN, JOB)
+    if is_released:
+        await host.release(job=JOB)
+        await host.settle()
+
+    request = deleted_ops.RestoreRequest(body=deleted_ops.RestoreBody(jobs=(JOB,)))
+    await services.get(DeletedJobService).restore(ADMIN, request)
+    await host.wait(80)
+
+    assert host.owners("report", JOB) == ["cron" if is_released else "job"]
+
+
+def stop(cluster, job):
+    cluster.do(set_adoption(cluster.state, job.id, cluster.now, phase="returning", is_stopped=True))
+
+
+def test_a_clock_that_is_set_back_does_not_start_a_stopped_job():
+    cluster = Cluster()
+    job = cluster.add_job()
+    cluster.run_until(at(600))
+    stop(cluster, job)
+    cluster.set_back(at(10))
+    assert cluster.state.jobs[job.id].next_due is None
+    assert ADOPTIONS.of(cluster.state)[job.id].stopped_due == at(60)
+
+
+def test_new_business_days_do_not_start_a_stopped_job():
+    cluster = Cluster()
+    cluster.do(PutCalendar(at=NOON, calendar=read_calendar({"name": "off", "dates": ["12-25"]})))
+    job = cluster.add_job(schedule="0 13 B * *", business_days=BusinessDays(calendars=("off",)))
+    stop(cluster, job)
+    changed = read_calendar({"name": "off", "dates": ["12-26"]})
+    moves = CalendarChange(changed, NOON).moves(cluster.state)
+    assert moves[0].next_due is not None
+    assert cluster.do(PutCalendar(at=NOON, calendar=changed, moves=moves)).refusal is None
+    assert cluster.state.jobs[job.id].next_due is None
