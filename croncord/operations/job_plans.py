@@ -11,6 +11,8 @@ from croncord.operations import Input, Json, Operation, Time, View
 MARKDOWN: Final = "text/markdown"
 STAYS_PAUSED: Final = "The job stays paused."
 """Begins the warning about a definition that does not end the job's pause."""
+RUNS_TWICE: Final = "Resuming the job can run its command twice"
+"""Begins the warning about a paused job whose entry is with cron or systemd."""
 ABOUT_SCRIPT: Final = "Script"
 ABOUT_VARIABLE: Final = "The variable "
 """These two begin the warnings about a script that cannot work."""

@@ -414,7 +414,7 @@ class WhyAnswer(View, frozen=True, kw_only=True):
     """The nearest scheduled time in the run history or the schedule."""
     kind: str
     """`row`, `future`, `undecided`, `clock_change`, `before_creation`, `before_edit`, `deleted`,
-    `forgotten` or `none`."""
+    `handover`, `forgotten` or `none`."""
     reason: str | None
     summary: str
     sentences: list[Sentence]

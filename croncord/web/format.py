@@ -63,7 +63,7 @@ REASONS = MappingProxyType(
         "runner_killed": "the run's supervisor process was killed",
         "queue_full": "too many runs were already queued",
         "replaced": "replaced by a newer run",
-        "late": "too late to start under the misfire policy",
+        "late": "too late to start",
         "no_target": "no node in the job's target could run it",
         "no_capacity": "all matching nodes were at capacity",
         "node_down": "the node was unavailable",

@@ -34,6 +34,7 @@ from croncord.errors import ConfigError, CronCordError, JobManaged
 from croncord.jobfiles import toml_writer
 from croncord.jobfiles.formats import parse
 from croncord.operations import jobs as ops
+from croncord.operations.job_plans import RUNS_TWICE
 from croncord.schedule import after_end_seconds
 from croncord.text.files import read_text
 
@@ -155,6 +156,8 @@ async def print_saved(
         return
     if due := job.next_run:
         then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
+    elif any(it.startswith(RUNS_TWICE) for it in warnings):
+        then = "It stays paused."
     elif job.paused:
         then = (
             f"No scheduled runs start until you run `croncord job resume {shlex.quote(job.name)}`."

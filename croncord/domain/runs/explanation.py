@@ -11,7 +11,7 @@ import msgspec
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.exit_codes import forbids_retry
-from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import HANDOVER, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
 from croncord.domain.runs.wait import Condition, Wait
 from croncord.schedule import zone_info
@@ -62,6 +62,8 @@ def actor(by: str) -> str:
     kind, _, name = by.partition(":")
     if not by:
         return "the cluster"
+    if by == HANDOVER:
+        return "the handover"
     return f"the leader {name}" if kind == "node" else by
 
 
@@ -153,6 +155,7 @@ def _due(run: Run, spec: JobSpec | None) -> Step:
         Trigger.AFTER: "after",
     }
     rule = rules.get(run.trigger, "schedule" if run.trigger is Trigger.SCHEDULE else None)
+    rule = "schedule" if run.decided_by == HANDOVER else rule
     return Step(at=run.nominal_time, text=f"{text}.", rule=rule)
 
 
@@ -175,7 +178,11 @@ def _decision(run: Run, spec: JobSpec | None) -> Step:
         return Step(at=run.decided_at, text=f"{text}.", node=node, term=term)
     late = (run.decided_at - run.nominal_time).total_seconds()
     text = f"{actor(run.decided_by)} {'created' if run.wait or run.group else 'decided to start'} the run"
-    if run.trigger is Trigger.CATCH_UP:
+    if run.decided_by == HANDOVER:
+        text += (
+            f" {span(late)} late, because it was due while the job was being adopted or released"
+        )
+    elif run.trigger is Trigger.CATCH_UP:
         policy = f"the misfire policy is {spec.misfire.policy}" if spec else "of the misfire policy"
         text += f" {span(late)} late, because {policy}"
     return Step(at=run.decided_at, text=f"{_capital(text)}.", node=node, term=term)
@@ -257,6 +264,8 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
     ended = _ending(run.state, run.exit_code, run.signal)
     reason, rule = _special_cause(run, spec) or (reason, _rule(run.reason))
+    if run.reason is Reason.LATE and run.ended_by == HANDOVER:  # the detail explains it
+        reason, rule = "", None
     by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
     by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
     return Step(

@@ -146,8 +146,8 @@ class Reason(StrEnum):
     REPLACED = "replaced"
     """A newer run replaced it, or an edit replaced the waiting run of an `@after-end` job."""
     LATE = "late"
-    """The leader did not schedule the run in time, its node did not accept it in time, or the clock
-    jumped past its scheduled time."""
+    """The leader did not schedule the run in time, its node did not accept it in time, the clock
+    jumped past its scheduled time, or the job's adoption or release was interrupted."""
     NO_QUORUM = "no_quorum"
     """The cluster had no leader at the scheduled time, and the run was not caught up."""
     NO_TARGET = "no_target"
@@ -219,6 +219,8 @@ WITHOUT_NODE = frozenset(
 )
 """The reasons why a run gets no node."""
 PAUSES = frozenset({Reason.PAUSED, Reason.CLUSTER_PAUSED})
+HANDOVER = "handover"
+"""The actor that decides the runs that were due while a job was adopted or released."""
 HOLDS = PAUSES | {Reason.CALENDAR, Reason.ROLLOUT_HELD}
 """The reasons of a pending run that is held; see `croncord.state.runs.holds`."""
 

@@ -15,6 +15,7 @@ from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Inva
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
 from croncord.service import Caller, Services
+from croncord.service.adoption_status import handover_text
 from croncord.service.auth.visibility import sees, sees_tags
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
@@ -210,7 +211,7 @@ def _affected(state: ClusterState, job: Job, replaced: Sequence[str] = ()) -> op
 
 def _warnings(state: ClusterState, job: Job) -> Iterator[str]:
     if job.spec.paused:
-        yield "The job is still paused."
+        yield handover_text(state, job) or "The job is still paused."
     if state.addresses.get(job.id):
         yield "The job's webhooks and ping URLs work again."
     if any(state.job_named(name) is None for name in job.spec.upstream_jobs):

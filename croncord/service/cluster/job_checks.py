@@ -13,11 +13,13 @@ from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import obstacle_for
+from croncord.service.adoption_status import AdoptionProblem, adoption_problems
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
 from croncord.service.lookup import seen_jobs
 from croncord.service.state_client import StateClient
+from croncord.state.adoptions.table import is_left_to_host
 
 _CAUSES_SHOWN: Final = 20
 _CONTAINER_RUN: Final = re.compile(
@@ -41,7 +43,7 @@ _OWN_CONTAINER: Final = _Cause(
 
 
 class JobChecksService:
-    """Finds the jobs that lack nodes or users, have a held rollout, or start their own containers."""
+    """Finds problems with the nodes, users, rollouts, containers and adopted entries of jobs."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -55,13 +57,24 @@ class JobChecksService:
         firsts = (next(iter(runs.values())) for runs in state.held_by_leader.values())
         held = {it.job_id: it.detail for it in firsts if it.reason is Reason.ROLLOUT_HELD}
         async for job in paced(seen_jobs(state, caller)):
+            if job.spec.paused and is_left_to_host(state, job.id):
+                continue
             for cause in _causes(job, Requirements.of(state, job), admission):
                 names.setdefault(cause, []).append(job.name)
             if job.id in held:
                 cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
                 names.setdefault(cause, []).append(job.name)
         commonest = sorted(names, key=lambda cause: -len(names[cause]))[:_CAUSES_SHOWN]
-        return JobChecksView(items=[_warning(cause, names[cause]) for cause in commonest])
+        items = [_warning(cause, names[cause]) for cause in commonest]
+        return JobChecksView(items=_adoption_checks(await adoption_problems(state, caller)) + items)
+
+
+def _adoption_checks(problems: list[AdoptionProblem]) -> list[HealthCheck]:
+    names: dict[_Cause, list[str]] = {}
+    for it in problems:
+        name = f"{it.job.name if it.job else 'an entry'} on {it.node}"
+        names.setdefault(_Cause("adoptions", it.kind.text, it.kind.advice), []).append(name)
+    return [_warning(cause, jobs) for cause, jobs in names.items()]
 
 
 def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:

@@ -13,6 +13,7 @@ from croncord.operations.jobs import NextView
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import Obstacle, obstacle_for
+from croncord.service.adoption_status import handover_text
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.matching_nodes import placement, user_warnings
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
@@ -30,6 +31,8 @@ def next_view(state: ClusterState, job: Job, node_reports: Sequence[NodeReport] 
     due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
     if manual_at is not None and (due is None or manual_at <= due):
         due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
+    elif handover := handover_text(state, job):
+        text = handover
     elif due is None and (awaited := next_run_awaits(state, job)):
         text = f"The next run is due {awaited}."
     elif due is None:
@@ -105,7 +108,9 @@ def node_obstacle(
 def _rules(
     state: ClusterState, job: Job, leader: str | None, node_reports: Sequence[NodeReport]
 ) -> Iterator[Step]:
-    if job.spec.paused:
+    if handover := handover_text(state, job):
+        yield _plain(handover, "adoption")
+    elif job.spec.paused:
         by = f" by {actor(job.paused_by)}" if job.paused_by else ""
         text = f"The job has been paused{by}"
         if job.paused_by == "cluster":

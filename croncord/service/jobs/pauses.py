@@ -15,6 +15,7 @@ from croncord.errors import Forbidden
 from croncord.operations import Json
 from croncord.operations.job_plans import STAYS_PAUSED
 from croncord.service.auth.rbac import Caller
+from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.jobs import was_saved_paused
 from croncord.state.runs.endings import CLUSTER
 from croncord.state.state import ClusterState
@@ -50,7 +51,7 @@ def replaced(
         return keeping_pause(spec, job)
     if _asks_to_resume(state, caller, spec, fields, job):
         return _resuming(caller, spec, job)
-    return keeping_pause(spec, job)._replace(warnings=(_stays_paused(job),))
+    return keeping_pause(spec, job)._replace(warnings=(_stays_paused(state, job),))
 
 
 def _asks_to_resume(
@@ -85,7 +86,9 @@ def _resuming(caller: Caller, spec: JobSpec, job: Job) -> Definition:
     )
 
 
-def _stays_paused(job: Job) -> str:
+def _stays_paused(state: ClusterState, job: Job) -> str:
+    if is_left_to_host(state, job.id):
+        return f"{STAYS_PAUSED} Its entry is with cron or systemd; adopt it to run it in CronCord."
     return (
         f"{STAYS_PAUSED} It was paused {_origin(job)}. To resume it, run "
         f"`croncord job resume {shlex.quote(job.name)}`."

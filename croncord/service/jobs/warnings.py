@@ -23,6 +23,7 @@ from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span, when
 from croncord.domain.runs.lifecycle import PAUSES, RunState
+from croncord.operations.job_plans import RUNS_TWICE
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission
 from croncord.service.auth.rbac import Caller
@@ -40,6 +41,7 @@ from croncord.service.jobs.wait_warnings import (
 )
 from croncord.service.lookup import may_use_secret
 from croncord.service.script_checker import ScriptWarnings
+from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.runs.holds import EDITED, fields_in_conflict, follows_edits, runs_to_update
 from croncord.state.state import ClusterState
@@ -111,6 +113,7 @@ class JobWarnings:
             found += await self._awaited_dates(spec, old)
         if old is not None:
             found += self._suspended(spec, old)
+            found += self._released(old)
             found += self._waiting_runs(spec, self._state.jobs.get(old.id, old))
             found += self._held_runs(spec, old, is_valid=not invalid_fields)
         if "secrets" not in invalid_fields:
@@ -247,6 +250,10 @@ class JobWarnings:
                 f"An earlier version of this job still applies to {plural(count, 'waiting run')}. "
                 "To use the new script and conditions, cancel a waiting run and rerun it."
             )
+
+    def _released(self, old: Job) -> Iterator[str]:
+        if old.spec.paused and is_left_to_host(self._state, old.id):
+            yield f"{RUNS_TWICE}, because its entry is with cron or systemd. Adopt the entry instead."
 
     def _held_runs(self, spec: JobSpec, old: Job, *, is_valid: bool) -> Iterator[str]:
         runs = [it for it in self._state.runs_of_job(old.id) if it.is_held and it.reason in PAUSES]

@@ -23,6 +23,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.schedule.relative import expand_relative
 from croncord.scheduler.obstacles import Obstacle
+from croncord.service.adoption_status import explain_unrecorded_time, handover_text
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.implements import implements
@@ -156,6 +157,8 @@ class WhyService:
         summary = _summary(explanation.steps, explanation.runs)
         if not at and (obstacle := self._obstacle(state, job)):
             summary = obstacle.sentence
+        if not at and (handover := handover_text(state, job)):
+            summary = handover
         reasons = (explanation.reason, *(run.reason for run in explanation.runs))
         return WhyAnswer(
             job=job.name,
@@ -258,13 +261,8 @@ class _Explainer:
         if tick < job.created_at:
             text = f"The job was created at {when(job.created_at)}, after this scheduled time."
             return "before_creation", [*explanation, _step(text, job.created_at)]
-        for deleted_at, restored_at in ABSENCES.of(self._state).get(job.id, ()):
-            if deleted_at < tick <= restored_at:
-                text = (
-                    f"The job was deleted at {when(deleted_at)} and restored at "
-                    f"{when(restored_at)}. Scheduled times in between are not caught up."
-                )
-                return "deleted", [*explanation, _step(text, deleted_at)]
+        if absence := self._absence(tick):
+            return absence[0], [*explanation, absence[1]]
         if job.next_due is not None and job.next_due <= tick:
             text = (
                 "This run is due, but no leader has processed it yet. When a leader is available, "
@@ -284,6 +282,18 @@ class _Explainer:
                 "have been due on another day, or it is older than the retained run history."
             )
         return "forgotten", [*explanation, _step(text, tick)]
+
+    def _absence(self, tick: datetime) -> tuple[str, Step] | None:
+        """Explain a time at which the job was deleted, or did not own its entry."""
+        for deleted_at, restored_at in ABSENCES.of(self._state).get(self._job.id, ()):
+            if deleted_at < tick <= restored_at:
+                text = (
+                    f"The job was deleted at {when(deleted_at)} and restored at "
+                    f"{when(restored_at)}. Scheduled times in between are not caught up."
+                )
+                return "deleted", _step(text, deleted_at)
+        text = explain_unrecorded_time(self._state, self._job, tick)
+        return ("handover", _step(text, tick)) if text else None
 
     def _no_such_tick(self, nearest_tick: datetime) -> Step:
         before, after = self._near.before, self._near.after

@@ -11,6 +11,7 @@ from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
 from croncord.operations.nodes import NodeView
 from croncord.protocol.ports import RunHistory
+from croncord.service.adoption_status import adoption_metrics
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.cluster.feature_level import level_view
@@ -47,6 +48,7 @@ class MetricsService:
         await checkpoint()
         found += _health(self._cluster.health(caller))
         found += source_metrics(await source_statuses(self._state_client.state, caller))
+        found.append(adoption_metrics(self._state_client.state, caller))
         return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
 
     def _raft(self) -> Iterator[Family]:

@@ -7,6 +7,7 @@ from typing import Never
 from msgspec.structs import replace
 
 from croncord.domain.model import Instant
+from croncord.domain.runs.lifecycle import HANDOVER
 from croncord.domain.runs.record import Run
 from croncord.state.adoptions.alerts import notify_adoption
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
@@ -136,9 +137,7 @@ def _continue_job(
             decisions=change.decisions,
             calendar_revision=calendar_revision(state, job.spec),
         )
-        rows += (
-            DecideTicks(at=at, by=command.by, term=state.term, jobs=(decided,)).apply(state).rows
-        )
+        rows += DecideTicks(at=at, by=HANDOVER, term=state.term, jobs=(decided,)).apply(state).rows
     job = state.jobs[job_id]
     next_due = None if change.adoption.is_stopped else change.next_due
     state.put_job(replace(job, next_due=next_due, anchor=change.anchor or job.anchor))

@@ -21,6 +21,7 @@ from croncord.operations.runs import RunsQuery
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineQuery
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
+from croncord.service.adoption_status import adoption_problems
 from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
@@ -111,6 +112,11 @@ class Overview:
         sources = await source_statuses(state, caller)
         return {
             "sources": [it for it in sources.values() if it.is_failing],
+            "adoptions": [
+                it
+                for it in await adoption_problems(state, caller)
+                if {*tags} <= {*(it.job.spec.tags if it.job else ())}
+            ],
             "rows": await attention(services, caller, groups.items),
             "causes": groups.total,
             "failing": len({it.job_id for it in failing}),

@@ -13,6 +13,7 @@ from croncord.errors import NotFound
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
 from croncord.operations.runs import RunsQuery, RunView
 from croncord.service import Caller
+from croncord.service.adoption_status import handover_text
 from croncord.service.alert_routing import recipients
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
@@ -98,6 +99,7 @@ class JobPage:
             "deletion_warning": await self._frame.slot(request, DELETION_WARNING, [job]),
             "notes": await self._frame.slot(request, JOB_NOTES, job),
             "definition": msgspec.to_builtins(job),
+            "handover": handover_text(state, find_job(state, caller, job.id)),
             "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
             "rows": rows,
             "cells": [

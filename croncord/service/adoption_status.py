@@ -1,0 +1,151 @@
+"""What the replicated state says about adopted entries, for the overview, `doctor` and `job why`.
+
+Only an alert's own text names a file, and only admins get it.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Final, NamedTuple, get_args
+
+from croncord.clock.pacing import paced
+from croncord.domain.model import Job
+from croncord.domain.runs.explanation import when
+from croncord.metrics import Family, gauges
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees
+from croncord.state.adoptions.alerts import notified_job
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, Phase, scheduler_of
+from croncord.state.state import ClusterState
+
+
+class ProblemKind(NamedTuple):
+    title: str
+    text: str
+    advice: str
+
+
+_CONFLICT: Final = ProblemKind(
+    "Conflict",
+    "the job is in conflict with its entry in cron or systemd, so it may run twice or not at all",
+    "An admin can see the cause with `croncord discover list --state conflict`.",
+)
+_UNFINISHED: Final = ProblemKind(
+    "Handover not finished",
+    "the handover between cron or systemd and the job has not finished",
+    "An admin can see what it waits for with `croncord discover list`.",
+)
+_JOB_DELETED: Final = ProblemKind(
+    "Job deleted",
+    "the job was deleted, but its adopted entry is still disabled, so nothing runs it",
+    "Restore the job, or release the entry with `croncord discover release --job NAME`. If you "
+    "need neither, purge the job.",
+)
+_NODE_REMOVED: Final = ProblemKind(
+    "Node removed",
+    "the node is no longer in the cluster, and its entry may still be disabled, so that nothing "
+    "runs it",
+    "Join the node again, or run `croncord discover release --local` as root on that host and "
+    "delete the job.",
+)
+
+
+class AdoptionProblem(NamedTuple):
+    kind: ProblemKind
+    job: Job | None
+    """None if only the entry's marker is known."""
+    is_deleted: bool
+    node: str
+    alert: str
+    """Empty unless the caller is an admin."""
+
+
+async def adoption_problems(state: ClusterState, caller: Caller) -> list[AdoptionProblem]:
+    """Return the entries that may not have exactly one owner."""
+    is_admin = caller.may("admin")
+    return [
+        AdoptionProblem(
+            kind, job, it.key in state.deleted_jobs, it.node, it.alert if is_admin else ""
+        )
+        async for it, job in paced(list(_visible(state, caller)))
+        if (kind := _problem(state, it, job))
+    ]
+
+
+def adoption_metrics(state: ClusterState, caller: Caller) -> Family:
+    counts = Counter(
+        "conflict" if it.has_conflict else it.phase for it, _ in _visible(state, caller)
+    )
+    return gauges(
+        "croncord_adoptions",
+        "Number of crontab lines and timers that jobs have adopted or released, by state",
+        [({"state": it}, counts[it]) for it in (*get_args(Phase), "conflict")],
+    )
+
+
+def _visible(state: ClusterState, caller: Caller) -> Iterator[tuple[Adoption, Job | None]]:
+    is_admin = caller.may("admin")
+    for key, adoption in ADOPTIONS.of(state).items():
+        job = notified_job(state, key)
+        if is_admin or (job is not None and sees(caller, job)):
+            yield adoption, job
+
+
+def _problem(state: ClusterState, adoption: Adoption, job: Job | None) -> ProblemKind | None:
+    if adoption.alert:
+        return _CONFLICT if adoption.has_conflict else _UNFINISHED
+    if job is None:
+        return None
+    has_node = adoption.node in state.nodes
+    if job.id not in state.jobs:
+        return _JOB_DELETED if has_node and adoption.phase == "adopted" else None
+    is_pinned = job.spec.target.nodes == (adoption.node,)
+    is_expected_to_run = adoption.phase == "adopted" and is_pinned and not job.spec.paused
+    is_stranded = is_expected_to_run or adoption.is_unconfirmed
+    return _NODE_REMOVED if is_stranded and not has_node else None
+
+
+def handover_text(state: ClusterState, job: Job) -> str:
+    """Explain why an adoption or a release keeps the job from running; empty if none does."""
+    adoption = ADOPTIONS.of(state).get(job.id)
+    if adoption is None:
+        return ""
+    owner = _host_scheduler(adoption)
+    if adoption.is_stopped and adoption.phase == "draining":
+        return f"The entry was released to {owner}. The job is paused after its last runs start."
+    if adoption.is_stopped:
+        move = "adopted from" if adoption.phase == "adopting" else "released to"
+        return f"The entry is being {move} {owner}. No run is scheduled until that node reports."
+    if adoption.is_owned or not job.spec.paused:
+        return ""
+    return f"The job is paused, because {_pause_cause(adoption)}."
+
+
+def _pause_cause(adoption: Adoption) -> str:
+    if adoption.phase == "released":
+        return f"its entry was released to {_host_scheduler(adoption)}"
+    if adoption.is_unconfirmed:
+        return f"{adoption.node} left the cluster during the adoption. Its entry may be disabled"
+    return f"its adoption from {_host_scheduler(adoption)} failed or was canceled"
+
+
+def explain_unrecorded_time(state: ClusterState, job: Job, tick: datetime) -> str:
+    """Return why a handover left a past scheduled time without a run record; empty if none did."""
+    adoption = ADOPTIONS.of(state).get(job.id)
+    if adoption is None or (job.next_due is not None and job.next_due <= tick):
+        return ""
+    owner, at = _host_scheduler(adoption), adoption.handed_over_at
+    is_since_stop = tick >= (adoption.stopped_due or job.created_at)
+    if adoption.is_moving and adoption.is_stopped and is_since_stop:
+        return f"The handover has not finished, so it is not known yet whether {owner} ran this."
+    if adoption.phase == "failed" and is_since_stop:
+        return f"This time passed during an adoption from {owner} that did not succeed."
+    if at is not None and adoption.is_owned and is_since_stop and tick <= at:
+        return f"This time belonged to {owner}. The job took over at {when(at)}."
+    if at is not None and adoption.phase in ("draining", "released") and tick > at:
+        return f"This time belonged to {owner}, which took over at {when(at)}."
+    return ""
+
+
+def _host_scheduler(adoption: Adoption) -> str:
+    return f"{scheduler_of(adoption.entry.kind)} on {adoption.node}"
