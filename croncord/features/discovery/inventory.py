@@ -16,11 +16,10 @@ from croncord.features.discovery.ownership import (
     Owned,
     adoptions_by_node,
     pair,
-    scheduler_of,
 )
 from croncord.features.imports.crontab.origin import digest_of
 from croncord.service import Services
-from croncord.state.adoptions.table import Adoption
+from croncord.state.adoptions.table import Adoption, scheduler_of
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
 

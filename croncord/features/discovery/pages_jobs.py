@@ -4,10 +4,9 @@ from collections.abc import Callable, Sequence
 
 from aiohttp import web
 
-from croncord.features.discovery.ownership import scheduler_of
 from croncord.features.discovery.pages_inventory import PATH, ROWS
 from croncord.operations.jobs import JobAnswer
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.web.pages.frame import Frame, Part
 from croncord.web.query import address
 
