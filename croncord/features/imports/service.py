@@ -129,7 +129,7 @@ class ExistingJobs(Mapping[str, Json]):
     def __getitem__(self, name: str) -> Json:
         job = self._jobs[name]
         facts = {"version": job.version, "script_sha256": script_sha256(job.spec.script)}
-        facts["created_at"] = iso_utc(job.created_at)
+        facts |= {"id": job.id, "created_at": iso_utc(job.created_at)}
         if record := self._managed.get(job.id):
             facts["managed_by"] = {"source": record.source, "file": record.file}
         return spec_json(job.spec, script=False) | facts

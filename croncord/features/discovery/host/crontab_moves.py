@@ -4,34 +4,47 @@ Debian's cron and cronie reload changed files once a minute, when they wake up t
 minute's entries. A change in the middle of a minute therefore applies from the next minute on.
 """
 
-import pwd
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from datetime import datetime
-from itertools import pairwise
-from typing import Final, Literal
+from functools import cache
+from typing import Final, Literal, NamedTuple
 
 from croncord.features.discovery.host import files
-from croncord.features.discovery.host.crontabs import CronFile, Crontabs
-from croncord.features.discovery.host.machine import Found, Machine
+from croncord.features.discovery.host.crontabs import CronFile, Crontabs, as_bytes
+from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.masking import shown
 from croncord.features.discovery.host.orders import GONE, refused, waiting, why_not_adoptable
-from croncord.features.discovery.messages import Order, Result, returned_entries
-from croncord.features.imports.crontab import CRONS
+from croncord.features.discovery.messages import Entry, Order, Result, returned_entries
 from croncord.features.imports.crontab.host_files import BYTES_MAX
-from croncord.features.imports.crontab.marker import Marker, mark, unmark
+from croncord.features.imports.crontab.marker import Marker, mark, marked_lines, unmark
 from croncord.text.os_errors import os_error_text
 
 FIRST_SECOND: Final = 10
 LAST_SECOND: Final = 50
 _PREPARED_SECONDS: Final = 5
 """A release needs this long between its preparation and the change."""
-_CRONIE_COMMENTS_MAX: Final = 30_000
-"""cronie stops reading a file after 32,768 characters of consecutive comments."""
+_WRITING_SECONDS: Final = 3
+_NOT_MID_MINUTE: Final = "waiting for the middle of the minute"
 
-Edits = dict[int, str | None]
-"""New lines by their number; None removes one."""
+
+class _Marked(NamedTuple):
+    marker: Marker
+    entry: Entry
+
+
+@dataclass
+class _Change:
+    """The change of one file."""
+
+    lines: dict[int, str | None] = field(default_factory=dict)
+    """New lines by their number; None removes one."""
+    orders: list[Order] = field(default_factory=list)
+    adopted: list[Marker] = field(default_factory=list)
+    restored: list[str] = field(default_factory=list)
+    """Job IDs."""
 
 
 class CrontabMoves:
@@ -40,174 +53,221 @@ class CrontabMoves:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._receipts = files.Receipts(machine)
-        self._at = machine.now()
         self._crontabs = Crontabs(machine)
-        self._edits: dict[str, Edits] = defaultdict(dict)
-        self._orders: dict[str, list[Order]] = defaultdict(list)
-        """The orders whose result depends on the change of a file."""
-        self._results: dict[str, Result] = {}
+        self._unfinished: dict[str, str] = {}
+        if not machine.read_only:
+            self._unfinished = files.recover(machine, self._crontabs.files, self._correct_times)
+        if self._unfinished:
+            self._crontabs = Crontabs(machine)
+        self._at = machine.now()
+        self._is_edited = cache(self._crontabs.daemon.is_edited)
+        self._changes: dict[str, _Change] = defaultdict(_Change)
 
-    def run(self, orders: Sequence[Order]) -> dict[str, Result]:
-        """Return the results by job ID."""
-        for order in orders:
+    def run(self, orders: Sequence[Order]) -> dict[Order, Result]:
+        results = {}
+        for order in dict.fromkeys(orders):
             try:
-                self._results[order.job_id] = self._plan(order)
+                if result := self._plan(order):
+                    results[order] = result
             except files.NotNow as later:
-                self._results[order.job_id] = _later(order, later)
-        for name, edits in self._edits.items():
-            self._change(self._crontabs.files[name], edits)
-        return self._results
+                results[order] = _later(order, later)
+        for name, change in self._changes.items():
+            results |= self._carry_out(self._crontabs.files[name], change)
+        return results
 
-    def _plan(self, order: Order) -> Result:
-        markers = [
-            it for it in self._crontabs.found if it.marker and it.marker.job_id == order.job_id
-        ]
-        markers.sort(key=lambda it: it.marker.at if it.marker else self._at)
-        if self._crontabs.is_unreadable(order.entry.file):
-            return waiting(f"cannot read {order.entry.file}")
+    def _plan(self, order: Order) -> Result | None:
+        """Return the result, unless it depends on a change, which is then recorded."""
+        name, marked = order.entry.file, self._marked(order)
+        if cause := self._crontabs.why_unreadable(name):
+            return waiting(f"cannot read {name}: {cause}")
+        if cause := self._unfinished.get(marked[-1].entry.file if marked else name, ""):
+            return waiting(f"cannot finish a change of {name}: {cause}")
+        file = self._crontabs.files.get(name)
+        if file and file.omission and order.job_id.encode() in file.snapshot.data and not marked:
+            return waiting(f"{file.omission}; move the job's line up")
         if order.action in ("adopt", "cancel"):
-            return self._plan_adoption(order, markers[-1].marker if markers else None)
-        return self._plan_release(order, markers)
+            return self._plan_adoption(order, marked[-1] if marked else None)
+        return self._plan_release(order, marked)
 
-    def _plan_adoption(self, order: Order, marker: Marker | None) -> Result:
-        if marker is not None and (order.after is None or marker.at > order.after):
-            return Result(outcome="done", at=marker.at)
-        found = next((it for it in self._crontabs.found if it.entry.id == order.entry.id), None)
+    def _marked(self, order: Order) -> list[_Marked]:
+        """Return the job's lines in one file, with the one that counts last."""
+        entry = order.entry
+        system_files = {name for name, it in self._crontabs.files.items() if not it.owner}
+        marked = [
+            _Marked(it.marker, it.entry)
+            for it in self._crontabs.found
+            if it.marker and it.marker.job_id == order.job_id
+        ]
+        marked.sort(key=lambda it: (it.entry.command_digest == entry.command_digest, it.marker.at))
+        if own := [it for it in marked if it.entry.file == entry.file]:
+            return own
+        # The file may have been renamed. Only root can have put a marker into a system crontab.
+        return [
+            it
+            for it in marked
+            if it.entry.command_digest == entry.command_digest and it.entry.file in system_files
+        ][-1:]
+
+    def _plan_adoption(self, order: Order, marked: _Marked | None) -> Result | None:
+        if marked is not None and (order.after is None or marked.marker.at > order.after):
+            return self._adopted(marked.marker, marked.entry.file)
+        wanted = (order.entry.id, order.entry.file)
+        found = next((it for it in self._crontabs.found if _key(it.entry) == wanted), None)
         if reason := why_not_adoptable(self._machine, order, found):
             return refused(reason)
         assert found is not None
-        file = self._crontabs.files[found.entry.file]
-        if found.entry.line in self._edits.get(file.name, ()):
-            return refused("another job is adopting the entry")
+        file, number = self._crontabs.files[found.entry.file], found.entry.line
         self._require_quiet(file, order.after)
-        at = self._at.replace(microsecond=0)
-        self._edit(order, found, mark(file.lines[found.entry.line - 1], Marker(order.job_id, at)))
-        return Result(outcome="done", at=at)
+        change = self._changes[file.name]
+        if number in change.lines:
+            return refused("another job is adopting the entry")
+        marker = Marker(order.job_id, self._at.replace(microsecond=0))
+        indent = " " if self._crontabs.daemon.drops_comment(file.owner, number) else ""
+        change.lines[number] = indent + mark(file.lines[number - 1], marker)
+        change.orders.append(order)
+        change.adopted.append(marker)
+        return None
 
-    def _plan_release(self, order: Order, markers: list[Found]) -> Result:
-        entries = (it.entry for it in self._crontabs.found)
+    def _plan_release(self, order: Order, marked: list[_Marked]) -> Result | None:
+        entries = (it.entry for it in self._crontabs.found if it.entry.user == order.entry.user)
         has_returned = bool(returned_entries(order.entry, order.job_id, entries))
         receipt = self._receipts.time_of(order.job_id)
-        if not markers:
-            return Result(outcome="done", at=receipt) if has_returned else refused(GONE)
-        newest = markers[-1]
-        file = self._crontabs.files[newest.entry.file]
-        if reason := self._why_not_restored(file, has_returned=has_returned):
-            return refused(reason)
-        is_preparation = order.action == "prepare_release"
-        self._require_quiet(file, order.after, _PREPARED_SECONDS if is_preparation else 0)
-        if is_preparation:
-            return Result(outcome="ready")
-        # Any other line of the job is a copy from before the entry came back.
-        for found in markers if has_returned else markers[:-1]:
-            if found.entry.file == file.name:
-                self._edit(order, found, None)
-        if has_returned:
+        if not marked:
+            # A restored line may be inactive, for example until cron has started after a boot.
+            return Result(outcome="done", at=receipt) if receipt or has_returned else refused(GONE)
+        last = marked[-1].entry
+        if receipt and has_returned and last.file != order.entry.file:
             return Result(outcome="done", at=receipt)
-        self._edit(order, newest, unmark(file.lines[newest.entry.line - 1])[0])
-        return Result(outcome="done", at=self._at)
+        file = self._crontabs.files[last.file]
+        if reason := self._why_not_restored(file, last.line, has_returned=has_returned):
+            return refused(reason)
+        if order.action == "prepare_release":
+            self._require_quiet(file, order.after, _PREPARED_SECONDS)
+            return Result(outcome="ready")
+        self._require_quiet(file, order.after)
+        change = self._changes[file.name]
+        change.orders.append(order)
+        # Any other line of the job is a copy from before the entry came back.
+        copies = (it.entry for it in marked if it.entry.command_digest == last.command_digest)
+        change.lines |= dict.fromkeys(it.line for it in copies)
+        if not has_returned:
+            change.lines[last.line] = unmark(file.lines[last.line - 1])[0]
+            change.restored.append(order.job_id)
+        return None
 
-    def _why_not_restored(self, file: CronFile, *, has_returned: bool) -> str:
-        if self._machine.path(file.name).is_symlink():
-            return f"{file.name} is now a symbolic link; remove the marker from its target"
-        if file.ignored and not has_returned and not self._machine.is_local:
-            return f"nothing would run the entry: {file.ignored}"
-        return self._machine.read_only
-
-    def _edit(self, order: Order, found: Found, line: str | None) -> None:
-        self._edits[found.entry.file][found.entry.line] = line
-        self._orders[found.entry.file].append(order)
+    def _why_not_restored(self, file: CronFile, number: int, *, has_returned: bool) -> str:
+        if reason := self._machine.read_only:
+            return reason
+        if file.fixed:
+            return f"cannot change {file.name}; delete the marker by hand ({file.fixed})"
+        if file.idle[number] and not has_returned and not self._machine.is_local:
+            return f"nothing would run the entry: {file.idle[number]}"
+        return ""
 
     def _require_quiet(self, file: CronFile, after: datetime | None, margin: int = 0) -> None:
         """Raise NotNow unless neither cron nor an editor is about to read the file."""
         at = self._at
         if not FIRST_SECOND <= at.second < LAST_SECOND - margin:
-            raise files.NotNow(
-                "waiting for the middle of the minute", (FIRST_SECOND - at.second) % 60
-            )
+            raise files.NotNow(_NOT_MID_MINUTE, (FIRST_SECOND - at.second) % 60)
         if after is not None and at.replace(microsecond=0) <= after:
             raise files.NotNow(
                 "waiting for the host's clock to pass the job's last scheduled time", 2
             )
-        if file.crontab.user and file.crontab.user in self._users_with_editor():
-            raise files.NotNow(
-                f"`crontab -e` is open for {file.crontab.user}, and saving would undo the change", 5
-            )
+        if file.owner and self._is_edited(file.owner):
+            raise _editor_is_open(file)
 
-    def _users_with_editor(self) -> set[str]:
-        users = set()
-        for arguments, uid in self._machine.processes("crontab"):
-            if not any(it.startswith("-") and "e" in it.partition("u")[0] for it in arguments):
-                continue
-            named = [
-                it.partition("u")[2] or following
-                for it, following in pairwise([*arguments, ""])
-                if it.startswith("-") and "u" in it
-            ]
-            with suppress(KeyError):
-                users.add(named[0] if named else pwd.getpwuid(uid).pw_name)
-        return users
+    def _require_still_quiet(self, file: CronFile) -> None:
+        if file.owner and self._crontabs.daemon.is_edited(file.owner):
+            raise _editor_is_open(file)
+        seconds = (self._machine.now() - _minute(self._at)).total_seconds()
+        if not FIRST_SECOND <= seconds < LAST_SECOND + _WRITING_SECONDS:
+            raise files.NotNow(_NOT_MID_MINUTE, 10)
 
-    def _change(self, file: CronFile, edits: Edits) -> None:
-        orders = self._orders[file.name]
-        edited = (edits.get(number, line) for number, line in enumerate(file.lines, 1))
-        lines = [it for it in edited if it is not None]
-        data = "\n".join(lines).encode(errors="surrogateescape")
-        restored = [
-            it.job_id
-            for it in orders
-            if it.action == "release" and self._results[it.job_id].at == self._at
-        ]
+    def _carry_out(self, file: CronFile, change: _Change) -> dict[Order, Result]:
         try:
-            if len(data) > len(file.snapshot.data):
-                _require_readable_by_cron(file, lines, data)
-            for order in orders:
-                if order.action == "adopt":
-                    self._receipts.delete(order.job_id)
-            for job_id in restored:
-                self._receipts.store(job_id, self._at)
-            files.replace(self._machine, file.name, file.snapshot, data, self._require_same_minute)
+            self._write(file, change)
+        except files.Unfinished as error:
+            reason = f"cannot finish a change of {file.name}: {error}"
+            return dict.fromkeys(change.orders, waiting(reason))
         except files.NotNow as later:
-            self._results |= {it.job_id: _later(it, later) for it in orders}
+            results = {it: _later(it, later) for it in change.orders}
         except OSError as error:
             reason = f"cannot change {file.name}: {os_error_text(error)}"
-            if not self._is_unchanged(file):  # the next attempt finds out what happened
-                self._results |= {it.job_id: waiting(reason) for it in orders}
-                return
-            self._results |= {it.job_id: refused(reason) for it in orders}
+            results = dict.fromkeys(change.orders, refused(reason))
         else:
-            return
-        for job_id in restored:
-            with suppress(OSError):  # without its marker's line, a receipt has no effect
+            adopted = {it.job_id: self._adopted(it, file.name) for it in change.adopted}
+            return {
+                it: adopted.get(it.job_id)
+                or Result(outcome="done", at=self._receipts.time_of(it.job_id))
+                for it in change.orders
+            }
+        for job_id in change.restored:
+            with suppress(OSError):  # beside its marker, a receipt has no effect
                 self._receipts.delete(job_id)
+        return results
 
-    def _is_unchanged(self, file: CronFile) -> bool:
-        try:
-            return files.read(self._machine.path(file.name)).data == file.snapshot.data
-        except OSError:
-            return False
+    def _write(self, file: CronFile, change: _Change) -> None:
+        edited = (change.lines.get(number, line) for number, line in enumerate(file.lines, 1))
+        data = as_bytes("\n".join(it for it in edited if it is not None))
+        if change.adopted:
+            if len(data) > BYTES_MAX:
+                raise OSError("the file would become too large")
+            if self._crontabs.daemon.syntax(file.owner).has_too_many_comments(data):
+                raise OSError(
+                    "cronie cannot read 32 KiB of consecutive comments; "
+                    "adopt fewer entries, or split the file"
+                )
+            self._crontabs.marks.add((it.job_id for it in change.adopted), file.name)
+        for order in change.orders:
+            if order.job_id in change.restored:
+                self._receipts.store(order.job_id, self._at)
+            else:
+                self._receipts.delete(order.job_id)
+        files.replace(
+            self._machine,
+            file.name,
+            file.snapshot,
+            data,
+            check=lambda: self._require_still_quiet(file),
+            on_change=self._correct_times,
+        )
 
-    def _require_same_minute(self) -> None:
-        minute = self._at.replace(second=0, microsecond=0)
-        if not FIRST_SECOND <= (self._machine.now() - minute).total_seconds() < LAST_SECOND + 3:
-            raise files.NotNow("waiting for the middle of the minute", 10)
+    def _correct_times(self, name: str, before: bytes, changed_at: datetime) -> None:
+        """Postpone the handovers of a change that stalled until cron had begun another minute."""
+        at = changed_at - self._crontabs.daemon.wakes_after
+        old, new = _markers(before), _markers(files.read(self._machine.path(name)).data)
+        for marker in new - old:
+            if _minute(at) > marker.at:
+                self._crontabs.marks.postpone(marker, name, at)
+        for marker in old - new:
+            receipt = self._receipts.time_of(marker.job_id)
+            is_own = not self._crontabs.marks.is_copy(marker.job_id, name)
+            if receipt is not None and is_own and _minute(at) > receipt:
+                self._receipts.store(marker.job_id, at)
+
+    def _adopted(self, marker: Marker, name: str) -> Result:
+        return Result(outcome="done", at=self._crontabs.marks.handover_time(marker, name))
+
+
+def _key(entry: Entry) -> tuple[str, str]:
+    return entry.id, entry.file
+
+
+def _markers(data: bytes) -> set[Marker]:
+    return {marker for _, marker in marked_lines(data.decode("latin-1"))}
+
+
+def _minute(at: datetime) -> datetime:
+    return at.replace(second=0, microsecond=0)
+
+
+def _editor_is_open(file: CronFile) -> files.NotNow:
+    return files.NotNow(
+        f"`crontab -e` is open for {file.owner}, and saving would undo the change", 5
+    )
 
 
 def _later(order: Order, later: files.NotNow) -> Result:
     # The job of a release must not stay stopped while its entry is known to be disabled.
     outcome: Literal["ready", "wait"] = "ready" if order.action == "release" else "wait"
     return Result(outcome=outcome, reason=shown(later.reason), retry_seconds=later.seconds)
-
-
-def _require_readable_by_cron(file: CronFile, lines: list[str], data: bytes) -> None:
-    if len(data) > BYTES_MAX:
-        raise OSError("the file would become too large")
-    length = 0
-    for line in lines if file.crontab.cron is CRONS["cronie"] else ():
-        length = (
-            length + len(line.encode(errors="surrogateescape")) + 1
-            if line.lstrip()[:1] in ("", "#")
-            else 0
-        )
-        if length > _CRONIE_COMMENTS_MAX:
-            raise OSError("cronie would reject so many consecutive comments; split the file")

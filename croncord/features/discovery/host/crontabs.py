@@ -2,160 +2,190 @@
 
 import os
 import re
-import stat
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
-from functools import cached_property
+from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from croncord.features.discovery.host import files
+from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Found, Machine, short_digest
+from croncord.features.discovery.host.marks import Marks
 from croncord.features.discovery.host.masking import has_credential, masked, shown
 from croncord.features.discovery.messages import ENTRIES_MAX, Entry
-from croncord.features.imports.crontab import CRONS, Assignment, Line, Refusal, read_crontab
+from croncord.features.imports.crontab import Assignment, Refusal
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.credentials import looks_like_credential
-from croncord.features.imports.crontab.host_files import SPOOLS, is_read, machine_cron
-from croncord.features.imports.crontab.marker import unmark
+from croncord.features.imports.crontab.host_files import SPOOLS, is_read
+from croncord.features.imports.crontab.marker import Marker, unmark
 from croncord.features.imports.crontab.names import name_for
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, digest_of
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.pam.settings import with_pam
-from croncord.features.imports.crontab.unix_users import find_user
+from croncord.protocol.host_requests import REPLY_BYTES_MAX
 from croncord.text.os_errors import os_error_text
 
+USER_ENTRIES_MAX: Final = 500
+"""In the crontab of a user other than root, who must not crowd out the others."""
+_USER_BYTES_MAX: Final = 256 * 1024
+_BYTES_MAX: Final = REPLY_BYTES_MAX * 3 // 4
+_LINES_MAX: Final = 20_000
 _PERIODS: Final = ("hourly", "daily", "weekly", "monthly", "yearly")
 _MANAGED: Final = re.compile(
     r"^[ \t]*#.*?\b(ansible|puppet|chef|salt(?:stack)?|cfengine)\b", re.IGNORECASE | re.MULTILINE
 )
-_SCHEDULE: Final = re.compile(r"\s*-?\s*(@\S+|(?:\S+\s+){4}\S+)")
-_NOT_RUNNING: Final = "cron is not running on this host"
+_SCHEDULE: Final = re.compile(r"-?\s*+(@\S++|(?:\S++\s++){4}\S++)")
+_SETTING_NAME: Final = re.compile(r"[^\s=]*+\s*+=")
+_COPY: Final = (
+    "the line is disabled by a copy of a marker from another file; to run it, delete the marker"
+)
+_CARRIAGE_RETURN: Final = (
+    "the line ends with a carriage return, which cron passes on as part of the command; "
+    "convert the file to Unix line endings"
+)
+
+
+def as_bytes(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")
 
 
 @dataclass
 class CronFile:
     name: str
+    owner: str
+    """Empty for a system crontab."""
     snapshot: files.Snapshot
-    crontab: Crontab
-    """With its adopted lines restored."""
     lines: list[str]
-    """As they are in the file."""
-    ignored: str = ""
-    """Why cron does not run its entries."""
+    """As they are in the file. In a very long file, the last item holds all remaining lines."""
+    ignored: str
+    """Why cron runs none of its entries."""
+    fixed: str
+    """Why it cannot be edited."""
+    markers: dict[int, Marker] = field(default_factory=dict)
+    idle: dict[int, str] = field(default_factory=dict)
+    """Why cron does not run an entry, even without a marker, by line number."""
+    omission: str = ""
+    """Which of its entries are not listed."""
 
 
 class Crontabs:
     """All crontabs of the host at one moment."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, entries_max: int = ENTRIES_MAX) -> None:
         self._machine = machine
-        self._cron = CRONS["debian"] if machine.is_sample else machine_cron()
         self._pam = HostPam(machine.now().date())
+        self._entries_max, self._bytes_left = entries_max, _BYTES_MAX
+        self.daemon = CronDaemon(machine)
+        self.marks = Marks(machine)
         self.unreadable: dict[str, str] = {}
         """The cause, by file or directory."""
         self.files: dict[str, CronFile] = {}
         self.found: list[Found] = []
-        for name, user in self._names():
+        scripts = list(self._scripts())
+        self._entries_max -= len(scripts)
+        for name, owner in sorted(self._names(), key=self._rank):
             try:
-                self._read(name, user)
-            except FileNotFoundError:
+                self._read(name, owner)
+            except (FileNotFoundError, NotADirectoryError):
                 continue
             except OSError as error:
                 self.unreadable[name] = os_error_text(error)
-        self.found += self._scripts()
+        self.found += scripts
 
-    def is_unreadable(self, name: str) -> bool:
-        return name in self.unreadable or str(PurePosixPath(name).parent) in self.unreadable
+    def why_unreadable(self, name: str) -> str:
+        places = (name, *map(str, PurePosixPath(name).parents))
+        return next(filter(None, map(self.unreadable.get, places)), "")
 
     def _names(self) -> Iterator[tuple[str, str]]:
-        """Yield each crontab with its owner, which is empty for a system crontab."""
+        """Yield each crontab with its owner."""
         yield "/etc/crontab", ""
-        for name in self._listing("/etc/cron.d"):
-            if is_read(name, self._cron, system=True):
-                yield f"/etc/cron.d/{name}", ""
+        for name in filter(self.daemon.reads_system_file, self._listing("/etc/cron.d")):
+            yield f"/etc/cron.d/{name}", ""
         seen = set()
         for spool in SPOOLS:
             if (real := os.path.realpath(self._machine.path(spool))) not in seen:
                 seen.add(real)
-                names = (it for it in self._listing(spool) if is_read(it, self._cron, system=False))
-                # `crontab` writes tmp.XXXXXX first.
-                yield from ((f"{spool}/{it}", it) for it in names if not it.startswith("tmp."))
+                for name in self._listing(spool):
+                    # `crontab` writes tmp.XXXXXX first.
+                    if is_read(name, self.daemon.cron, system=False) and name[:4] != "tmp.":
+                        yield f"{spool}/{name}", name
+
+    def _rank(self, crontab: tuple[str, str]) -> tuple[bool, bool, int]:
+        """Order the files so that the limits affect the largest crontabs of users first."""
+        name, owner = crontab
+        if owner in ("", "root"):
+            return False, False, 0
+        try:
+            size = self._machine.path(name).stat().st_size
+        except OSError:
+            size = 0  # reading it reports the error
+        return True, not self.marks.has_any(name), size
 
     def _listing(self, folder: str) -> list[str]:
         try:
             with os.scandir(self._machine.path(folder)) as listed:
-                return sorted(it.name for it in listed if not it.is_dir())
+                # `os.path.isdir` does not raise an error for a link that cannot be followed.
+                return sorted(it.name for it in listed if not os.path.isdir(it))  # noqa: PTH112
         except (FileNotFoundError, NotADirectoryError):
             return []
         except OSError as error:
             self.unreadable[folder] = os_error_text(error)
             return []
 
-    def _read(self, name: str, user: str) -> None:
+    def _read(self, name: str, owner: str) -> None:
         snapshot = files.read(self._machine.path(name))
-        lines = snapshot.data.decode(errors="surrogateescape").split("\n")
-        text = "\n".join(unmark(it)[0] for it in lines)
-        parsed = read_crontab(text, system=not user, cron=self._cron)
-        if len(self.found) + len(parsed) > ENTRIES_MAX:
-            raise OSError(f"the host has more than {ENTRIES_MAX:,} entries")
-        place = f"crontab of {user}" if user else name
-        crontab = Crontab(name, text, not user, user, self._cron, place, is_installed=True)
-        file = self.files[name] = CronFile(name, snapshot, crontab, lines)
-        file.ignored = self._why_ignored(file, parsed)
-        self.found += self._entries(file)
+        lines = snapshot.data.decode(errors="surrogateescape").split("\n", _LINES_MAX)
+        ignored = self.daemon.why_ignored(name, owner, snapshot)
+        fixed = self._why_not_edited(name, owner, snapshot)
+        file = self.files[name] = CronFile(name, owner, snapshot, lines, ignored, fixed)
+        entries_left, bytes_left = self._entries_max - len(self.found), self._bytes_left
+        if owner not in ("", "root"):
+            entries_left = min(entries_left, USER_ENTRIES_MAX)
+            bytes_left = min(bytes_left, _USER_BYTES_MAX)
+        for found in self._entries(file, self._restored(file, entries_left, bytes_left)):
+            size = len(msgspec.msgpack.encode(found.entry))
+            if size > bytes_left:
+                _omit(file, found.entry.line)
+                break
+            bytes_left -= size
+            self._bytes_left -= size
+            self.found.append(found)
 
-    @cached_property
-    def _is_cron_running(self) -> bool:
-        return self._machine.is_sample or any(
-            it.uid == 0 for it in self._machine.processes("cron", "crond")
+    def _restored(self, file: CronFile, entries_left: int, bytes_left: int) -> str:
+        """Return as much of the file as fits the limits, with its adopted lines restored."""
+        syntax = self.daemon.syntax(file.owner)
+        lines, settings_size = [], 0
+        for number, raw in enumerate(file.lines, 1):
+            line, marker = unmark(raw)
+            is_comment = line.lstrip(" \t")[:1] in ("", "#")
+            if not is_comment and not syntax.is_setting(as_bytes(line)):
+                entries_left -= 1
+                bytes_left -= len(line) + settings_size  # each job gets a copy of the settings
+                if marker is not None:
+                    file.markers[number] = marker
+            elif marker is not None:
+                line = raw
+            elif not is_comment:
+                settings_size += len(line)
+            if entries_left < 0 or bytes_left < settings_size or number > _LINES_MAX:
+                _omit(file, number)
+                break
+            lines.append(line)
+        return "\n".join([*lines, ""] if file.omission else lines)
+
+    def _entries(self, file: CronFile, text: str) -> Iterator[Found]:
+        machine, owner, syntax = self._machine, file.owner, self.daemon.syntax(file.owner)
+        place = f"crontab of {owner}" if owner else file.name
+        crontab = Crontab(
+            shown(file.name), text, not owner, owner, self.daemon.cron, shown(place), True
         )
-
-    def _why_ignored(self, file: CronFile, parsed: list[Line]) -> str:
-        if not self._is_cron_running:
-            return _NOT_RUNNING
-        cause = self._syntax_fault(file, parsed)
-        if not cause and not self._machine.is_sample:
-            cause = self._file_fault(file)
-        return cause and f"{self._cron.name} ignores this file, because {cause}"
-
-    def _syntax_fault(self, file: CronFile, parsed: list[Line]) -> str:
-        if not self._cron.rejects_whole_file:
-            return ""
-        for line in parsed:
-            if isinstance(line, Refusal) and line.is_rejected_by_cron:
-                return f"of an error in line {line.line}"
-        is_cut = parsed and parsed[-1].line == len(file.lines)
-        return "its last line does not end with a newline" if is_cut else ""
-
-    def _file_fault(self, file: CronFile) -> str:
-        status, user = file.snapshot.status, file.crontab.user
-        is_debian, mode = self._cron is CRONS["debian"], stat.S_IMODE(status.st_mode)
-        if not is_debian and self._cron is not CRONS["cronie"]:
-            return ""
-        account = find_user(user) if user else None
-        is_insecure = mode & 0o7533 != 0o400
-        if is_debian:
-            is_insecure = mode != 0o600 if user else bool(mode & 0o022)
-        faults = {
-            "it is in another cron's directory": user
-            and is_debian
-            and not file.name.startswith("/var/spool/cron/crontabs/"),
-            "the user does not exist": user and account is None,
-            "it belongs to another user": status.st_uid not in (0, account.uid if account else 0),
-            f"of its mode {mode:04o}": is_insecure,
-            "it has several hard links": status.st_nlink > 1 and (is_debian or user),
-        }
-        return next((cause for cause, applies in faults.items() if applies), "")
-
-    def _entries(self, file: CronFile) -> Iterator[Found]:
-        machine = self._machine
         items = read_lines(
-            [file.crontab],
+            [crontab],
             home=ImportOrigin(machine.node),
             timezone=machine.zone,
             node=machine.node,
@@ -163,13 +193,16 @@ class Crontabs:
         )
         copies: Counter[str] = Counter()
         mail_to: str | None = None
-        manager = _MANAGED.search(file.crontab.text)
+        manager = _MANAGED.search(text)
         for item in items:
             if isinstance(item.line, Assignment):
                 mail_to = item.line.value if item.line.name == "MAILTO" else mail_to
                 continue
+            if syntax.is_setting(as_bytes(item.line.text)):
+                continue
             copies[item.text] += 1
-            found = self._entry(file, item, short_digest(file.name, item.text, copies[item.text]))
+            entry_id = short_digest(file.name, item.text, copies[item.text])
+            found = self._entry(file, item, item.line, entry_id)
             found.mail_to = found.entry.user if mail_to is None else shown(mail_to)
             if manager:
                 found.warnings.append(
@@ -178,32 +211,30 @@ class Crontabs:
                 )
             yield found
 
-    def _entry(self, file: CronFile, item: ImportedLine, entry_id: str) -> Found:
-        line, marker = item.line, unmark(file.lines[item.number - 1])[1]
-        schedule = _SCHEDULE.match(item.text)
-        times = schedule[1] if schedule and "=" not in schedule[1] else ""
-        user, command = (
-            file.crontab.user,
-            item.text[schedule.end() :] if schedule and times else item.text,
-        )
-        if not user and times:
-            user, command = [*command.split(None, 1), "", ""][:2]
-        ignored = file.ignored or self._why_not_run(item, user)
+    def _entry(
+        self, file: CronFile, item: ImportedLine, line: CronEntry | Refusal, entry_id: str
+    ) -> Found:
+        times, user, command = _columns(item.text, file.owner)
+        idle = file.idle[item.number] = file.ignored or self._why_not_run(file, item, line)
+        marker = file.markers.get(item.number)
+        if marker and file.owner and self.marks.is_copy(marker.job_id, file.name):
+            marker, idle = None, _COPY
+        stray_return = _CARRIAGE_RETURN if line.text.endswith("\r") else ""
         entry = Entry(
             id=entry_id,
             kind="crontab",
             file=shown(file.name),
             line=item.number,
-            user=shown(user),
-            schedule=masked(" ".join(times.split())),
+            user=masked(user),
+            schedule=masked(times),
             timezone=item.spec.timezone if item.spec else "",
-            command=masked(command.strip()),
-            is_active=marker is None and not ignored,
-            obstacle=masked(ignored or item.refusal or self._why_not_edited(file)),
+            command=masked(command),
+            is_active=marker is None and not idle,
+            obstacle=masked(idle or item.refusal or stray_return or file.fixed),
             marker=marker.job_id if marker else None,
-            place=shown(file.crontab.place),
+            place=item.crontab.place,
             line_digest=digest_of(item.spec.origin.line if item.spec else shown(item.text)),
-            command_digest=short_digest(user, command.strip()),
+            command_digest=short_digest(user, command),
         )
         found = Found(entry, marker, notes=[*item.remarks, *item.pam.describe()])
         if item.spec is not None and isinstance(line, CronEntry):
@@ -220,35 +251,32 @@ class Crontabs:
                 found.notes.append("the job does not run until the next boot of the host")
         return found
 
-    def _why_not_run(self, item: ImportedLine, user: str) -> str:
-        if isinstance(item.line, Refusal):
-            return item.line.reason if item.line.is_rejected_by_cron else ""
-        if item.pam.expiry:
-            return f"cron does not run this line, because {item.pam.expiry}"
-        if item.number == item.crontab.text.count("\n") + 1 and self._cron.has_percent:
-            return "cron does not run this line, because it does not end with a newline"
-        if not self._machine.is_sample and find_user(user) is None:
-            return f"cron does not run this line, because the user {user} does not exist"
-        return ""
+    def _why_not_run(self, file: CronFile, item: ImportedLine, line: CronEntry | Refusal) -> str:
+        if not self.daemon.is_supported:
+            return line.reason if isinstance(line, Refusal) and line.is_rejected_by_cron else ""
+        syntax, has_newline = self.daemon.syntax(file.owner), item.number < len(file.lines)
+        fault = syntax.line_fault(as_bytes(line.text), has_newline=has_newline)
+        cause = f"it has {fault}" if fault else item.pam.expiry
+        return f"cron does not run this line, because {cause}" if cause else ""
 
-    def _why_not_edited(self, file: CronFile) -> str:
-        if self._cron not in (CRONS["debian"], CRONS["cronie"]):
-            return (
-                f"the entries of {self._cron.name} cannot be adopted; use `croncord crontab import`"
-            )
-        if shown(file.name) != file.name:
+    def _why_not_edited(self, name: str, owner: str, snapshot: files.Snapshot) -> str:
+        if shown(name) != name:
             return "the name of the file is not UTF-8"
-        if self._machine.path(file.name).is_symlink():
-            return "the file is a symbolic link, whose target may belong to a deployment; replace it with a copy"
-        return "the file has several hard links" if file.snapshot.status.st_nlink > 1 else ""
+        if self._machine.path(name).is_symlink():
+            return (
+                "the file is a symbolic link, whose target may belong to a deployment; "
+                "replace it with a copy"
+            )
+        if snapshot.status.st_nlink > 1:
+            return "the file has several hard links"
+        return self.daemon.why_not_edited(owner)
 
     def _scripts(self) -> Iterator[Found]:
         for period in _PERIODS:
             folder = f"/etc/cron.{period}"
             for name in self._listing(folder):
                 path = f"{folder}/{name}"
-                is_run = os.access(self._machine.path(path), os.X_OK) and name != "0anacron"
-                if is_run and is_read(name, self._cron, system=True):
+                if name != "0anacron" and self._is_run_by_run_parts(path):
                     yield Found(
                         Entry(
                             id=short_digest(path),
@@ -257,9 +285,38 @@ class Crontabs:
                             user="root",
                             schedule=f"@{period}",
                             command=shown(path),
-                            is_active=self._is_cron_running,
+                            is_active=self.daemon.is_running,
                             obstacle=f"run-parts or anacron starts it with the other scripts in {folder}; "
                             "to move it, create a job and remove the script from there",
                             command_digest=short_digest(path),
                         )
                     )
+
+    def _is_run_by_run_parts(self, name: str) -> bool:
+        path = self._machine.path(name)
+        if not is_read(path.name, self.daemon.cron, system=True):
+            return False
+        try:
+            return bool(path.stat().st_mode & 0o111)  # for root, whoever this process runs as
+        except FileNotFoundError:
+            return False
+        except OSError as error:
+            self.unreadable[name] = os_error_text(error)
+            return False
+
+
+def _omit(file: CronFile, number: int) -> None:
+    file.omission = f"{file.name} is listed only up to line {number - 1:,}, because of size limits"
+
+
+def _columns(text: str, owner: str) -> tuple[str, str, str]:
+    """Return the schedule, the user and the command of any line, even of an invalid one."""
+    if name := _SETTING_NAME.match(text):
+        return "", owner, f"{name[0]}…"  # a faulty value may be a credential
+    schedule = _SCHEDULE.match(text)
+    if schedule is None or not (schedule[1][0] in "@*~" or schedule[1][0].isdigit()):
+        return "", owner, text
+    user, command = owner, text[schedule.end() :].strip()
+    if not owner:
+        user, command = [*command.split(None, 1), "", ""][:2]
+    return " ".join(schedule[1].split()), user, command

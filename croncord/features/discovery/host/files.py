@@ -1,23 +1,39 @@
-"""Changes files so that a crash, a full disk or another writer loses nothing."""
+"""Changes files so that a crash, a full disk or another writer loses nothing.
+
+A crontab is replaced by exchanging it with a *staged* file. The staged file then holds the version
+that was displaced, which shows whether another writer came first. Its name has all that is needed
+to make that check after a crash.
+"""
 
 import ctypes
 import errno
 import fcntl
 import os
+import re
+import signal
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.machine import Machine, short_digest
 from croncord.features.imports.crontab.host_files import BYTES_MAX
+from croncord.text.os_errors import os_error_text
 
 BACKUPS_KEPT: Final = 20
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
+_STAGED: Final = ".croncord_"
+"""cron ignores a name that starts with a dot."""
+_JOB_ID: Final = re.compile(r"[\w-]{1,64}", re.ASCII)
+_OF_CONTENT: Final = frozenset({"security.ima", "security.evm"})
+"""Attributes that the kernel computes from a file's content."""
+
+OnChange = Callable[[str, bytes, datetime], None]
+"""Gets the name of a replaced file, its earlier content, and the time of the change."""
 
 
 class Snapshot(NamedTuple):
@@ -39,6 +55,10 @@ class NotNow(Exception):
         self.reason, self.seconds = reason, seconds
 
 
+class Unfinished(Exception):
+    """The file may have been changed. `recover` finishes the change."""
+
+
 def read(path: Path) -> Snapshot:
     """Read a regular file. Raises OSError."""
     with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:  # noqa: PTH123 - a pipe must not block
@@ -52,13 +72,23 @@ def read(path: Path) -> Snapshot:
 
 
 @contextmanager
-def locked(machine: Machine) -> Iterator[None]:
-    """Wait for any other CronCord process that changes entries, such as one of a killed node."""
+def locked(machine: Machine) -> Iterator[str]:
+    """Wait for any other CronCord process that changes entries, such as one of a killed node.
+
+    Yields why no entry may be changed, if the lock cannot be created. Then no process holds it.
+    """
+    try:
+        folder, fault = own_folder(machine, "released"), ""
+    except OSError as error:
+        fault = f"cannot create {machine.own_directory} for backups: {os_error_text(error)}"
+    if fault:
+        yield fault
+        return
     # Only root can open this directory, so no other user can hold the lock.
-    descriptor = os.open(_own_folder(machine, "released"), os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
+        yield ""
     finally:
         os.close(descriptor)
 
@@ -76,39 +106,123 @@ def write(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 def replace(
-    machine: Machine, name: str, old: Snapshot, data: bytes, check: Callable[[], None]
+    machine: Machine,
+    name: str,
+    old: Snapshot,
+    data: bytes,
+    *,
+    check: Callable[[], None],
+    on_change: OnChange,
 ) -> None:
-    """Replace a crontab if it is still `old`. Raises NotNow and OSError.
+    """Replace a crontab if it is still `old`. `check` is called last, and may raise NotNow.
 
-    `check` is called just before the change, and may raise NotNow.
+    Raises NotNow or OSError if nothing was changed, and otherwise Unfinished.
     """
     path = machine.path(name)
-    new = path.with_name(f".croncord-{path.name[:200]}")  # cron ignores such a name
-    with suppress(FileNotFoundError):  # after a crash, this may be another writer's version
-        _back_up(machine, name, read(new).data)
-        new.unlink()
+    busy = NotNow(f"another program is changing {name}", 2)
     _back_up(machine, name, old.data)
-    changed = NotNow(f"{name} was changed by another program at the same moment", 2)
+    staged = path.with_name(f"{_STAGED}{short_digest(name)}")
     try:
-        with _created(new, data) as descriptor:
+        with _created(staged, data) as descriptor:
             _copy_attributes(path, old.status, descriptor)
-        is_current = read(path).is_same(old)
+        # A file server may have another clock.
+        offset = machine.now().timestamp() - _touch(staged, old.status)
+        complete = f"{staged.name}_{short_digest(old.data)}_{short_digest(data)}_{offset:.3f}"
+        staged = staged.replace(path.with_name(complete))
+        # NFS reports a writer for every file, even for the staged one.
+        is_open = _is_open_for_writing(path) and not _is_open_for_writing(staged)
+        if is_open or not read(path).is_same(old):
+            raise busy
         check()
-        is_exchanged = is_current and _exchange(new, path)
-    except BaseException:
-        new.unlink(missing_ok=True)
+        is_exchanged = _exchange(staged, path)
+    except (OSError, NotNow):
+        _discard(staged)
         raise
-    is_overtaken = is_exchanged and not read(new).is_same(old)
-    if is_overtaken:
-        _exchange(new, path)
-        if (taken := read(new).data) != data:  # yet another version arrived in between
-            _back_up(machine, name, read(path).data)
-            _back_up(machine, name, taken)
-            new.replace(path)
-    new.unlink(missing_ok=True)
+    try:
+        if not is_exchanged:
+            on_change(name, old.data, _changed_at(path, offset))
+            sync_directory(path.parent)
+        elif not _settle(machine, name, staged, on_change, old):
+            raise busy
+    except OSError as error:
+        raise Unfinished(os_error_text(error)) from None
+
+
+def recover(machine: Machine, names: Collection[str], on_change: OnChange) -> dict[str, str]:
+    """Finish the interrupted changes of crontabs. Return each such file, with any error."""
+    by_digest = {short_digest(it): it for it in names}
+    found = {}
+    for folder in {machine.path(it).parent for it in names}:
+        for staged in sorted(folder.glob(f"{_STAGED}*")):
+            _, digest, *versions = staged.name.split("_")
+            if (name := by_digest.get(digest)) is None:
+                continue
+            found[name] = ""
+            try:
+                if versions:
+                    _settle(machine, name, staged, on_change)
+                else:
+                    _discard(staged)
+            except OSError as error:
+                found[name] = os_error_text(error)
+    return found
+
+
+def _settle(
+    machine: Machine, name: str, staged: Path, on_change: OnChange, old: Snapshot | None = None
+) -> bool:
+    """Remove a staged file, and return whether the change is in place.
+
+    The change is undone if it has displaced another writer's work. Raises OSError.
+    """
+    path = machine.path(name)
+    before, after, offset = staged.name.split("_")[2:]
+    is_open = _is_open_for_writing(staged)
+    other = Snapshot(staged.read_bytes(), staged.stat())
+    is_displaced = short_digest(other.data) != after
+    is_expected = other.is_same(old) if old else short_digest(other.data) == before
+    if is_displaced and (is_open or not is_expected) and short_digest(path.read_bytes()) == after:
+        if not _exchange(staged, path):
+            return False
+        other = Snapshot(staged.read_bytes(), staged.stat())
+        is_expected, is_displaced = False, short_digest(other.data) != after
+    if not is_displaced:
+        _discard(staged)
+        return False
     sync_directory(path.parent)
-    if is_overtaken or not is_current:
-        raise changed
+    if not is_expected:  # two other versions have crossed, and only one can stay
+        _back_up(machine, name, other.data)
+        staged.unlink()
+        raise OSError("several programs changed it at once; the backups have each version")
+    on_change(name, other.data, _changed_at(staged, float(offset)))
+    staged.unlink()
+    return True
+
+
+def _discard(staged: Path) -> None:
+    with suppress(OSError):  # it is harmless, and `recover` tries again
+        staged.unlink()
+
+
+def _changed_at(renamed: Path, offset: float) -> datetime:
+    """Return when a file was renamed. A clock reading would also count a stall after that."""
+    return datetime.fromtimestamp(renamed.stat().st_ctime + offset, UTC)
+
+
+def _is_open_for_writing(path: Path) -> bool:
+    """Whether a writer such as `>>` could still add a line, which a replacement would lose."""
+    if not hasattr(fcntl, "F_SETLEASE"):
+        return False
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        # A writer that arrives during the lease causes a signal, and SIGIO would end the process.
+        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+    except OSError as error:  # any other error means that the file system has no leases
+        return error.errno == errno.EAGAIN
+    finally:
+        os.close(descriptor)
+    return False
 
 
 @contextmanager
@@ -131,18 +245,25 @@ def _copy_attributes(path: Path, status: os.stat_result, descriptor: int) -> Non
         if present.get(name) != value:
             os.setxattr(descriptor, name, value)
     os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
-    # cron reloads a file only if its modification time differs in whole seconds.
-    if (modified := int(os.fstat(descriptor).st_mtime)) == int(status.st_mtime):
-        os.utime(descriptor, (modified + 1, modified + 1))
+
+
+def _touch(path: Path, old: os.stat_result) -> float:
+    """Give a file a new modification time, and return the time on the file system's clock."""
+    os.utime(path)
+    now = path.stat().st_mtime
+    if int(now) == int(old.st_mtime):  # cron compares whole seconds
+        os.utime(path, (now + 1, now + 1))
+    return now
 
 
 def _attributes(file: Path | int) -> dict[str, bytes]:
     try:
-        return {name: os.getxattr(file, name) for name in os.listxattr(file)}
+        names = os.listxattr(file) if hasattr(os, "listxattr") else []
     except OSError as error:
         if error.errno != errno.ENOTSUP:
             raise
         return {}
+    return {it: os.getxattr(file, it) for it in names if it not in _OF_CONTENT}
 
 
 def _exchange(new: Path, path: Path) -> bool:
@@ -164,7 +285,7 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def _own_folder(machine: Machine, name: str) -> Path:
+def own_folder(machine: Machine, name: str) -> Path:
     machine.own_directory.parent.mkdir(0o755, parents=True, exist_ok=True)
     for folder in (machine.own_directory, machine.own_directory / name):
         folder.mkdir(0o700, exist_ok=True)
@@ -173,14 +294,22 @@ def _own_folder(machine: Machine, name: str) -> Path:
 
 def _back_up(machine: Machine, name: str, data: bytes) -> None:
     """Keep the first version of a file, and its newest ones."""
-    folder = _own_folder(machine, quote(os.fsencode(name), safe="").replace("%2F", "_")[1:200])
-    earlier = sorted(folder.glob("[0-9]*"))
+    folder = own_folder(machine, quote(os.fsencode(name), safe="").replace("%2F", "_")[1:200])
+    earlier = sorted(folder.glob("[0-9]" * 6 + "-*Z"))
     if earlier and earlier[-1].read_bytes() == data:
         return
     number = int(earlier[-1].name[:6]) + 1 if earlier else 1
     write(folder / f"{number:06}-{machine.now():%Y%m%dT%H%M%SZ}", data)
-    for outdated in earlier[1 : 1 - BACKUPS_KEPT]:
+    for outdated in earlier[1 : 2 - BACKUPS_KEPT]:
         outdated.unlink()
+
+
+def stored_time(path: Path) -> datetime | None:
+    """Return the time in one of CronCord's own files, which only root can read."""
+    try:
+        return datetime.fromisoformat(path.read_text("ascii"))
+    except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
+        return None
 
 
 class Receipts:
@@ -191,20 +320,15 @@ class Receipts:
         self._folder = machine.own_directory / "released"
 
     def job_ids(self) -> list[str]:
-        return (
-            sorted(it.name for it in self._folder.glob("[!.]*"))
-            if os.access(self._folder, os.R_OK)
-            else []
-        )
+        is_readable = os.access(self._folder, os.R_OK)
+        names = (it.name for it in self._folder.glob("*")) if is_readable else ()
+        return sorted(filter(_JOB_ID.fullmatch, names))
 
     def time_of(self, job_id: str) -> datetime | None:
-        try:
-            return datetime.fromisoformat((self._folder / job_id).read_text("ascii"))
-        except (FileNotFoundError, ValueError):
-            return None
+        return stored_time(self._folder / job_id)
 
     def store(self, job_id: str, at: datetime) -> None:
-        write(_own_folder(self._machine, self._folder.name) / job_id, at.isoformat().encode())
+        write(own_folder(self._machine, self._folder.name) / job_id, at.isoformat().encode())
 
     def delete(self, job_id: str) -> None:
         (self._folder / job_id).unlink(missing_ok=True)

@@ -35,6 +35,7 @@ class Found:
 class Process(NamedTuple):
     arguments: list[str]
     uid: int
+    program: Path
 
 
 @dataclass
@@ -47,6 +48,8 @@ class Machine:
     now: Callable[[], datetime] = field(default=SystemClock().now)
     is_local: bool = False
     """A user releases entries on the host itself, and accepts that nothing may run them."""
+    fault: str = ""
+    """Why no entry can be changed at the moment, although the settings allow it."""
 
     @classmethod
     def of_node(cls, name: str, mode: str, samples: str) -> Self:
@@ -82,16 +85,18 @@ class Machine:
                 f"the node runs as {user_name(os.geteuid())}, and only root can change an entry; "
                 "run `croncord service --run-as root` on that host"
             )
-        return ""
+        return self.fault
 
     def processes(self, *programs: str) -> Iterator[Process]:
         """Yield the processes of these programs, except those in containers."""
         for folder in () if self.is_sample else _PROCESSES.glob("[0-9]*"):
             try:
-                arguments = os.fsdecode((folder / "cmdline").read_bytes()).split("\0")
-                if Path(arguments[0]).name in programs and _shares_root(folder):
+                name = os.fsdecode((folder / "comm").read_bytes()).removesuffix("\n")
+                if name in programs and _shares_root(folder):
+                    arguments = os.fsdecode((folder / "cmdline").read_bytes()).split("\0")
                     status = (folder / "status").read_text(errors="replace")
-                    yield Process(arguments, int(status.partition("\nUid:")[2].split()[0]))
+                    uid = int(status.partition("\nUid:")[2].split()[0])
+                    yield Process(arguments, uid, folder / "exe")
             except OSError:
                 continue  # it has ended, or is hidden from this user
 

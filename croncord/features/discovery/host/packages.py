@@ -17,10 +17,10 @@ _DPKG: Final = "/var/lib/dpkg"
 def packages_of(machine: Machine, files: Collection[str]) -> dict[str, str]:
     """Return the package by file name. In doubt a file has none, so that it is not hidden."""
     try:
-        if machine.path(f"{_DPKG}/status").exists():
-            shipped = list(_from_dpkg(machine, files))
-        else:
-            shipped = [] if machine.is_sample else list(_from_rpm(files))
+        has_dpkg = machine.path(f"{_DPKG}/status").exists()
+        shipped = list(_from_dpkg(machine, files)) if has_dpkg else []
+        if not shipped and not machine.is_sample:  # dpkg may be installed only to build packages
+            shipped = list(_from_rpm(files))
     except (OSError, subprocess.SubprocessError):
         return {}
     return {

@@ -1,5 +1,6 @@
 """Answers a `Scan` or a `Move` from the host's crontabs and timers."""
 
+import dataclasses
 from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from itertools import islice
@@ -24,6 +25,7 @@ from croncord.features.discovery.messages import (
     Entry,
     Inventory,
     Move,
+    Order,
     Results,
     Scan,
 )
@@ -35,11 +37,13 @@ _TEXTS_MAX: Final = 50
 def find_entries(machine: Machine) -> tuple[list[Found], list[str]]:
     """Return all entries, and what is missing from them."""
     try:
-        crontabs, timers = Crontabs(machine), Timers(machine)
+        timers = Timers(machine)
+        crontabs = Crontabs(machine, ENTRIES_MAX - len(timers.found))
     except ConfigError as error:
         return [], [error.message]
     unreadable = crontabs.unreadable | timers.unreadable
     gaps = [f"cannot read {name}: {cause}" for name, cause in unreadable.items()]
+    gaps += (it.omission for it in crontabs.files.values() if it.omission)
     found = [*crontabs.found, *timers.found.values()]
     if len(found) > ENTRIES_MAX:
         gaps.insert(0, f"only the first {ENTRIES_MAX:,} of {len(found):,} entries are listed")
@@ -90,7 +94,7 @@ def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
                 spec=it.spec,
                 fingerprint=fingerprint(it),
                 notes=_limited([*map(masked, it.notes)]),
-                warnings=_limited([*map(shown, it.warnings)]),
+                warnings=_limited([*map(masked, it.warnings)]),
                 mail_to=it.mail_to,
             )
 
@@ -101,16 +105,20 @@ def _limited(texts: Sequence[str]) -> tuple[str, ...]:
 
 
 def move(machine: Machine, request: Move) -> Results:
-    timers = [it for it in request.orders if it.entry.kind == "timer"]
-    lines = [it for it in request.orders if it.entry.kind == "crontab"]
     try:
         # Without the right to change an entry, a node can still report what it has done before.
-        with nullcontext() if machine.read_only else files.locked(machine):
-            results = CrontabMoves(machine).run(lines) if lines else {}
-            results |= TimerMoves(machine).run(timers) if timers else {}
+        with nullcontext("") if machine.read_only else files.locked(machine) as fault:
+            return _carry_out(dataclasses.replace(machine, fault=fault), request.orders)
     except ConfigError as error:
-        results = {it.job_id: waiting(error.message) for it in request.orders}
+        reason = error.message
     except OSError as error:
         reason = f"cannot use {machine.own_directory}: {os_error_text(error)}"
-        results = {it.job_id: waiting(reason) for it in request.orders}
-    return Results(results=tuple(results[it.job_id] for it in request.orders))
+    return Results(results=(waiting(reason),) * len(request.orders))
+
+
+def _carry_out(machine: Machine, orders: Sequence[Order]) -> Results:
+    timers = [it for it in orders if it.entry.kind == "timer"]
+    lines = [it for it in orders if it.entry.kind == "crontab"]
+    of_lines = CrontabMoves(machine).run(lines) if lines else {}
+    of_timers = TimerMoves(machine).run(timers) if timers else {}
+    return Results(results=tuple(of_lines.get(it) or of_timers[it.job_id] for it in orders))

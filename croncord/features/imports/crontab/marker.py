@@ -1,11 +1,12 @@
 """The comment that disables an adopted crontab line. The original line follows it unchanged."""
 
 import re
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 _MARKED: Final = re.compile(
-    r"# CronCord runs this since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ) \(job ([\w-]{1,64})\): (.*)",
+    r" ?# CronCord runs this since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ) \(job ([\w-]{1,64})\): (.*)",
     re.ASCII | re.DOTALL,
 )
 
@@ -17,6 +18,7 @@ class Marker(NamedTuple):
 
 
 def mark(line: str, marker: Marker) -> str:
+    """Return the line as a comment, which may be indented by one space."""
     since = marker.at.astimezone(UTC)
     return f"# CronCord runs this since {since:%Y-%m-%dT%H:%M:%SZ} (job {marker.job_id}): {line}"
 
@@ -30,3 +32,11 @@ def unmark(line: str) -> tuple[str, Marker | None]:
         return found[3], Marker(found[2], datetime.fromisoformat(found[1]))
     except ValueError:
         return line, None
+
+
+def marked_lines(text: str) -> Iterator[tuple[str, Marker]]:
+    """Yield the original lines that have a marker in a crontab."""
+    for line in text.split("\n"):
+        original, marker = unmark(line)
+        if marker is not None:
+            yield original, marker

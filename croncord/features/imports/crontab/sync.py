@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from croncord.domain.model import JobSpec
 from croncord.features.imports.crontab import Assignment, Entry
 from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.crontab.marker import marked_lines
 from croncord.features.imports.crontab.origin import (
     UNNAMED,
     Crontab,
@@ -26,6 +27,10 @@ from croncord.jobfiles.plan import JobChange, plan
 _ALL_GONE: Final = (
     "the crontab that the job was imported from is empty or missing, as is usual after a migration; "
     "delete the job if you no longer need it"
+)
+_ADOPTED: Final = (
+    "the job's line was adopted, and is now a comment; "
+    "`croncord discover release` hands it back to cron"
 )
 
 Jobs = Mapping[str, Mapping[str, Any]]
@@ -62,10 +67,15 @@ def compare(
     known = JobsOfCrontabs(current.values() if candidates is None else candidates, home)
     taken = set(current)
     stale = []
+    marked = [it for crontab in crontabs for it in marked_lines(crontab.text)]
+    marked_jobs = {marker.job_id for _, marker in marked}
+    marked_texts = {text.strip() for text, _ in marked}
     for crontab in crontabs:
         lines = {item.number: item for item in items if item.crontab is crontab}
-        jobs = known.of(crontab)
-        left = {job.name: job for job in jobs}
+        left = {job.name: job for job in known.of(crontab)}
+        # Another line with the same command must not change the job of an adopted one.
+        adopted = {marker.job_id for _, marker in marked_lines(crontab.text)}
+        jobs = [job for job in left.values() if job.job["id"] not in adopted]
         entries = [
             (item.line, item.spec.name)
             for item in lines.values()
@@ -77,9 +87,18 @@ def compare(
         for item in lines.values():
             if item.spec and item.change is None:
                 _create(item, crontab.user or home.machine or "other", current, taken)
-        stale += [_stale(job, crontab, lines.values()) for job in left.values()]
+        stale += [
+            Stale(job.name, job.job["version"], _ADOPTED)
+            if job.job["id"] in marked_jobs
+            or (job.entry and job.entry.text.strip() in marked_texts)
+            else _stale(job, crontab, lines.values())
+            for job in left.values()
+        ]
     lost = known.of_lost_files(folders, crontabs)
-    return stale + [Stale(name, current[name]["version"], _ALL_GONE) for name in lost]
+    return stale + [
+        Stale(job["name"], job["version"], _ADOPTED if job["id"] in marked_jobs else _ALL_GONE)
+        for job in map(current.__getitem__, lost)
+    ]
 
 
 def _update(item: ImportedLine, known: ExistingJob) -> None:

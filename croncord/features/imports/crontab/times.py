@@ -29,6 +29,8 @@ _ITEM = re.compile(
     r"|(?P<low>\w+)(?:-(?P<high>\w+))?(?:/(?P<step>\d+))?",
     re.ASCII,
 )
+_ITEM_MAX = 1000
+"""cron accepts no longer number, and `int` raises an error for a much longer one."""
 
 
 def word_schedule(word: str) -> str:
@@ -56,7 +58,7 @@ def column_schedule(columns: list[str], cron: Cron) -> tuple[str, list[str]]:
 
 
 def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
-    m = _ITEM.fullmatch(item)
+    m = _ITEM.fullmatch(item) if len(item) <= _ITEM_MAX else None
     if m is None or ("~" in item and not cron.draws):
         raise NotCron(f"{field.name}: {cron.name} does not accept {item!r}")
     if any(text and int(text.lstrip("/")) == 0 for text in m.group("star", "drawn_step", "step")):
