@@ -49,6 +49,7 @@ from croncord.features.backups.cli import described, print_backup
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import put_sealed
 from croncord.state.state import ClusterState
@@ -177,6 +178,13 @@ def restore(args: argparse.Namespace) -> int:
         _print_dry_run(args, inputs.settings, backup.header, reader, plan)
     else:
         _restore(args, inputs, backup, reader)
+    if ADOPTIONS.of(state):
+        note(
+            "warning: hosts keep the adoptions and releases of cron jobs and timers that were made "
+            "after the backup. An entry that was released since can run twice until its node is "
+            "checked, so keep the cluster paused until all nodes have joined. Then run `croncord "
+            "discover list --state conflict` to find entries that nothing runs."
+        )
     return 0
 
 

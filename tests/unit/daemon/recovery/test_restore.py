@@ -36,6 +36,7 @@ from croncord.raft.snapshotfile import read_snapshot
 from croncord.state.image import decode_image
 from tests.support.backend.services import ADMIN, OPERATOR, Backend, fast_directory
 from tests.support.backend.workers import join, send_secret
+from tests.support.state.adoption_records import set_adoption
 from tests.support.system.system_service import SERVICE_USER, install_service, needs_root, owners
 
 pytestmark = pytest.mark.heavy
@@ -50,13 +51,15 @@ def here():
         yield path
 
 
-async def taken(path, *, output=True, secret=False, worker=False, channel=False):
+async def taken(path, *, output=True, secret=False, worker=False, channel=False, adopted=False):
     """Take a backup of a backend with a user, two jobs, two runs that ended and one that runs."""
     (path / "office").mkdir()
     backend = await Backend.open(path / "office")
     await backend.add_user("ada", "admin")
-    await backend.job("backup", schedule="* * * * *")
+    job = await backend.job("backup", schedule="* * * * *")
     await backend.job("report")
+    if adopted:
+        await backend.do(set_adoption(backend.replica.state, job.id, backend.clock.now()))
     if secret:
         await backend.secrets.put(
             ADMIN, SecretDefinition(secret="DB_PASSWORD", body={"value": "hunter22"})
@@ -113,6 +116,13 @@ def installed(here):
     meta, (state, _) = read_snapshot(here / "data" / "raft" / "snapshot", decode_image)
     state.check()
     return meta, state
+
+
+@pytest.mark.parametrize("adopted", [False, True])
+async def test_a_restore_warns_that_hosts_keep_their_later_adoptions(here, capsys, adopted):
+    file, *_ = await taken(here, adopted=adopted)
+    assert await _in_thread(restore, here, file) == 0
+    assert ("croncord discover list" in capsys.readouterr().err) == adopted
 
 
 async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
