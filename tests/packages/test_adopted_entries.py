@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from croncord.features.discovery.host.machine import Machine
-from croncord.features.discovery.host.timers import marker_path
+from croncord.features.discovery.host.timer_files import MARKER_FILE, TimerFiles
 from croncord.features.imports.crontab.host_files import SPOOLS
 from croncord.features.imports.crontab.marker import Marker, mark
 
@@ -41,7 +41,7 @@ def test_the_printed_command_restores_a_crontab_exactly(tmp_path, name):
 
 
 def test_an_adopted_timer_gets_its_commands(tmp_path):
-    file = marker_path(Machine("n1", root=tmp_path), "backup.timer")
+    file = TimerFiles(Machine("n1", root=tmp_path), "backup.timer").folder / MARKER_FILE
     file.parent.mkdir(parents=True)
     file.write_text(mark("disabled", MARKER) + "\n")
     commands = f"rm '{file}' && systemctl daemon-reload && systemctl enable --now 'backup.timer'"

@@ -1,11 +1,11 @@
 """Disables and restores systemd timers.
 
-systemd may start a run long after its scheduled time, so the handover time of an adoption is the
-timer's last trigger, and not the time at which it was stopped.
+systemd may trigger a timer long after its scheduled time, and only remembers the last trigger
+across a stop or a reboot if the timer is persistent. Every timer is therefore persistent while it
+moves. An adoption reads its handover time from the stamp, and a release writes it there.
 """
 
-import os
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -13,138 +13,247 @@ from pathlib import Path
 from croncord.features.discovery.host import files, systemd
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.orders import GONE, refused, waiting, why_not_adoptable
-from croncord.features.discovery.host.timers import (
-    UNITS,
-    TimerMarker,
-    Timers,
-    marker_path,
-    read_marker,
-)
+from croncord.features.discovery.host.systemd import UnitState
+from croncord.features.discovery.host.timer_files import TimerFiles, TimerMarker, discard_staging
+from croncord.features.discovery.host.timers import ALL_TIMERS, Timers
 from croncord.features.discovery.messages import Order, Result
-from croncord.features.imports.crontab.marker import Marker, mark
-from croncord.features.imports.systemd.host import STAMPS
+from croncord.features.imports.crontab.marker import Marker
 from croncord.text.os_errors import os_error_text
+
+Steps = Generator[None, None, Result]
+"""Each `yield` waits for a `systemctl daemon-reload`, and raises OSError if that fails."""
 
 
 class TimerMoves:
+    """Carries out orders side by side, so that they share their reloads."""
+
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._receipts = files.Receipts(machine)
         self._timers = Timers(machine)
 
     def run(self, orders: Sequence[Order]) -> dict[str, Result]:
         """Return the results by job ID."""
-        results = {}
+        if not self._machine.read_only:
+            discard_staging(self._machine)
+        results: dict[str, Result] = {}
+        moves: dict[str, tuple[Order, Steps]] = {}
         for order in orders:
             name = Path(order.entry.file).name
-            try:
-                results[order.job_id] = self._move(order, name)
-            except OSError as error:  # the next attempt finds out what happened
-                results[order.job_id] = waiting(f"cannot change {name}: {os_error_text(error)}")
-        return results
+            if name in moves:
+                results[order.job_id] = waiting(f"another job is moving {name}")
+            else:
+                moves[name] = order, _Move(self._machine, self._timers, order, name).steps()
+        failure: OSError | None = None
+        while True:
+            for name, (order, steps) in list(moves.items()):
+                if result := _advance(name, steps, failure):
+                    results[order.job_id] = result
+                    del moves[name]
+            if not moves:
+                return results
+            failure = _reload()
 
-    def _move(self, order: Order, name: str) -> Result:
-        if self._timers.unreadable.keys() & {name, "the systemd timers"}:
-            return waiting(f"cannot read {name}")
-        found = self._timers.found.get(name)
-        marker = read_marker(self._machine, name) if found else None
-        own = marker if marker and marker.marker.job_id == order.job_id else None
-        is_active = found is not None and found.entry.is_active
-        if order.action in ("prepare_release", "release"):
-            return self._release(order, name, own, is_active=is_active)
-        if own is None or is_active:
-            if reason := why_not_adoptable(self._machine, order, found):
-                if own is not None and not own.is_final:
-                    self._remove_marker(name)
+
+def _advance(name: str, steps: Steps, failure: OSError | None) -> Result | None:
+    """Continue a move up to its next reload. Return its result if it has ended."""
+    try:
+        if failure is None:
+            next(steps)
+        else:
+            steps.throw(failure)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    except OSError as error:  # the next attempt finds out what happened
+        return waiting(f"cannot change {name}: {os_error_text(error)}")
+    return None
+
+
+def _reload() -> OSError | None:
+    try:
+        systemd.systemctl("daemon-reload")
+    except OSError as error:
+        return error
+    return None
+
+
+class _Move:
+    """One order. It can be interrupted anywhere, also by a reboot, and then be repeated."""
+
+    def __init__(self, machine: Machine, timers: Timers, order: Order, name: str) -> None:
+        self._machine, self._timers, self._order, self._name = machine, timers, order, name
+        self._files = TimerFiles(machine, name)
+        self._receipts = files.Receipts(machine)
+        self._before = timers.states.get(name, UnitState())
+
+    def steps(self) -> Steps:
+        unreadable = self._timers.unreadable
+        if cause := unreadable.get(ALL_TIMERS) or unreadable.get(self._name):
+            return waiting(f"cannot read {self._name}: {cause}")
+        if self._order.action in ("adopt", "cancel"):
+            return (yield from self._adopt())
+        return (yield from self._release())
+
+    def _own_marker(self) -> TimerMarker | None:
+        found = self._files.read_marker()
+        return found if found and found.marker.job_id == self._order.job_id else None
+
+    def _adopt(self) -> Steps:
+        own, found = self._own_marker(), self._timers.found.get(self._name)
+        if own is None or (own.is_final and found is not None and found.entry.is_active):
+            reason = why_not_adoptable(self._machine, self._order, found)
+            if not reason:
+                return (yield from self._disable(None))
+            after = self._order.after
+            if own is None or self._before.is_running or (after and own.marker.at <= after):
                 return refused(reason)
-            links = {
-                str(it): str(it.readlink())
-                for it in Path(UNITS).glob("*.wants/*.timer")
-                if it.name == name and it.is_symlink()
-            }
-            own = TimerMarker(Marker(order.job_id, self._machine.now()), False, links)
-            try:
-                self._receipts.delete(order.job_id)
-                marker_path(self._machine, name).parent.mkdir(0o755, exist_ok=True)
-                files.write(marker_path(self._machine, name), _text(own), 0o644)
-            except OSError as error:
-                return refused(f"cannot mark {name}: {os_error_text(error)}")
-        return self._disable(name, own)
-
-    def _disable(self, name: str, own: TimerMarker) -> Result:
-        if not own.is_final:
-            systemd.systemctl("stop", "--", name)
-            # The unit stays loaded, with its times, for as long as it is enabled.
-            properties = systemd.show([name])[name]
-            times = (
-                systemd.time_of(properties, it)
-                for it in ("LastTriggerUSec", "InactiveExitTimestamp")
-            )
-            at = next(filter(None, times), own.marker.at)
-            own = TimerMarker(Marker(own.marker.job_id, at), True, own.links)
-            # The text has the same length, so this works on a full disk too.
-            with marker_path(self._machine, name).open("r+b") as file:
-                file.write(_text(own))
-                file.flush()
-                os.fsync(file.fileno())
-        for link in map(Path, own.links):
-            link.unlink(missing_ok=True)
-            files.sync_directory(link.parent)
-        systemd.systemctl("daemon-reload")
-        return Result(outcome="done", at=own.marker.at)
-
-    def _release(
-        self, order: Order, name: str, own: TimerMarker | None, *, is_active: bool
-    ) -> Result:
-        if own is None:
-            return (
-                Result(outcome="done", at=self._receipts.time_of(order.job_id))
-                if is_active
-                else refused(GONE)
-            )
         if reason := self._machine.read_only:
-            return refused(reason)
-        if order.action == "prepare_release":
+            return Result(outcome="done", at=own.marker.at) if own.is_final else waiting(reason)
+        if own.is_final:
+            return (yield from self._finish(own.marker.at))
+        return (yield from self._disable(own))
+
+    def _disable(self, own: TimerMarker | None) -> Steps:
+        """Begin or continue an adoption. The links go first, so that no boot undoes the stop."""
+        try:
+            own = own or self._mark()
+            self._files.begin_persistence()
+            yield
+            state = self._reloaded_state()
+            own = self._record(own, state, is_final=False)
+            self._files.remove_links(own.links)
+            if state.is_running or state.has_job:
+                systemd.change_only(self._name, "stop")
+        except OSError as error:
+            return (yield from self._undo_adoption(error))
+        own = self._record(own, systemd.state_of(self._name), is_final=True)
+        return (yield from self._finish(own.marker.at))
+
+    def _mark(self) -> TimerMarker:
+        old = self._files.read_marker()
+        at = self._counts_from(self._before) if self._before.is_running else None
+        own = TimerMarker(
+            Marker(self._order.job_id, at or self._machine.now()),
+            is_final=False,
+            links=(old.links if old else {}) | self._timers.links_of(self._name),
+            owns_folder=old.owns_folder if old else not self._files.folder.exists(),
+        )
+        self._receipts.delete(self._order.job_id)
+        if not self._before.is_persistent:  # an old stamp would start a run at the next boot
+            self._files.remove_stamp()
+        self._files.write_marker(own)
+        return own
+
+    def _counts_from(self, state: UnitState) -> datetime | None:
+        """Return the time from which systemd computes the next run."""
+        last = state.time("LastTriggerUSec")
+        if state["TimersCalendar"]:
+            return last or (state.time("InactiveExitTimestamp") if state.is_running else None)
+        started = self._timers.service_of(self._name).time("InactiveExitTimestamp")
+        return max(filter(None, (last, started)), default=None)
+
+    def _record(self, own: TimerMarker, state: UnitState, *, is_final: bool) -> TimerMarker:
+        times = (own.marker.at, self._counts_from(state), self._files.stamp(), self._order.after)
+        at = max(filter(None, times)).replace(microsecond=0)
+        own = own._replace(marker=own.marker._replace(at=at), is_final=is_final)
+        self._files.update_marker(own)
+        return own
+
+    def _undo_adoption(self, error: OSError) -> Steps:
+        """Refuse the order if the timer still runs. Otherwise only a later attempt can help."""
+        if (own := self._own_marker()) and not own.is_final:
+            state = systemd.state_of(self._name)
+            if state.has_job or not state.is_running:
+                raise error
+            self._files.restore_links(own.links)
+            self._files.remove_marker(own)
+            with suppress(OSError):  # the timer runs without a reload too
+                yield from self._tidy()
+        return refused(f"cannot disable {self._name}: {os_error_text(error)}")
+
+    def _release(self) -> Steps:
+        order, read_only = self._order, self._machine.read_only
+        own, at = self._own_marker(), self._receipts.time_of(order.job_id)
+        is_preparation = order.action == "prepare_release"
+        if own is None:
+            if at is None and not self._before.is_running:
+                return refused(GONE)
+            if not is_preparation and not read_only:
+                yield from self._tidy()
+            return Result(outcome="done", at=at)
+        stamp = self._files.stamp()
+        has_run = at is not None and stamp is not None and stamp > at
+        is_systemds = self._before.is_running or has_run
+        if read_only:
+            return waiting(read_only) if is_systemds and at else refused(read_only)
+        if not is_systemds and not is_preparation:
+            self._forget_release()
+        if not is_systemds and (result := self._before_start()):
+            return result
+        if is_preparation:
             return Result(outcome="ready")
-        at = self._machine.now()
-        if order.after is not None and at <= order.after:
-            return Result(
-                outcome="ready", reason="waiting for the job's last scheduled time", retry_seconds=2
-            )
-        if not is_active:
+        return (yield from self._enable(own, at if has_run else None))
+
+    def _before_start(self) -> Result | None:
+        """Return the result of a release that cannot start the timer now."""
+        for unit in (self._before, self._timers.service_of(self._name)):
+            if unit["LoadState"] == "masked":
+                return refused(f"{unit['Id']} is masked; run `systemctl unmask` on it first")
+            if not unit.is_loaded:
+                return refused(GONE)
+        if self._order.after is not None and self._machine.now() <= self._order.after:
+            reason = "waiting for the host's clock to pass the job's last scheduled time"
+            return Result(outcome="ready", reason=reason, retry_seconds=2)
+        return None
+
+    def _enable(self, own: TimerMarker, handed_over: datetime | None) -> Steps:
+        """Start the timer before it gets its links, so that no boot starts it unnoticed."""
+        if not self._before.is_running:
             try:
-                self._enable(order.job_id, name, own, at)
+                yield from self._start(has_run=handed_over is not None)
             except OSError as error:
-                if systemd.show([name])[name].get("ActiveState") == "active":
+                state = systemd.state_of(self._name)
+                if handed_over or state.is_running or state.has_job:
                     raise
-                for link in own.links:
-                    Path(link).unlink(missing_ok=True)
-                self._receipts.delete(order.job_id)
-                return refused(f"cannot enable {name}: {os_error_text(error)}")
-        self._remove_marker(name)
-        return Result(outcome="done", at=self._receipts.time_of(order.job_id))
+                self._forget_release()
+                with suppress(OSError):  # the timer stays disabled without a reload too
+                    yield from self._tidy()
+                return refused(f"cannot start {self._name}: {os_error_text(error)}")
+        self._files.restore_links(own.links)
+        self._files.remove_marker(own)
+        return (yield from self._finish(self._receipts.time_of(self._order.job_id)))
 
-    def _enable(self, job_id: str, name: str, own: TimerMarker, at: datetime) -> None:
-        self._receipts.store(job_id, at)
-        with suppress(FileNotFoundError):  # or a persistent timer repeats the job's last run
-            os.utime(STAMPS / f"stamp-{name}", (at.timestamp(), at.timestamp()))
-        for link, target in own.links.items():
-            Path(link).parent.mkdir(0o755, exist_ok=True)
-            with suppress(FileExistsError):
-                Path(link).symlink_to(target)
-            files.sync_directory(Path(link).parent)
-        systemd.systemctl("start", "--", name)
+    def _start(self, *, has_run: bool) -> Generator[None]:
+        self._files.begin_persistence()
+        yield
+        state = self._reloaded_state()
+        if not has_run:
+            at = self._machine.now()
+            self._receipts.store(self._order.job_id, at)
+            self._files.set_stamp(at)
+        if not state["TimersCalendar"]:  # with a stamp, systemd skips OnBootSec and never begins
+            self._files.remove_stamp()
+        systemd.change_only(self._name, "start")
+        if not systemd.state_of(self._name).is_running:
+            raise OSError(f"systemd did not start it; see `systemctl status {self._name}`")
 
-    def _remove_marker(self, name: str) -> None:
-        path = marker_path(self._machine, name)
-        path.unlink()
-        with suppress(OSError):  # it has other drop-ins
-            path.parent.rmdir()
-        files.sync_directory(Path(UNITS))
-        systemd.systemctl("daemon-reload")
+    def _forget_release(self) -> None:
+        self._receipts.delete(self._order.job_id)
+        self._files.end_persistence()
 
+    def _reloaded_state(self) -> UnitState:
+        state = systemd.state_of(self._name)
+        if state.is_loaded and not state.is_persistent:
+            raise OSError("one of its drop-ins sets Persistent=false; remove that line")
+        return state
 
-def _text(own: TimerMarker) -> bytes:
-    lines = [mark("disabled" if own.is_final else "stopping", own.marker)]
-    lines += (f"# enabled by {link} -> {target}" for link, target in own.links.items())
-    return "".join(f"{it}\n" for it in lines).encode(errors="surrogateescape")
+    def _finish(self, at: datetime | None) -> Steps:
+        self._files.end_persistence()
+        yield from self._tidy()
+        return Result(outcome="done", at=at)
+
+    def _tidy(self) -> Generator[None]:
+        yield
+        state = systemd.state_of(self._name)
+        if state.is_loaded and not state.is_persistent:
+            self._files.remove_stamp()

@@ -1,172 +1,217 @@
-"""Lists the host's systemd timers. This changes nothing."""
+"""Lists the host's systemd timers, and decides which can be adopted. This changes nothing."""
 
 import re
+import shlex
 from collections.abc import Iterator
-from pathlib import Path
-from typing import Final, NamedTuple
+from contextlib import suppress
+from pathlib import PurePosixPath
+from typing import Final
 
 from msgspec.structs import replace
 
 from croncord.domain.model import Origin
 from croncord.features.discovery.host import systemd
-from croncord.features.discovery.host.machine import Found, Machine, short_digest
-from croncord.features.discovery.host.masking import has_credential, masked, shown
-from croncord.features.discovery.messages import Entry
-from croncord.features.imports.crontab.marker import Marker, unmark
-from croncord.features.imports.crontab.origin import ImportOrigin, digest_of, field_digests
+from croncord.features.discovery.host.machine import Found, Machine
+from croncord.features.discovery.host.masking import has_credential, masked
+from croncord.features.discovery.host.systemd import UnitState
+from croncord.features.discovery.host.timer_entries import TimerUnits, UserTimers, is_timer_name
+from croncord.features.discovery.host.timer_files import (
+    UNITS,
+    Links,
+    TimerFiles,
+    enabling_links,
+    marked_timers,
+)
+from croncord.features.imports.crontab.origin import field_digests
 from croncord.features.imports.imported_jobs import read_found
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.conversion import Options, Timer, convert
-from croncord.features.imports.systemd.host import (
-    BOOTED_MARKER,
-    SEARCH_PATH,
-    Directories,
-    host_specifiers,
-)
-from croncord.features.imports.systemd.listing import is_unit_name
-from croncord.features.imports.systemd.sync import source_of
-from croncord.features.imports.systemd.units import Unit, load
+from croncord.features.imports.systemd.host import SEARCH_PATH, Directories, host_specifiers
+from croncord.features.imports.systemd.schedule import COUNTS_FROM_IMPORT
+from croncord.features.imports.systemd.units import BOOT_TRIGGERS
 from croncord.text.os_errors import os_error_text
 
-UNITS: Final = "/etc/systemd/system"
-MARKER_FILE: Final = "croncord.conf"
-_IMPORT: Final = "use `croncord import systemd`"
-
-
-class TimerMarker(NamedTuple):
-    """The drop-in of an adopted timer, which has only comments."""
-
-    marker: Marker
-    is_final: bool
-    """Whether the timer was stopped, and `marker` has the time of its last run."""
-    links: dict[str, str]
-    """The links that enabled it, with their targets."""
-
-
-def marker_path(machine: Machine, name: str) -> Path:
-    return machine.path(f"{UNITS}/{name}.d/{MARKER_FILE}")
-
-
-def read_marker(machine: Machine, name: str) -> TimerMarker | None:
-    """Return the marker of a timer, if it has one. Raises OSError."""
-    try:
-        first, *others = marker_path(machine, name).read_text(errors="surrogateescape").split("\n")
-    except (FileNotFoundError, NotADirectoryError):
-        return None
-    status, marker = unmark(first)
-    links = (re.fullmatch(r"# enabled by (.+?) -> (.+)", it) for it in others)
-    return marker and TimerMarker(
-        marker, status == "disabled", {it[1]: it[2] for it in links if it}
-    )
+ALL_TIMERS: Final = "the systemd timers"
+_STARTED_BY: Final = ("WantedBy", "RequiredBy")
+_TIED_TO: Final = ("BoundBy", "ConsistsOf", "PropagatesStopTo", "UpheldBy")
 
 
 class Timers:
-    """The timers that run, and those that were adopted."""
+    """The timers that run or are enabled, and those that were adopted."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._units = Directories(map(machine.path, SEARCH_PATH))
+        self._is_booted = systemd.is_booted(machine)
+        self._links: dict[str, dict[str, Links]] = {}
+        """By directory of units and by timer."""
+        self.states: dict[str, UnitState] = {}
+        """Of the timers and their services."""
         self.unreadable: dict[str, str] = {}
         self.found: dict[str, Found] = {}
-        """By unit name."""
+        """By unit name, with `USER/` before that of a user timer."""
         try:
-            active = self._active()
-            marked = {it.parent.stem for it in machine.path(UNITS).glob(f"*.timer.d/{MARKER_FILE}")}
-            names = sorted(filter(is_unit_name, active | marked))
-            properties = systemd.show(names) if self._is_booted else {}
+            names = self._read_states()
         except OSError as error:
-            self.unreadable["the systemd timers"] = os_error_text(error)
+            self.unreadable[ALL_TIMERS] = os_error_text(error)
             return
-        for name in names:
+        for name in sorted(names):
             try:
-                self.found[name] = self._timer(
-                    name, properties.get(name, {}), is_active=name in active
-                )
+                if self._state(name).is_running or self._units.has(name):
+                    self.found[name] = self._timer(name)
             except OSError as error:
                 self.unreadable[name] = os_error_text(error)
+        if self._is_booted or machine.is_sample:
+            users = UserTimers(machine)
+            self.found |= users.found
+            self.unreadable |= users.unreadable
 
-    @property
-    def _is_booted(self) -> bool:
-        return not self._machine.is_sample and BOOTED_MARKER.exists()
+    def links_of(self, name: str, folder: str = UNITS) -> Links:
+        """Return the links that enable a timer under any of its names."""
+        links = self._links.get(folder, {})
+        names = sorted({name, *self._state(name).items("Names")})
+        return {link: target for it in names for link, target in links.get(it, {}).items()}
 
-    def _active(self) -> set[str]:
-        if self._machine.is_sample:
-            return self._units.names("*.wants/*.timer")
-        if not self._is_booted:
-            return set()
-        listed = systemd.systemctl(
-            "list-units", "--type=timer", "--state=active", "--plain", "--no-legend", "--full"
-        )
-        return {line.split()[0] for line in listed.splitlines() if line.strip()}
+    def service_of(self, name: str) -> UnitState:
+        return self._state(self._state(name)["Unit"])
 
-    def _timer(self, name: str, properties: systemd.Properties, *, is_active: bool) -> Found:
+    def _state(self, name: str) -> UnitState:
+        return self.states.get(name, UnitState())
+
+    def _read_states(self) -> set[str]:
+        """Return the timers to list."""
         machine = self._machine
+        if self._is_booted or machine.is_sample:
+            self._links = {it: enabling_links(machine, it) for it in SEARCH_PATH}
+        marked = set(filter(is_timer_name, marked_timers(machine)))
+        linked = {name for it in self._links.values() for name in it if is_timer_name(name)}
+        if not self._is_booted:
+            return marked | linked
+        timers = systemd.show({"*.timer", *marked, *linked})
+        self.states = timers | systemd.show({it["Unit"] for it in timers.values()} - {""})
+        names = {it["Id"] for it in timers.values() if self._is_active(it["Id"])}
+        return marked | set(filter(is_timer_name, names))
+
+    def _is_active(self, name: str) -> bool:
+        """Whether the timer runs, or will do so after the next boot."""
+        state = self._state(name)
+        can_start = state.is_loaded or not self._is_booted
+        return state.is_running or (
+            can_start and any(self.links_of(name, it) for it in self._links)
+        )
+
+    def _timer(self, name: str) -> Found:
+        machine, state = self._machine, self._state(name)
         options = Options(timezone=machine.zone, node=machine.node, specifiers=host_specifiers(""))
         converted = convert(Timer(name, self._units), options)
         [job] = read_found([converted], prefix="", paused=False, now=machine.now(), count=0)
-        timer, service = self._load(name)
-        marker = read_marker(machine, name)
-        command = "; ".join(service.directives.get("ExecStart", ())) if service else ""
-        next_run = systemd.time_of(properties, "NextElapseUSecRealtime")
-        entry = Entry(
-            id=short_digest(name),
-            kind="timer",
-            file=shown(self._file_of(name, timer)),
-            user=shown(service.directives.get("User", ["root"])[-1]) if service else "",
-            schedule=shown(", ".join(_triggers(timer))) if timer else "",
-            timezone=machine.zone,
-            command=masked(command),
-            next_runs=(next_run,) if next_run and is_active and job.spec is None else (),
+        units = TimerUnits.read(name, self._units)
+        marked = TimerFiles(machine, name).read_marker()
+        marker = marked.marker if marked else None
+        is_active = self._is_active(name)
+        obstacle = self._obstacle(units, job.refusal, is_marked=bool(marker)) if is_active else ""
+        next_run = state.time("NextElapseUSecRealtime")
+        entry = replace(
+            units.entry(machine, UNITS),
+            next_runs=(next_run,) if next_run else (),
             is_active=is_active,
-            obstacle=masked(job.refusal or self._obstacle(timer, properties)) if is_active else "",
-            marker=marker.marker.job_id if marker else None,
-            place=source_of(ImportOrigin(""), ""),
-            line_digest=digest_of(name),
-            command_digest=short_digest(name),
+            obstacle=masked(obstacle),
+            marker=marker.job_id if marker else None,
         )
-        found = Found(entry, marker.marker if marker else None, notes=[*job.remarks])
-        if job.spec is not None:
+        found = Found(entry, marker, notes=[it for it in job.remarks if it != COUNTS_FROM_IMPORT])
+        if job.spec is not None and (state.is_running or not obstacle or machine.is_sample):
             fields = [it for it in job.said if it not in ("name", "paused", "origin")]
             origin = Origin(line=name, imported=field_digests(job.spec, fields))
             found.spec = replace(job.spec, origin=origin)
-        if has_credential(command):
-            found.warnings.append(
-                "the entry seems to contain a credential, which every viewer of the job can read; move it to a secret"
-            )
+            found.warnings += self._warnings(units)
         return found
 
-    def _load(self, name: str) -> tuple[Unit | None, Unit | None]:
-        """Return as much of a timer and its service as can be read."""
-        timer = None
-        try:
-            timer = load(name, self._units, {})
-            default = name.removesuffix(".timer") + ".service"
-            service = timer.directives.get("Unit", [default])[-1] if timer else default
-            return timer, load(service, self._units, {}) if is_unit_name(service) else None
-        except Refused:  # `convert` reports it
-            return timer, None
-
-    def _file_of(self, name: str, timer: Unit | None) -> str:
-        if timer is None:
-            return f"{UNITS}/{name}"
-        root = str(self._machine.root.resolve()).rstrip("/")
-        return str(timer.path.with_name(name)).removeprefix(root)
-
-    def _obstacle(self, timer: Unit | None, properties: systemd.Properties) -> str:
-        if self._machine.is_sample:
-            return "no systemd runs this sample timer, so it cannot be adopted"
-        if properties.get("UnitFileState") != "enabled":
-            return f"the timer is not enabled with `systemctl enable`, so it cannot be disabled; {_IMPORT}"
-        if properties.get("NeedDaemonReload") == "yes":
+    def _obstacle(self, units: TimerUnits, refusal: str, *, is_marked: bool) -> str:
+        name = units.name
+        state, service = self._state(name), self.service_of(name)
+        command = f"croncord import systemd {shlex.quote(name)}"
+        if "yes" in (state["NeedDaemonReload"], service["NeedDaemonReload"]):
             return "its unit files have changed; run `systemctl daemon-reload` first"
-        if any(properties.get(it) for it in ("RequiredBy", "BoundBy", "ConsistsOf")):
-            return f"stopping the timer would stop other units; {_IMPORT}"
-        if timer is None or any(not it.startswith("OnCalendar=") for it in _triggers(timer)):
-            return f"only timers with OnCalendar alone can be adopted; {_IMPORT}"
+        if service["LoadState"] == "not-found":
+            return f"its service {service['Id']} does not exist; restore it, or disable the timer"
+        if refusal:
+            refusal = re.sub(r"--without \S+", lambda it: f"`{command} {it[0]}`", refusal)
+            return refusal.replace("the import", "CronCord")
+        if not self._is_booted:
+            return "no systemd runs this sample timer, so it cannot be adopted"
+        if cause := _unsupported_triggers(units) or self._unsupported_relations(units):
+            return f"{cause}; use `{command}` instead"
+        return self._unsupported_state(name, is_marked=is_marked)
+
+    def _unsupported_state(self, name: str, *, is_marked: bool) -> str:
+        state, service, quoted = self._state(name), self.service_of(name), shlex.quote(name)
+        if not is_marked and not self.links_of(name):
+            return f"the timer is not enabled; run `systemctl enable {quoted}` first"
+        if not is_marked and not state.is_running:
+            return f"the timer is enabled but not running; see `systemctl status {quoted}`"
+        has_run = state["LastTriggerUSecMonotonic"] != "0" or service.time("InactiveExitTimestamp")
+        if state.is_running and not state["TimersCalendar"] and not has_run:
+            return "its interval has not begun yet; adopt the timer after its first run"
         return ""
 
+    def _unsupported_relations(self, units: TimerUnits) -> str:
+        name = units.name
+        state, service = self._state(name), self.service_of(name)
+        if tied := state.items(*_TIED_TO):
+            return f"the timer cannot be stopped independently of {', '.join(sorted(tied))}"
+        for folder in self._links.keys() - {UNITS}:
+            if self.links_of(name, folder):
+                return f"a link outside {UNITS} enables the timer, so it cannot be disabled"
+        links = self.links_of(name)
+        if not "".join([*links, *links.values()]).isprintable():
+            return "a link that enables the timer has an unusual name"
+        starters = state.items(*_STARTED_BY) - set(self._linked_from(links))
+        if not service.items(*_STARTED_BY, "TriggeredBy", "BoundBy", "UpheldBy") - {name}:
+            starters.discard(service["Id"])
+        if starters:
+            return f"{', '.join(sorted(starters))} would start the timer again"
+        for unit, known in ((units.timer, state), (units.service, service)):
+            for path in sorted(known.items("DropInPaths")):
+                if unit is not None and PurePosixPath(path).name not in unit.drop_ins:
+                    return f"CronCord does not read {path}, which belongs to an alias"
+        return ""
 
-def _triggers(timer: Unit) -> Iterator[str]:
-    for name, values in timer.directives.items():
-        if re.fullmatch(r"On(Calendar|\w+Sec)", name):
-            yield from (f"{name}={it}" for it in values)
+    def _linked_from(self, links: Links) -> Iterator[str]:
+        """Yield the units that have these links. One such as default.target is an alias."""
+        for link in links:
+            yield (name := PurePosixPath(link).parent.stem)
+            with suppress(Refused):  # a masked unit starts nothing
+                if path := self._units.path_of(name):
+                    yield path.name
+
+    def _warnings(self, units: TimerUnits) -> Iterator[str]:
+        state, service = self._state(units.name), self.service_of(units.name)
+        if any(
+            map(has_credential, units.of_service("ExecStart") + units.of_service("Environment"))
+        ):
+            yield (
+                "the entry seems to contain a credential, which every viewer of the job can read; "
+                "move it to a secret"
+            )
+        if service.is_running:
+            yield f"{service['Id']} is running now and is left alone; the job does not wait for it"
+        if service["Id"] in state.items("Wants", "Requires"):
+            yield f"the timer also starts {service['Id']} at each boot, and the job does not"
+        if service["Id"] in state.items(*_STARTED_BY):
+            yield f"starting {service['Id']} manually starts the timer again, which is a conflict"
+        if "OnUnitActiveSec" in units.triggers:
+            yield (
+                "the job continues the timer's interval, but systemd cannot continue the job's: "
+                "after a release the timer starts over as after a boot, usually with a run at once"
+            )
+
+
+def _unsupported_triggers(units: TimerUnits) -> str:
+    names = set(units.triggers)
+    repeating = names.difference(BOOT_TRIGGERS)
+    if names == {"OnCalendar"} or (repeating == {"OnUnitActiveSec"} and repeating != names):
+        return ""
+    return (
+        "a timer can be adopted only if it has OnCalendar alone, "
+        "or OnUnitActiveSec together with OnBootSec, OnStartupSec or OnActiveSec"
+    )

@@ -14,7 +14,7 @@ from croncord.features.imports.crontab.unix_users import find_user
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.conversion import Timer
 from croncord.features.imports.systemd.listing import Listing, is_unit_name
-from croncord.features.imports.systemd.units import UnitFile
+from croncord.features.imports.systemd.units import UnitFile, template_of
 from croncord.text.files import STANDARD_INPUT, read_text
 
 SEARCH_PATH: Final = (
@@ -47,6 +47,10 @@ class Directories:
                 if name.endswith(".service"):
                     raise Refused(f"{name} is masked or empty, so systemd does not run it")
         return None
+
+    def has(self, timer: str) -> bool:
+        """Whether there is a file for a timer or for its template."""
+        return bool(self.path_of(timer) or self.path_of(template_of(timer)))
 
     def find(self, name: str) -> UnitFile | None:
         path = self.path_of(name)

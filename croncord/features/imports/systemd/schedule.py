@@ -8,6 +8,9 @@ from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.units import BOOT_TRIGGERS, Unit
 from croncord.features.imports.systemd.values import boolean, seconds
 
+COUNTS_FROM_IMPORT: Final = (
+    "OnUnitActiveSec counts from the import, not from the service's last start"
+)
 _JITTER_SECONDS_MAX: Final = 86400
 
 
@@ -17,7 +20,7 @@ def schedule_fields(timer: Unit, node: str, notes: list[str]) -> dict[str, Any]:
     schedule = list(dict.fromkeys(calendars))
     if intervals := timer.take_all("OnUnitActiveSec", seconds):
         schedule.append(f"@every {_duration(min(intervals))}")
-        notes.append("OnUnitActiveSec counts from the import, not from the service's last start")
+        notes.append(COUNTS_FROM_IMPORT)
     if pauses := timer.take_all("OnUnitInactiveSec", seconds):
         if schedule:
             raise Refused(

@@ -13,6 +13,8 @@ UNIT_CHARACTERS_MAX: Final = 65536
 _DIRECTIVES_MAX: Final = 200
 NAME_PATTERN: Final = r"[A-Za-z0-9:_.\\@-]{1,247}\.(?:timer|service)"
 BOOT_TRIGGERS: Final = ("OnBootSec", "OnStartupSec", "OnActiveSec")
+HANDOVER_DROP_IN: Final = "zz-croncord.conf"
+"""Exists only during a timer's adoption or release, and is no part of its definition."""
 _TRIGGERS: Final = ("OnCalendar", "OnUnitActiveSec", "OnUnitInactiveSec", *BOOT_TRIGGERS)
 _SHORTHANDS: Final = {"TimeoutSec": ("TimeoutStartSec", "TimeoutStopSec")}
 _ASSIGNMENT: Final = re.compile(r"([\w.-]{1,64})[ \t]*=[ \t]*(.*)", re.ASCII)
@@ -46,6 +48,8 @@ class Unit:
     """Keyed by `Section.Name` if the directive is not in the section of the unit's type."""
     is_installable: bool = False
     """Whether `systemctl enable` and `disable` apply to it."""
+    drop_ins: frozenset[str] = frozenset()
+    """The file names of its drop-ins."""
 
     def take_all(self, name: str, parse: Callable[[str], T]) -> list[T]:
         """Return the values of a list directive. Raises Refused."""
@@ -75,7 +79,7 @@ class Unit:
 
 def load(name: str, files: UnitFiles, specifiers: Mapping[str, str]) -> Unit | None:
     """Read a unit, or its template, with all drop-ins. Raises Refused."""
-    main = files.find(name) or files.find(_template_of(name))
+    main = files.find(name) or files.find(template_of(name))
     if main is None:
         return None
     kind = name.rpartition(".")[2]
@@ -83,10 +87,11 @@ def load(name: str, files: UnitFiles, specifiers: Mapping[str, str]) -> Unit | N
     for names in (_drop_in_names(name), _drop_in_names(main.path.name), [kind]):
         for file in files.drop_ins(names):
             drop_ins.setdefault(file.path.name, file)
-    parts = [main, *(drop_ins[it] for it in sorted(drop_ins))]
+    parts = [main, *(drop_ins[it] for it in sorted(drop_ins) if it != HANDOVER_DROP_IN)]
     if sum(len(file.text) for file in parts) > UNIT_CHARACTERS_MAX:
         raise Refused(f"{name} is longer than the limit of {UNIT_CHARACTERS_MAX:,} characters")
     unit = Unit(name, main.path, {**specifiers, **_own_specifiers(name, main.path)})
+    unit.drop_ins = frozenset(drop_ins)
     for file in parts:
         for section, key, value in _assignments(file):
             if section == "Install":
@@ -96,7 +101,7 @@ def load(name: str, files: UnitFiles, specifiers: Mapping[str, str]) -> Unit | N
     return unit
 
 
-def _template_of(name: str) -> str:
+def template_of(name: str) -> str:
     return re.sub(r"@.*\.", "@.", name)
 
 
@@ -104,7 +109,7 @@ def _drop_in_names(name: str) -> list[str]:
     """For `a-b@c.timer`, return it, `a-b@.timer` and `a-.timer`."""
     stem, _, kind = name.rpartition(".")
     dashes = [it.end() for it in re.finditer("-", stem.partition("@")[0])]
-    return [name, _template_of(name), *(f"{stem[:end]}.{kind}" for end in reversed(dashes))]
+    return [name, template_of(name), *(f"{stem[:end]}.{kind}" for end in reversed(dashes))]
 
 
 def _own_specifiers(name: str, path: PurePosixPath) -> dict[str, str]:
