@@ -35,6 +35,7 @@ def test_the_printed_command_restores_a_crontab_exactly(tmp_path, name):
     text = notice(tmp_path)
     assert f"{file}, line 2" in text
     assert "hunter2" not in text
+    assert "\\" not in text, "Ansible prints JSON, which would double it"
     command = next(it for it in text.splitlines() if "sed " in it).removeprefix("croncord:")
     subprocess.run(["/bin/sh", "-c", command.replace("FILE", str(file))], check=True)
     assert file.read_text("latin-1") == f"# \xff\n{line}\n"

@@ -88,7 +88,7 @@ def _print_entries(found: ops.DiscoveredEntries, *, expand: bool) -> None:
         Column("JOB", lambda it: it.jobs),
         Column("FILE", lambda it: fmt.cell(it.first.file), priority="low"),
         Column("PACKAGE", lambda it: fmt.cell(it.first.package), priority="low"),
-        Column("COMMAND", lambda it: fmt.cell(it.first.command), priority="high", wraps=True),
+        Column("COMMAND", lambda it: fmt.cell(it.first.command), priority="essential", wraps=True),
     ]
     if not any(it.package for it in found.items):
         columns = [it for it in columns if it.heading != "PACKAGE"]

@@ -48,7 +48,7 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
         Column("USER", lambda it: fmt.cell(it.user)),
         Column("SCHEDULE", lambda it: fmt.cell(it.schedule), priority="high", wraps=True),
         Column("FILE", lambda it: fmt.cell(it.file), priority="low"),
-        Column("COMMAND", lambda it: fmt.cell(it.command), priority="high", wraps=True),
+        Column("COMMAND", lambda it: fmt.cell(it.command), priority="essential", wraps=True),
     ]
     remarks = [
         *((it.id, f"note: {text}") for it in items for text in it.notes),

@@ -259,3 +259,13 @@ def test_the_commands_start_without_the_code_for_hosts():
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     slow = ("croncord.features.discovery.host", "croncord.features.imports.", "croncord.state.")
     assert [it for it in loaded if it.startswith(slow)] == []
+
+
+@pytest.mark.parametrize("command", [["list"], ["adopt", "--node", "n2", "--dry-run"]])
+def test_a_narrow_terminal_still_shows_the_command(croncord, hosts, monkeypatch, command):
+    program = "/opt/" + "long/" * 12 + "backup"
+    hosts.write("n2", f"0 3 29 2 * root {program}\n")
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
+    _, out, err = croncord("discover", *command)
+    assert (program in out, "Hidden: " in err) == (True, True)
