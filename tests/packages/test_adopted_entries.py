@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from croncord.features.discovery.host.machine import Machine
-from croncord.features.discovery.host.timer_files import MARKER_FILE, TimerFiles
+from croncord.features.discovery.host.requests import find_entries
 from croncord.features.imports.crontab.host_files import SPOOLS
 from croncord.features.imports.crontab.marker import Marker, mark
 
@@ -31,20 +31,23 @@ def test_the_printed_command_restores_a_crontab_exactly(tmp_path, name):
     line = " 0 3 * * * backup --password=hunter2 (job x): caf\xe9"
     file = tmp_path / name[1:]
     file.parent.mkdir(parents=True)
-    file.write_text(f"# \xff\n{mark(line, MARKER)}\n", "latin-1")
+    file.write_text(f"# \xff\n{mark(line, MARKER)}\n {mark(line, MARKER).lstrip()}\n", "latin-1")
     text = notice(tmp_path)
     assert f"{file}, line 2" in text
+    assert f"{file}, line 3" in text
     assert "hunter2" not in text
     assert "\\" not in text, "Ansible prints JSON, which would double it"
     command = next(it for it in text.splitlines() if "sed " in it).removeprefix("croncord:")
     subprocess.run(["/bin/sh", "-c", command.replace("FILE", str(file))], check=True)
-    assert file.read_text("latin-1") == f"# \xff\n{line}\n"
+    assert file.read_text("latin-1") == f"# \xff\n{line}\n{line}\n"
 
 
 def test_an_adopted_timer_gets_its_commands(tmp_path):
-    file = TimerFiles(Machine("n1", root=tmp_path), "backup.timer").folder / MARKER_FILE
+    file = tmp_path / "etc/systemd/system/backup.timer.d/croncord.conf"
     file.parent.mkdir(parents=True)
     file.write_text(mark("disabled", MARKER) + "\n")
+    (found,), _ = find_entries(Machine("n1", root=tmp_path))
+    assert found.marker == MARKER
     commands = f"rm '{file}' && systemctl daemon-reload && systemctl enable --now 'backup.timer'"
     assert commands in notice(tmp_path)
 

@@ -238,6 +238,12 @@ def test_removing_a_node_warns_of_its_own_adopted_entries(croncord, name):
     assert (status, "nothing runs 1 adopted entry of n2" in err) == (0, name == "n2")
 
 
+def test_an_import_points_to_adoption(croncord, hosts):
+    options = ("--system", "--paused", "--node", "n2")
+    out = croncord("crontab", "import", str(hosts.path("n2")), *options)[1]
+    assert "`croncord discover adopt`" in out
+
+
 def test_the_samples_of_the_demo_can_be_adopted_and_succeed(croncord, hosts, node):
     for name in ("n1", "n2"):
         hosts.path(name).unlink()

@@ -10,7 +10,7 @@ import pytest
 
 from croncord.__main__ import main
 from croncord.features.discovery import cli_local
-from croncord.features.discovery.host.crontabs import Crontabs
+from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Machine, Process
 from croncord.features.imports.crontab.marker import Marker, mark
 
@@ -87,7 +87,7 @@ def test_only_root_can_restore_entries(host, monkeypatch):
 
 
 def test_entries_are_restored_with_a_warning_if_cron_is_not_running(host, monkeypatch):
-    monkeypatch.setattr(Crontabs, "_is_cron_running", False)
+    monkeypatch.setattr(CronDaemon, "is_running", False)
     status, out, _ = host.release("--yes")
     assert (status, host.lines()) == (0, [BACKUP, REPORT])
     assert "warning: cron is not running" in out
@@ -105,7 +105,7 @@ def test_entries_are_restored_with_a_warning_if_cron_is_not_running(host, monkey
 def test_a_running_node_causes_a_warning(host, monkeypatch, command, is_node):
     def processes(_machine, *programs):
         words = command.split()
-        return [Process(words, 0)] if Path(words[0]).name in programs else []
+        return [Process(words, 0, Path(words[0]))] if Path(words[0]).name in programs else []
 
     monkeypatch.setattr(Machine, "processes", processes)
     assert ("a node runs on this host" in host.release("--dry-run")[2]) == is_node
@@ -121,8 +121,7 @@ def test_the_wait_for_an_open_editor_ends_as_a_failure(host, monkeypatch):
     crontab = host.file.parents[2] / "var/spool/cron/crontabs/ada"
     crontab.parent.mkdir(parents=True)
     crontab.write_text(mark("0 5 * * * own", Marker("j3", ADOPTED_AT)) + "\n")
-    editor = Process(["crontab", "-u", "ada", "-e"], 0)
-    monkeypatch.setattr(Machine, "processes", lambda _, *names: [editor] * ("crontab" in names))
+    monkeypatch.setattr(CronDaemon, "is_edited", lambda _, owner: owner == "ada")
     status, out, _ = host.release("--yes")
     assert (status, out.splitlines()[-1]) == (1, "Released 2 entries.")
     assert "failed: `crontab -e` is open" in out
