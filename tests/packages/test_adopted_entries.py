@@ -46,6 +46,7 @@ def test_an_adopted_timer_gets_its_commands(tmp_path):
     file = tmp_path / "etc/systemd/system/backup.timer.d/croncord.conf"
     file.parent.mkdir(parents=True)
     file.write_text(mark("disabled", MARKER) + "\n")
+    (file.parents[1] / "backup.timer").write_text("[Timer]\nOnCalendar=daily\n")
     (found,), _ = find_entries(Machine("n1", root=tmp_path))
     assert found.marker == MARKER
     commands = f"rm '{file}' && systemctl daemon-reload && systemctl enable --now 'backup.timer'"
