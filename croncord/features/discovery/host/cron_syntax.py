@@ -38,7 +38,8 @@ _STEP: Final = r"/0*+[1-9]\d*+(?![a-z])"
 
 def _fields(item: str, end: str) -> dict[str, re.Pattern[bytes]]:
     """Return the pattern of each time field. In `item`, N stands for one of its values."""
-    field = rf"(?>{item})(?:,(?>{item}))*+{end}(?:[ \t]++|$)"
+    # Before Python 3.11.5, `*+` after a group keeps what a failed repetition has consumed.
+    field = rf"(?>(?:{item})(?:,(?>{item}))*){end}(?:[ \t]++|$)"
     return {
         name: re.compile(field.replace("N", rf"(?:(?:{it})(?![a-z\d]))").encode(), re.IGNORECASE)
         for name, it in _VALUES.items()

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final
 
 from croncord.features.discovery.messages import TEXT_MAX
@@ -11,7 +12,7 @@ MASK: Final = "***"
 _SCANNED_MAX: Final = 2 * TEXT_MAX
 Span = tuple[int, int]
 
-_VALUE: Final = r"""(?P<secret>'[^']*+'?|"[^"]*+"?|(?:\\.|[^\s;&|'"])++)"""
+_VALUE: Final = r"""(?P<secret>'[^']*+'?|"[^"]*+"?|(?:\\.|[^\s;&|'"])+)"""
 _NAMED: Final = re.compile(r"(?<![\w.-])-*+(?P<name>[A-Za-z][\w.-]*+)=")
 _OPTION: Final = re.compile(r"(?<!\S)--?(?P<name>[A-Za-z][\w-]++)\s++(?![-<>])")
 _VALUE_AFTER_NAME: Final = re.compile(_VALUE)
@@ -30,7 +31,7 @@ _ANYWHERE: Final = tuple(
     for pattern in (
         r"://[^\s/:@]*+:(?!\d++/)(?P<secret>[^\s@]{1,256}+(?:@[^\s@/]{1,64}(?=@)){0,4})@",
         r"://(?P<secret>[^\s/:@]{20,}+)@",
-        rf"""{_HEADER}\\?['"]?:\s*+\\?['"]?(?:(?:bearer|basic|token)\s++)?+(?P<secret>[^'"\\\n]++)""",
+        rf"""{_HEADER}\\?['"]?:\s*+\\?['"]?(?>(?:bearer|basic|token)\s++|)(?P<secret>[^'"\\\n]++)""",
         rf"\bpass:{_VALUE}",
         rf"\bidentified\sby\s++{_VALUE}",
         r"(?<![\w-])(?P<secret>(?-i:gh[pousr]_|github_pat_|glpat-|xox[abp]-|[sr]k_live_|eyJ)[\w.-]{16,})",
@@ -52,12 +53,12 @@ _OF_PROGRAMS: Final = tuple(
     )
 )
 """Options that take a credential only after the name of certain programs."""
-_PROGRAM: Final = re.compile(r"(?:.*bin/)?([\w-]+)")
+_PROGRAM: Final = re.compile(rf"(?:.*bin/)?({'|'.join(it.pattern for it, _ in _OF_PROGRAMS)})")
 _TOKEN: Final = re.compile(r"""[^\s;&|'"(`]++|[;&|'"]""")
 _URL_PATH: Final = re.compile(r"""https?://[^\s/'"]++([^\s'"]*+)""")
 _URL_TOKEN: Final = re.compile(r"(?<![\w:-])[\w:-]{20,}+")
 """Such as the key in the path of a chat's webhook or of a monitor's ping URL."""
-_WORDS: Final = re.compile(r"(?:(?:[A-Za-z]{1,20}+\d{0,2}+|\d{1,8}+)(?:[-_:]|$))++")
+_WORDS: Final = re.compile(r"(?:(?:[A-Za-z]{1,20}+\d{0,2}+|\d{1,8}+)(?:[-_:]|$))+")
 
 
 def shown(text: str) -> str:
@@ -69,7 +70,7 @@ def shown(text: str) -> str:
 def masked(command: str) -> str:
     # Beyond the limit, the text only serves to recognize a credential that begins before it.
     parts, end = [], 0
-    for start, stop in sorted(_secrets(command[:_SCANNED_MAX])):
+    for start, stop in _secrets(command[:_SCANNED_MAX]):
         if start >= TEXT_MAX:
             break
         if not parts or start > end:
@@ -80,10 +81,15 @@ def masked(command: str) -> str:
 
 
 def has_credential(command: str) -> bool:
-    return any(_secrets(command[:_SCANNED_MAX]))
+    return bool(_secrets(command[:_SCANNED_MAX]))
 
 
-def _secrets(text: str) -> Iterator[Span]:
+@lru_cache(maxsize=8)  # an entry's command is examined for its display, its name and a warning
+def _secrets(text: str) -> tuple[Span, ...]:
+    return tuple(sorted(_find_secrets(text)))
+
+
+def _find_secrets(text: str) -> Iterator[Span]:
     anywhere = (found for pattern in _ANYWHERE for found in pattern.finditer(text))
     for found in (*anywhere, *_named_values(text), *_option_values(text)):
         if not _REFERENCE.search(found["secret"]):
@@ -124,5 +130,4 @@ def _option_values(text: str) -> Iterator[re.Match[str]]:
             option, end = None, found.end()  # a later one belongs to the command that it starts
             yield found
         elif program := _PROGRAM.fullmatch(word):
-            known = (it for name, it in _OF_PROGRAMS if name.fullmatch(program[1]))
-            option = next(known, option)
+            option = next(it for name, it in _OF_PROGRAMS if name.fullmatch(program[1]))

@@ -48,6 +48,7 @@ def name_for(command: str, file: str, given: dict[str, int]) -> str:
     ]
     rare = [word for word in candidates if word.lower() not in _COMMON and word != stem]
     words = list(dict.fromkeys(rare)) or candidates[:1]
+    del words[_LONGEST // 2 :]  # more do not fit into a name
     names = [_joined(stem, *words[:n]) for n in range(min(_WORDS, len(words)), len(words) + 1)]
     name = next((name for name in names if name not in given), "")
     while not name or name in given:

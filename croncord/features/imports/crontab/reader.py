@@ -32,6 +32,8 @@ _USER = re.compile(r"(?P<name>[A-Za-z0-9_][A-Za-z0-9_.-]{0,62}\$?)(?P<more>[:/].
 _SHELL = re.compile(r"/[^\s]+")
 _OPTION = re.compile(r"-(?P<letters>[a-z]+)[ \t]+")
 _ANACRON = re.compile(r"(?:\d+|@\w+)[ \t]+\d+[ \t]+(?=[\w.-]*[A-Za-z])[\w.-]+[ \t]+\S")
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _MAIL = frozenset({"MAILTO", "MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING"})
 _TIMES = frozenset({"CRON_TZ", "RANDOM_DELAY"})
 _LONGEST_COMMAND = 999
@@ -143,12 +145,12 @@ def _read(
 
 
 def _check_text(line: str) -> None:
-    if any("\ud800" <= c < "\ue000" for c in line):
+    if _SURROGATE.search(line):
         raise NotImported(
             "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
             "iconv -f windows-1252 -t utf-8 OLD > NEW"
         )
-    if any(c != "\t" and (c < " " or c == "\x7f") for c in line):
+    if _CONTROL.search(line):
         raise NotImported("the line contains control characters")
 
 

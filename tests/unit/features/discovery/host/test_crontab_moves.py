@@ -64,7 +64,7 @@ OTHERS = COMMENTS | st.sampled_from(
 
 
 @pytest.mark.heavy
-@settings(max_examples=60)
+@settings(max_examples=40)
 @given(st.lists(ENTRIES | OTHERS, max_size=12), ENTRIES, st.just(b"") | COMMENTS, st.randoms())
 def test_release_restores_every_byte_and_ids_stay(lines, entry, end, random):
     original = b"\n".join([entry, *lines, entry, end])

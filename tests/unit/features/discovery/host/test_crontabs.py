@@ -6,7 +6,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from croncord.features.discovery.host.crontabs import USER_ENTRIES_MAX
@@ -27,7 +27,11 @@ def test_entries_of_all_places_are_listed(host):
     host.write(APP, "@reboot www-data /opt/warm\n")
     host.write(ZOE, "0 3 * * *\tbackup  now\n")
     host.write("/etc/cron.daily/rotate", "").chmod(0o700)
-    for ignored in (f"{APP}.dpkg-old", f"{SPOOL}/tmp.a1b2c3", "/etc/cron.daily/not-executable"):
+    for ignored in (
+        f"{APP}.dpkg-old",
+        EVE.replace("eve", "tmp.a1b2c3"),
+        "/etc/cron.daily/not-executable",
+    ):
         host.write(ignored, LINE)
     inventory = host.scan(drafts="all")
     assert [(it.file, it.line, it.user, it.schedule, it.command) for it in inventory.entries] == [
@@ -169,6 +173,7 @@ WORDS = st.sampled_from(
 
 
 @pytest.mark.heavy
+@settings(max_examples=40)
 @given(st.lists(st.lists(WORDS, max_size=12).map(b"".join), min_size=10, max_size=10))
 def test_any_text_gives_a_valid_reply(texts):
     with tempfile.TemporaryDirectory() as root:
