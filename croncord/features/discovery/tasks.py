@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Iterable, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Final
 
 from msgspec.structs import replace
@@ -113,9 +113,10 @@ class NodeHandover:
     def _to_check(self, adoptions: Sequence[Adoption]) -> list[Adoption]:
         if self._services.clock.monotonic() < self._check_at:
             return []
-        return [it for it in adoptions if self._is_watched(it)]
+        now = self._services.state_client.now()
+        return [it for it in adoptions if self._is_watched(it, now)]
 
-    def _is_watched(self, adoption: Adoption) -> bool:
+    def _is_watched(self, adoption: Adoption, now: datetime) -> bool:
         job = self._services.replica.state.jobs.get(adoption.key)
         if adoption.phase == "failed":
             return adoption.is_unconfirmed
@@ -124,7 +125,7 @@ class NodeHandover:
         if job is None or adoption.has_conflict:
             return adoption.has_conflict
         since = max(adoption.requested_at, adoption.restored_at or adoption.requested_at)
-        is_recent = self._services.state_client.now() - since < WATCHED_AFTER_RELEASE
+        is_recent = now - since < WATCHED_AFTER_RELEASE
         return adoption.phase == "adopted" or not job.spec.paused or is_recent
 
     async def _move(self, adoptions: Sequence[Adoption]) -> None:
@@ -194,8 +195,8 @@ class Handovers:
                 nodes = {
                     name: nodes.get(name) or NodeHandover(services, name) for name in nearby | busy
                 }
-                async for name in paced(nearby - busy):
-                    if services.state_client.leader() and nodes[name].is_due(by_node[name]):
+                async for name in paced(nearby - busy if services.state_client.leader() else ()):
+                    if nodes[name].is_due(by_node[name]):
                         keys = [it.key for it in by_node[name]]
                         nodes[name].task = group.create_task(nodes[name].run(keys))
                 services.get(Fleet).drop_expired()
@@ -212,8 +213,13 @@ class UnfinishedAdoptions(LeaderTask):
         self._services = services
 
     async def step(self, _status: ReplicaStatus) -> None:
-        adoptions = list(ADOPTIONS.of(self._replica.state).values())
-        changes = [change async for it in paced(adoptions) if (change := self._change(it))]
+        state = self._replica.state
+        unsettled = [
+            it
+            for key, it in ADOPTIONS.of(state).items()
+            if it.is_moving or it.node not in state.nodes or key not in state.jobs
+        ]
+        changes = [change async for it in paced(unsettled) if (change := self._change(it))]
         for start in range(0, len(changes), _ORDERS_MAX):
             await _commit(self._services, changes[start : start + _ORDERS_MAX])
 
