@@ -45,6 +45,7 @@ class Hosts:
 
     async def scan(self, nodes: Sequence[Node], scan: Scan) -> dict[str, Inventory | NoReply]:
         """Ask all of these nodes at once."""
+        await checkpoint()
         reports = self._services.state_client.node_reports()
         member_of = {it.vitals.name: it.vitals.member or it.vitals.name for it in reports}
         member_of |= dict.fromkeys(self.nearby(), self._services.name)

@@ -1,7 +1,7 @@
 """The entries of all nodes with their states, from replies that are kept for a minute."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple
 
@@ -164,7 +164,7 @@ class Fleet:
                 and kept[1].steps == _steps(adoptions.get(node.name, ()))
                 and not (refresh and kept[1].at <= asked_at)
             }
-            fresh = await self.read([it for it in nodes if it.name not in readings], Scan())
+            fresh = await self.read({Scan(): [it for it in nodes if it.name not in readings]})
             for name, reading in fresh.items():
                 if isinstance(reading.reply, Inventory):
                     self._kept[name] = clock.monotonic() + KEPT_SECONDS, reading
@@ -176,13 +176,15 @@ class Fleet:
         now = self._services.clock.monotonic()
         self._kept = {name: kept for name, kept in self._kept.items() if kept[0] > now}
 
-    async def read(self, nodes: Sequence[Node], scan: Scan) -> dict[str, Reading]:
-        """Ask the nodes, regardless of earlier replies."""
+    async def read(self, scans: Mapping[Scan, Sequence[Node]]) -> dict[str, Reading]:
+        """Send each request to its nodes, regardless of earlier replies."""
         adoptions = adoptions_by_node(self._services.replica.state)
         at = self._services.clock.now()
+        replies = await asyncio.gather(*(self._hosts.scan(it, scan) for scan, it in scans.items()))
         return {
             name: Reading(reply, at, _steps(adoptions.get(name, ())))
-            for name, reply in (await self._hosts.scan(nodes, scan)).items()
+            for found in replies
+            async for name, reply in paced(found.items())
         }
 
     async def combined(

@@ -1,12 +1,12 @@
 """Lists the entries of the nodes, and starts adoptions and releases. Only for admins."""
 
-import asyncio
 import secrets
+from collections import defaultdict
 from collections.abc import Iterable
 from datetime import datetime
 from typing import Literal
 
-from croncord.clock.pacing import checkpoint
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.node_model import Node
 from croncord.errors import FieldError, Invalid, NotFound, NotReady, TooLarge
 from croncord.features.discovery import operations as ops
@@ -116,7 +116,7 @@ class DiscoveryService:
         found.sort(key=lambda it: (it.node, it.entry.file, it.entry.id))
         return ops.MoveProgress(
             is_finished=not any(it.is_moving for it in found),
-            items=[_status(state, it) for it in found],
+            items=[_status(state, it) async for it in paced(found)],
         )
 
     async def _read_for_move(self) -> ClusterState:
@@ -125,8 +125,10 @@ class DiscoveryService:
         return state
 
     async def _read(self, state: ClusterState, scans: dict[str, Scan]) -> dict[str, Reading]:
-        reads = [self._fleet.read([it], scans[it.name]) for it in _nodes(state, scans)]
-        return {name: it for found in await asyncio.gather(*reads) for name, it in found.items()}
+        nodes = defaultdict(list)
+        for node in _nodes(state, scans):
+            nodes[scans[node.name]].append(node)
+        return await self._fleet.read(nodes)
 
 
 def _nodes(state: ClusterState, names: Iterable[str]) -> list[Node]:
