@@ -164,7 +164,7 @@ async def test_an_interrupted_handover_is_not_blamed_on_the_scheduler(host):
         )
 
 
-async def test_nothing_advises_resuming_a_released_job(backend):
+async def test_nothing_advises_resuming_a_released_job(backend, page_client):
     origin = {"line": "* * * * * report"}
     job = {"paused": True, "user": "nobody-has-this-name", "origin": origin}
     await add(backend, job=job, phase="released")
@@ -172,3 +172,7 @@ async def test_nothing_advises_resuming_a_released_job(backend):
     found = await services.get(JobCheck).warnings(ADMIN, JobQuery(job="backup"))
     assert any(it.startswith(RUNS_TWICE) for it in found.warnings)
     assert (await services.job_checks.checks(ADMIN, ReadInput())).items == []
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/backup")
+    assert "its entry was released to cron on n1" in page
+    assert RUNS_TWICE not in page, "the page has its own note"

@@ -10,6 +10,7 @@ from aiohttp import web
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.errors import NotFound
+from croncord.operations.job_plans import RUNS_TWICE
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
 from croncord.operations.runs import RunsQuery, RunView
 from croncord.service import Caller
@@ -114,9 +115,7 @@ class JobPage:
             "waiting": waiting_runs(state, caller, state.runs_of_job(job.id)),
             "recipients": recipients(state, find_job(state, caller, job.id)),
             "cards": await self._frame.slot(request, JOB_CARDS, job),
-            "warnings": (
-                await jobs.checks.warnings(caller, JobQuery(job=job.id, stale="allow"))
-            ).warnings,
+            "warnings": await self._warnings(caller, job.id),
             "versions": (await jobs.versions(caller, JobRef(job=job.id))).items,
             "policies": policies(job),
             "default_user": self._default_user(find_job(state, caller, job.id).spec),
@@ -130,6 +129,12 @@ class JobPage:
             return None
         services = self._frame.services
         return await trends(services.ledger, job, request.query, services.clock.now(), zone)
+
+    async def _warnings(self, caller: Caller, job_id: str) -> list[str]:
+        """Omit the warning that the note about a released entry already gives."""
+        query = JobQuery(job=job_id, stale="allow")
+        found = await self._frame.services.jobs.checks.warnings(caller, query)
+        return [it for it in found.warnings if not it.startswith(RUNS_TWICE)]
 
     def _default_user(self, spec: JobSpec) -> str:
         """Describe the user of a job without `user`, from the nodes that it can run on."""

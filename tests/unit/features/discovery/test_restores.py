@@ -13,6 +13,7 @@ from croncord.features.deleted_jobs.service import DeletedJobService
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import PauseCluster
 from croncord.state.restoring import RestoreParameters, Restoring
 from tests.support.backend.cron_host import cron_host
 from tests.support.backend.services import ADMIN
@@ -31,7 +32,7 @@ async def host():
         yield opened
 
 
-async def restore(host, backup, *, is_worker):
+async def restore(host, backup, *, is_worker, paused=False):
     """Continue with the backup's state. A worker joins the new cluster only after a while."""
     backend, now = host.backend, host.clock.now()
     nodes = backend.state.nodes
@@ -43,6 +44,7 @@ async def restore(host, backup, *, is_worker):
         session_key=b"s" * 32,
         nodes=members,
         rows_per_job=9,
+        paused=paused,
     )
     for _ in Restoring(backup, beginning, Disk()).steps():
         pass
@@ -50,7 +52,7 @@ async def restore(host, backup, *, is_worker):
     host.restart()
     if is_worker:
         host.is_up = False
-        await host.wait(2)
+        await host.wait(50 if paused else 2)
         await backend.do(PutNode(at=host.clock.now(), node=replace(nodes["n1"], disk="new")))
         host.is_up = True
 
@@ -78,6 +80,22 @@ async def test_a_restored_cluster_follows_the_host_and_repeats_no_run(host, phas
 
     assert host.owners("report", JOB) == ["job" if phase == "adopting" else "cron"] * 4
     assert host.adoptions[0].phase == ("adopted" if phase == "adopting" else "released")
+
+
+@pytest.mark.heavy
+async def test_a_paused_cluster_does_not_run_a_released_entry_while_its_worker_joins(host):
+    await host.adopt()
+    await host.settle()
+    backup = through_snapshot(host.backend.state)
+    await host.release()
+    await host.settle()
+
+    await restore(host, backup, is_worker=True, paused=True)
+    await host.wait(60)
+    await host.backend.do(PauseCluster(at=host.clock.now(), paused=False))
+    await host.wait(90)
+
+    assert host.owners("report", JOB) == ["cron"] * 3
 
 
 @pytest.mark.heavy
