@@ -86,3 +86,11 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec) -> ExistingJob:
     digests = imported | field_digests(wanted, fields)
     origin = replace(job.spec.origin, line=wanted.origin.line, imported=digests)
     return ExistingJob(replace(spec, origin=origin), changed, kept)
+
+
+def without_imported_pause(spec: JobSpec) -> JobSpec:
+    """Forget `import --paused`, or the next import would resume the job after its release."""
+    if "paused" not in spec.origin.imported:
+        return spec
+    imported = spec.origin.imported | field_digests(replace(spec, paused=False), ["paused"])
+    return replace(spec, origin=replace(spec.origin, imported=imported))

@@ -114,6 +114,7 @@ class AdoptionPlan:
             if composed(job.name) in self._names:
                 raise Conflict(f"its job {job.name} is adopting another entry of this request")
             spec, changed, kept = adopted_jobs.for_existing(state, job, spec)
+            spec = adopted_jobs.without_imported_pause(spec)
             taken.add(job.id)
             self._names.add(composed(job.name))
             item.change = "update" if changed else "unchanged"
@@ -151,7 +152,7 @@ class AdoptionPlan:
         changes = [
             Change(it.spec.name, it.spec, it.job.version if it.job else 0)
             for it in self._candidates
-            if it.item.change != "unchanged"
+            if it.job is None or it.spec != it.job.spec
         ]
         plan = NodePlan(self._services, self._caller, ChangeSet(changes, ()))
         self._planned = planned = await plan.check()

@@ -2,7 +2,12 @@
 
 import pytest
 
+from croncord.features.imports.crontab import CRONS
+from croncord.features.imports.crontab.conversion import read_lines
+from croncord.features.imports.crontab.origin import Crontab, ImportOrigin
+from croncord.features.imports.crontab.sync import compare
 from croncord.features.imports.operations import ImportWish
+from croncord.features.imports.service import ExistingJobs
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN
 
@@ -58,6 +63,12 @@ async def test_import_does_not_resume_a_released_job(host, earlier):
     await host.settle()
     await host.release()
     await host.settle()
+
+    # Unlike the API, the command resumes a job that an import has paused.
+    crontab, home = Crontab(FILE, host.read(), True, "", CRONS["debian"], FILE), ImportOrigin("n1")
+    [line] = read_lines([crontab], home=home, timezone="UTC", node="n1")
+    compare([crontab], [line], home, await ExistingJobs.read(host.backend.state, ADMIN))
+    assert (line.spec.paused, line.kept) == (True, ["paused"])
 
     await imported(host)
     [job] = host.backend.state.jobs.values()
