@@ -26,7 +26,9 @@ PATH: Final = "/discover"
 ROWS: Final = 40
 """Per page. The IDs of that many entries fit into the URL of a preview."""
 _FILTERS: Final = ("q", "node", "user", "state", "system")
-_STATES: Final = ("conflict", *(it for it in get_args(ops.EntryState) if it != "conflict"))
+_STATES: Final[list[ops.EntryState]] = sorted(
+    get_args(ops.EntryState), key=lambda it: it != "conflict"
+)
 _USERS_SUGGESTED: Final = 50
 
 

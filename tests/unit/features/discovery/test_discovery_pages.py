@@ -349,11 +349,13 @@ async def test_pages_stay_small_with_200_nodes_of_50_entries(hosts, page_client,
     listed = await read(page_client, "/discover")
     assert ("1–40 of 50 rows" if is_same else "1–40 of 9,850 rows") in listed
     assert all(name in listed.partition('role="search"')[0] for name in nodes)
-    preview = await read(page_client, "/discover/adopt?all=1")
-    assert "then select the other 8,850" in preview
+    preview = await read(
+        page_client, link(listed, "Adopt 197") if is_same else "/discover/adopt?all=1"
+    )
+    assert ("then select the other 8,850" in preview) != is_same
     progress = await page_client.post("/discover/adopt", entries=entries_of(preview))
     others = [link(listed, "197 nodes" if is_same else "Show all"), progress.headers["Location"]]
     for page in (listed, preview, *[await read(page_client, it) for it in others]):
         check_html(page)
         assert len(page.encode()) < LARGEST
-    assert len(phases(backend)) == ops.IDS_MAX
+    assert len(phases(backend)) == (197 if is_same else ops.IDS_MAX)
