@@ -42,6 +42,7 @@ PROGRAMS = (
     Program("cluster/pages.py", "--jobs 3000 --seconds 10", "--jobs 100000 --seconds 60"),
     Program("cluster/observers.py", "--observers 6 --steps 1", "--observers 27 --steps 3"),
     Program("cluster/workers.py", "--workers 20 --ticks 2 --cut-off 15", ""),
+    Program("cluster/discovery.py", "--adopt 1000 --seconds 8", ""),
     Program("ledger/rows.py", "--rows 100000", "--rows 1000000"),
     Program("logs/store.py", "--megabytes 20", ""),
     Program("logs/capture.py", "--megabytes 20 --rounds 2", "--rounds 5"),
