@@ -29,7 +29,7 @@ class TimerMoves:
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._timers = Timers(machine)
+        self._timers = Timers(machine, with_users=False)  # a home directory may hang
 
     def run(self, orders: Sequence[Order]) -> dict[str, Result]:
         """Return the results by job ID."""

@@ -39,7 +39,7 @@ _TIED_TO: Final = ("BoundBy", "ConsistsOf", "PropagatesStopTo", "UpheldBy")
 class Timers:
     """The timers that run or are enabled, and those that were adopted."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, *, with_users: bool = True) -> None:
         self._machine = machine
         self._units = Directories(map(machine.path, SEARCH_PATH))
         self._is_booted = systemd.is_booted(machine)
@@ -61,7 +61,7 @@ class Timers:
                     self.found[name] = self._timer(name)
             except OSError as error:
                 self.unreadable[name] = os_error_text(error)
-        if self._is_booted or machine.is_sample:
+        if with_users and (self._is_booted or machine.is_sample):
             users = UserTimers(machine)
             self.found |= users.found
             self.unreadable |= users.unreadable
@@ -129,7 +129,7 @@ class Timers:
     def _obstacle(self, units: TimerUnits, refusal: str, *, is_marked: bool) -> str:
         name = units.name
         state, service = self._state(name), self.service_of(name)
-        command = f"croncord import systemd {shlex.quote(name)}"
+        command = _import_command(name)
         if "yes" in (state["NeedDaemonReload"], service["NeedDaemonReload"]):
             return "its unit files have changed; run `systemctl daemon-reload` first"
         if service["LoadState"] == "not-found":
@@ -141,11 +141,14 @@ class Timers:
             return "no systemd runs this sample timer, so it cannot be adopted"
         if cause := _unsupported_triggers(units) or self._unsupported_relations(units):
             return f"{cause}; use `{command}` instead"
-        return self._unsupported_state(name, is_marked=is_marked)
+        return self._unsupported_state(units, is_marked=is_marked)
 
-    def _unsupported_state(self, name: str, *, is_marked: bool) -> str:
+    def _unsupported_state(self, units: TimerUnits, *, is_marked: bool) -> str:
+        name = units.name
         state, service, quoted = self._state(name), self.service_of(name), shlex.quote(name)
         if not is_marked and not self.links_of(name):
+            if units.timer is None or not units.timer.is_installable:
+                return f"the timer has no [Install] section; use `{_import_command(name)}` instead"
             return f"the timer is not enabled; run `systemctl enable {quoted}` first"
         if not is_marked and not state.is_running:
             return f"the timer is enabled but not running; see `systemctl status {quoted}`"
@@ -204,6 +207,10 @@ class Timers:
                 "the job continues the timer's interval, but systemd cannot continue the job's: "
                 "after a release the timer starts over as after a boot, usually with a run at once"
             )
+
+
+def _import_command(name: str) -> str:
+    return f"croncord import systemd {shlex.quote(name)}"
 
 
 def _unsupported_triggers(units: TimerUnits) -> str:

@@ -72,8 +72,9 @@ def _real(path: Path) -> Path:
 
 
 def _read(path: Path) -> UnitFile:
+    is_empty = os.access(path, os.R_OK) and not path.stat().st_size  # reading a pipe would block
     try:
-        return UnitFile(PurePosixPath(path.as_posix()), read_text(path))
+        return UnitFile(PurePosixPath(path.as_posix()), "" if is_empty else read_text(path))
     except Invalid as error:
         raise Refused(error.message) from None
 

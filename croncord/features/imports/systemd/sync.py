@@ -27,6 +27,7 @@ from croncord.features.imports.systemd.conversion import Timer
 _STOPPED: Final = (
     "the timer is disabled, masked or stopped, so the job is paused until you resume it"
 )
+_PAUSED: Final = "the job stays paused, so nothing runs it after you stop the timer"
 
 
 def source_of(home: ImportOrigin, user: str) -> str:
@@ -72,8 +73,8 @@ def compare(
         else:
             item.spec = None
             item.refusal = f"{name_conflict(current[wanted.name])}; rename it or use a prefix"
-        if item.spec and item.spec.paused and not item.waits and not item.stop_command:
-            item.remarks = [*item.remarks, _STOPPED]
+        if item.spec and item.spec.paused and not item.waits:
+            item.remarks = [*item.remarks, _PAUSED if item.stop_command else _STOPPED]
 
 
 def _update(

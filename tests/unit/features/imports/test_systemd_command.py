@@ -76,6 +76,13 @@ def test_switch_over_resumes_only_jobs_whose_timers_were_active(run, node, root)
     assert node.job("dump@main").script == "#!/bin/bash\nexec /opt/backup main\n"
 
 
+def test_import_says_that_a_paused_job_does_not_replace_its_timer(run, croncord, node):
+    assert "stays paused" not in run("backup")[1]
+    croncord("job", "pause", "backup")
+    assert "nothing runs it after you stop the timer" in run("backup")[1]
+    assert paused(node) == {"backup": True}
+
+
 def imported_days_ago(state, days):
     job = state.job_named("backup")
     state.jobs[job.id] = replace(job, created_at=job.created_at - timedelta(days=days))

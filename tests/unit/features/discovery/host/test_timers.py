@@ -91,6 +91,9 @@ def test_a_timer_needs_its_own_links(host):
     host.add()
     (host.units / "timers.target.wants/a.timer").unlink()
     assert "run `systemctl enable a.timer` first" in host.entry().obstacle
+    (host.units / "a.timer").write_text(f"[Timer]\n{EVERY_MINUTE}\n")
+    host.reload()
+    assert "no [Install] section" in host.entry().obstacle
     vendor = host.root / "usr/lib/systemd/system/timers.target.wants"
     vendor.mkdir(parents=True)
     (vendor / "a.timer").symlink_to("../a.timer")
@@ -151,6 +154,13 @@ def test_user_timers_are_listed_as_unsupported(host):
     assert f"`croncord import systemd {file} --user ann`" in user.obstacle
     assert user.id != system.id
     assert user.command_digest != system.command_digest
+
+
+def test_a_pipe_among_a_users_drop_ins_does_not_block_the_scan(host):
+    folder = add_user_timer(host) / "a.timer.d"
+    folder.mkdir()
+    os.mkfifo(folder / "pipe.conf")
+    assert host.entry().schedule == "OnCalendar=daily"
 
 
 def test_an_unreadable_home_is_a_gap(host, monkeypatch):
