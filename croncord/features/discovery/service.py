@@ -1,5 +1,6 @@
 """Lists the entries of the nodes, and starts adoptions and releases. Only for admins."""
 
+import asyncio
 import secrets
 from collections import defaultdict
 from collections.abc import Iterable
@@ -32,6 +33,8 @@ class DiscoveryService:
         self._services = services
         self._client = services.state_client
         self._fleet = services.get(Fleet)
+        self._planning = asyncio.Lock()
+        """Simultaneous adoptions would choose the same free names for their jobs."""
 
     @implements(ops.LIST_DISCOVERED)
     async def entries(self, caller: Caller, query: ops.DiscoveryQuery) -> ops.DiscoveredEntries:
@@ -61,17 +64,18 @@ class DiscoveryService:
         ids = ids_by_node(body.ids)
         scans = {name: Scan(drafts=tuple(it)) for name, it in ids.items()}
         readings = await self._read(state, scans or {body.node: Scan(drafts="all")})
-        hosts, imported = await self._fleet.combined(readings)
-        plan, items = AdoptionPlan(self._services, caller, body, imported), []
-        for host in hosts:
-            chosen = ids.get(host.node) or _whole_host(host, "adopt")
-            selected = select(host, chosen, self._client.now())
-            await plan.add(host, selected)
-            items += selected
-        await plan.check()
-        request = secrets.token_hex(8)
-        with handling_repetition():  # a repeated request finds its entries unchanged
-            has_started = not body.dry_run and await plan.start(request)
+        async with self._planning:
+            hosts, imported = await self._fleet.combined(readings)
+            plan, items = AdoptionPlan(self._services, caller, body, imported), []
+            for host in hosts:
+                chosen = ids.get(host.node) or _whole_host(host, "adopt")
+                selected = select(host, chosen, self._client.now())
+                await plan.add(host, selected)
+                items += selected
+            await plan.check()
+            request = secrets.token_hex(8)
+            with handling_repetition():  # a repeated request finds its entries unchanged
+                has_started = not body.dry_run and await plan.start(request)
         return _planned(request if has_started else None, items)
 
     @implements(ops.RELEASE_ENTRIES)

@@ -1,5 +1,7 @@
 """The inventory, and the previews of adoptions and releases."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -223,3 +225,13 @@ async def test_a_reply_beyond_the_limits_is_rejected(host):
     found = await host.service.entries(ADMIN, ops.DiscoveryQuery(node="n1"))
 
     assert (found.items, found.nodes[0].status) == ([], "unreachable")
+
+
+async def test_simultaneous_adoptions_give_their_jobs_different_names(host):
+    host.write("* * * * * root report daily\n0 * * * * root report daily\n")
+    requests = (host.adopt(ids=(it.id,)) for it in await host.entries())
+
+    items = [it.items[0] for it in await asyncio.gather(*requests)]
+
+    assert [it.result for it in items] == ["started", "started"]
+    assert items[0].job != items[1].job
