@@ -159,7 +159,7 @@ class CrontabMoves:
         if reason := self._machine.read_only:
             return reason
         if file.fixed:
-            return f"cannot change {file.name}; delete the marker by hand ({file.fixed})"
+            return f"cannot change {file.name}; delete the marker manually ({file.fixed})"
         if file.idle[number] and not has_returned and not self._machine.is_local:
             return f"nothing would run the entry: {file.idle[number]}"
         return ""

@@ -69,7 +69,8 @@ def shown(text: str) -> str:
 
 def masked(command: str) -> str:
     # Beyond the limit, the text only serves to recognize a credential that begins before it.
-    parts, end = [], 0
+    parts: list[str] = []
+    end = 0
     for start, stop in _secrets(command[:_SCANNED_MAX]):
         if start >= TEXT_MAX:
             break

@@ -9,6 +9,7 @@ _MARKED: Final = re.compile(
     r" ?# CronCord runs this since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ) \(job ([\w-]{1,64})\): (.*)",
     re.ASCII | re.DOTALL,
 )
+"""A leading space keeps Debian's `crontab` from taking a marker for its own header."""
 
 
 class Marker(NamedTuple):
@@ -18,7 +19,6 @@ class Marker(NamedTuple):
 
 
 def mark(line: str, marker: Marker) -> str:
-    """Return the line as a comment, which may be indented by one space."""
     since = marker.at.astimezone(UTC)
     return f"# CronCord runs this since {since:%Y-%m-%dT%H:%M:%SZ} (job {marker.job_id}): {line}"
 

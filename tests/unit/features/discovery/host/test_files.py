@@ -53,7 +53,9 @@ def before_each_call(hook):
 def prepared(root, action):
     host = SampleHost(root)
     host.write(APP, LINE)
-    return host, host.adopt(APP) if action == "release" else host.adoptions(APP)[0]
+    order = host.adopt(APP) if action == "release" else host.adoptions(APP)[0]
+    os.utime(host.machine.path(APP), (0, 0))  # a change in the same second takes one more call
+    return host, order
 
 
 def each_call(tmp_path, action):
