@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.nodes.fleet import Fleet, FleetNode, free_ports, wait_for
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from tests.support.nodes.tuned_nodes import STEADY, tuned
 from tests.support.releases import releases
 
@@ -13,6 +13,11 @@ pytestmark = pytest.mark.cluster
 
 LIST = "/api/v1/discovered"
 STATUSES = {"n1": "ok", "n2": "ok", "n3": "ok", "w1": "ok", "w2": "off"}
+NEVER_DOWN = STEADY | {
+    "scheduler.dispatcher.PlannerTimeouts": dict.fromkeys(
+        ("quiet_after_seconds", "node_timeout_seconds"), 2.0 * HANG_SECONDS
+    )
+}
 USES_ONE_MEMBER = """
 from croncord.__main__ import main
 from croncord.node.worker.connection import Attachment
@@ -85,7 +90,7 @@ def files_with(text, *places):
 
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory):
-    fleet = Fleet(tmp_path_factory.mktemp("discovery")).running(tuned(STEADY))
+    fleet = Fleet(tmp_path_factory.mktemp("discovery")).running(tuned(NEVER_DOWN))
     give_samples(fleet["n1"])
     give_samples(fleet["n2"], "--discovery", "read")
     give_samples(fleet["n3"], "--no-run-jobs")
@@ -153,20 +158,17 @@ def test_a_workers_entry_is_adopted_and_released_and_its_other_command_is_stored
 
 
 def test_frozen_nodes_are_unreachable_and_do_not_hold_back_the_others(fleet):
-    member = fleet["n2"]
+    member, other = sorted((fleet["n2"], fleet["n3"]), key=lambda it: it is not fleet.leader())
     wait_statuses(member, STATUSES)
-    while fleet.leader() is fleet["n3"]:
-        member.call("POST", "/api/v1/cluster/transfer-leader", {})
-    frozen = fleet["n3"], fleet.w1
+    frozen = other, fleet.w1  # a follower, and another member's worker
     try:
         for node in frozen:
             node.signal(signal.SIGSTOP)
-        # A list that waited for them to count as down would never have these statuses.
-        listed = wait_statuses(member, STATUSES | {"n3": "unreachable", "w1": "unreachable"})
+        listed = wait_statuses(member, STATUSES | {it.name: "unreachable" for it in frozen})
     finally:
         for node in frozen:
             node.signal(signal.SIGCONT)
-    assert {it["node"] for it in listed["items"]} == {"n1", "n2"}
+    assert {it["node"] for it in listed["items"]} == {"n1", member.name}
     assert all(by_node(listed, "problems")[node.name] for node in frozen)
     wait_statuses(member, STATUSES)
 
