@@ -6,12 +6,15 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk
+from croncord.cli.jobs.checks import warnings_of
 from croncord.cli.jobs.edit import print_saved
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
+from croncord.errors import Conflict
 from croncord.operations import jobs as ops
+from croncord.operations.job_plans import RUNS_TWICE
 
 
 def add_verbs(verbs: Verbs[Any]) -> None:
@@ -31,6 +34,8 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
     pauses = args.verb == "pause"
     operation, done = (ops.PAUSE_JOB, "paused") if pauses else (ops.RESUME_JOB, "resumed")
     if not is_bulk(args):
+        if not pauses and not args.yes and (risk := await _double_run(client, args.jobs[0])):
+            raise Conflict(risk, hint="To resume the job anyway, add --yes.")
         reply = await client.call(operation, ops.JobRef(job=args.jobs[0]))
         await print_saved(client, reply, done.capitalize(), as_json=args.json)
         if reply.value.running and not pauses and not args.json:
@@ -40,6 +45,9 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
         return 0
 
     async def perform(item: Item) -> str:
+        if not pauses and (risk := await _double_run(client, item.job["id"])):
+            item.detail = risk
+            return "unchanged"
         await client.call(operation, ops.JobRef(job=item.job["id"]))
         return done
 
@@ -51,6 +59,11 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
         if active := item.job["running"]:
             item.detail = f"has {fmt.plural(active, 'running or held run')}"
     return await run_bulk(args, items, perform, confirm="never")
+
+
+async def _double_run(client: Transport, job: str) -> str:
+    """Return the warning for a job whose entry was released to cron or systemd."""
+    return next((it for it in await warnings_of(client, job) if it.startswith(RUNS_TWICE)), "")
 
 
 def _needs_request(job: Job, *, pauses: bool) -> bool:

@@ -231,6 +231,19 @@ def test_a_job_mentions_its_entry_until_the_release(croncord):
     assert "nothing runs" not in croncord("job", "delete", "app-backup", "--yes")[2]
 
 
+def test_a_released_job_is_resumed_only_on_its_own_and_with_yes(croncord, node):
+    croncord("discover", "adopt", "--node", "n2", "--tag", "t", "--yes")
+    croncord("discover", "release", "--node", "n2", "--yes")
+
+    status, out, _ = croncord("job", "resume", "--with-tag", "t", "--yes")
+    assert (status, "unchanged" in out, "twice" in out) == (0, True, True)
+    status, _, err = croncord("job", "resume", "app-backup")
+    assert (status, "--yes" in err) == (6, True)
+    assert node.state.job_named("app-backup").spec.paused
+    assert croncord("job", "resume", "app-backup", "--yes")[0] == 0
+    assert not node.state.job_named("app-backup").spec.paused
+
+
 @pytest.mark.parametrize("name", ["n1", "n2"])
 def test_removing_a_node_warns_of_its_own_adopted_entries(croncord, name):
     croncord("discover", "adopt", "--node", name, "--yes")
