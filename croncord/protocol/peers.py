@@ -93,7 +93,7 @@ class Peers(ABC):
         "POST",
         "hosts",
         body="discovery request",
-        read_seconds=host_requests.READ_SECONDS + 2,
+        read_seconds=host_requests.READ_SECONDS + READ_SECONDS,
         response_bytes_max=host_requests.NODES_MAX * host_requests.REPLY_BYTES_MAX + _MIB,
     )
     """Return the cron jobs and timers of the member or its workers, in the order of the request."""

@@ -184,7 +184,7 @@ ADOPT_ENTRIES = Operation(
     PlannedMoves,
     "Start moving cron jobs and timers to CronCord. Set `dry_run` for a preview",
     role="admin",
-    work_seconds=60,
+    work_seconds=120,
 )
 RELEASE_ENTRIES = Operation(
     "POST /api/v1/discovered:release",

@@ -1,6 +1,8 @@
 """Answers one request on standard input. The arguments are those of `Machine.of_node`."""
 
 import sys
+import traceback
+from types import TracebackType
 
 import msgspec
 
@@ -16,5 +18,11 @@ def main() -> None:
     sys.stdout.buffer.write(msgspec.msgpack.encode(reply))
 
 
+def print_failure(kind: type[BaseException], _: BaseException, trace: TracebackType | None) -> None:
+    """Leave out the exception's message, which the node would log although it may quote a command."""
+    sys.stderr.writelines([*traceback.format_tb(trace), f"{kind.__name__}\n"])
+
+
 if __name__ == "__main__":
+    sys.excepthook = print_failure
     main()

@@ -106,6 +106,13 @@ async def test_a_failure_is_an_error_and_not_a_partial_reply(host, run_instead, 
     assert "status 3" in caplog.text
 
 
+async def test_a_crash_is_logged_without_its_data(host, caplog):
+    with pytest.raises(Unreachable):
+        await host.answer(msgspec.msgpack.encode({"type": "hunter22"}), is_change=False)
+    assert "ValidationError" in caplog.text
+    assert "hunter22" not in caplog.text
+
+
 async def test_a_reply_is_limited_in_size(host, run_instead):
     run_instead("head", "-c", str(REPLY_BYTES_MAX), "/dev/zero")
     assert len(await host.answer(b"", is_change=False)) == REPLY_BYTES_MAX
