@@ -56,6 +56,11 @@ def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
         )
     else:
         item.notes.append(f"{scheduler} runs the entry again")
+    if "OnUnitActiveSec" in entry.schedule and not entry.is_active:
+        item.warnings.append(
+            "systemd cannot continue the job's interval: the timer starts over as after a boot, "
+            "usually with a run at once"
+        )
     if job is None:
         return
     item.notes.append("the job is paused, and keeps its history")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Dependency, Target
 from croncord.errors import Forbidden, Invalid, NotFound, NotReady
 from croncord.features.discovery import operations as ops
-from croncord.features.discovery.messages import Inventory
+from croncord.features.discovery.messages import Entry, Inventory
 from croncord.features.imports.operations import ImportWish
 from croncord.state.cluster.settings import PauseCluster
 from tests.support.backend.cron_host import FILE, cron_host
@@ -218,6 +218,16 @@ async def test_a_foreign_marker_does_not_affect_its_job(host):
     await host.settle()
 
     assert (host.read(), host.backend.state.jobs[other.id].spec.paused) == (LINE, False)
+
+
+async def test_the_release_of_an_interval_timer_warns_of_its_early_run(host):
+    timer = Entry(
+        id="0123456789", kind="timer", file="/t.timer", schedule="OnUnitActiveSec=1h", marker="j1"
+    )
+    host.falsify = lambda _: Inventory(entries=(timer,))
+    [item] = (await host.release(node="n1", dry_run=True)).items
+
+    assert "a run at once" in item.warnings[0]
 
 
 async def test_a_reply_beyond_the_limits_is_rejected(host):
