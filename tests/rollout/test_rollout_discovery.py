@@ -249,7 +249,8 @@ async def move_in_browser(desk, verb, groups):
         tab = tabs[second] = await desk.context.new_page()
         await tab.goto(f"{desk.base}/discover?refresh=true")
         for name in {it.name for it in entries}:
-            await tab.get_by_role("checkbox", name=f"record {name} ").check()
+            for box in await tab.get_by_role("checkbox", name=f"record {name} ").all():
+                await box.check()
         await tab.get_by_role("button", name=f"{verb} selected").click()
         await expect(
             tab.get_by_role("button", name=f"{verb} {len(entries)} entries")
@@ -305,7 +306,7 @@ def returned(cluster):
     entries = [in_cron_d(host, "back-system"), as_timer(host, "back-timer")]
     host("cp /etc/cron.d/back-system original")
     cluster.adopt(entries)
-    host("cp original /etc/cron.d/back-system; systemctl enable --now back-timer.timer")
+    host(f"cp original /etc/cron.d/back-system; systemctl enable --now {entries[1].unit}.timer")
     return entries
 
 
@@ -327,7 +328,7 @@ def test_odd_files_are_restored_byte_for_byte(cluster):
     host("chgrp adm /etc/cron.d/odd; chmod 440 /etc/cron.d/odd")
     spaces, twice = (Entry(host, name, "daemon", "cron") for name in ("odd-spaces", "odd-twice"))
     timer = as_timer(host, "odd-timer")
-    host("systemctl add-wants multi-user.target odd-timer.timer")
+    host(f"systemctl add-wants multi-user.target {timer.unit}.timer")
     before = files_of([host])
 
     cluster.adopt([spaces, twice, timer])
@@ -337,7 +338,7 @@ def test_odd_files_are_restored_byte_for_byte(cluster):
     assert changed.keys() == {5, 8}
     assert all(new.startswith(b"#") and new.endswith(old) for old, new in changed.values())
     assert host("stat -c '%U:%G %a' /etc/cron.d/odd").stdout == "root:adm 440\n"
-    assert host("systemctl is-enabled odd-timer.timer", status=1).stdout == "disabled\n"
+    assert host(f"systemctl is-enabled {timer.unit}.timer", status=1).stdout == "disabled\n"
     wait_for_next_runs([spaces, timer])
     shared = this_minute()
 
@@ -475,7 +476,7 @@ def kill_before_change(cluster, changes, victims):
 
 def kill_after_change(cluster, changes, victims):
     before = files_of(cluster.hosts)
-    for host in cluster.hosts:
+    for host in (cluster.worker, *cluster.members):  # a worker drops the order of a silent member
         host(f"{SIGNAL}STOP")
     try:
         for change in changes.values():
@@ -485,8 +486,8 @@ def kill_after_change(cluster, changes, victims):
         assert all(files != before[name] for name, files in files_of(cluster.hosts).items())
         kill(victims)
     finally:
-        for host in set(cluster.hosts) - set(victims):
-            host(f"{SIGNAL}CONT")
+        for host in cluster.hosts:
+            host(f"! systemctl is-active croncord || {SIGNAL}CONT")
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,11 @@ class Entry(NamedTuple):
     def command(self):
         return f"/usr/local/bin/record {self.name}"
 
+    @property
+    def unit(self):
+        """It has the host's name, because hosts that are containers may share their cgroups."""
+        return f"{self.name}-{self.host.name}"
+
 
 def prepare(host):
     host.add_packages("cron")
@@ -72,9 +77,9 @@ def as_timer(host, name, *settings):
     timer = ["[Timer]", "OnCalendar=minutely", "AccuracySec=1s", *settings]
     timer += ["[Install]", "WantedBy=timers.target"]
     host(f"""
-        printf '%s\\n' {shlex.join(service)} >{UNITS}/{name}.service
-        printf '%s\\n' {shlex.join(timer)} >{UNITS}/{name}.timer
-        systemctl enable --now {name}.timer
+        printf '%s\\n' {shlex.join(service)} >{UNITS}/{entry.unit}.service
+        printf '%s\\n' {shlex.join(timer)} >{UNITS}/{entry.unit}.timer
+        systemctl enable --now {entry.unit}.timer
     """)
     return entry
 
