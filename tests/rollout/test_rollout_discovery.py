@@ -247,7 +247,7 @@ async def move_in_browser(desk, verb, groups):
     tabs = {}
     for second, entries in groups.items():
         tab = tabs[second] = await desk.context.new_page()
-        await tab.goto(f"{desk.base}/discover?refresh=true")
+        await tab.goto(f"{desk.base}/discover?refresh=true&q=at{second}-")
         for name in {it.name for it in entries}:
             for box in await tab.get_by_role("checkbox", name=f"record {name} ").all():
                 await box.check()
@@ -274,12 +274,13 @@ async def move_in_browser(desk, verb, groups):
 async def test_each_minute_runs_once_when_entries_move_from_a_browser(cluster, desk):
     hosts = cluster.hosts
     groups = {second: of_each_kind(hosts, f"at{second}") for second in (30, 59, 0)}
-    groups[30] += [as_timer(it, "late", "RandomizedDelaySec=45") for it in hosts]
-    groups[59] += [as_timer(it, "persistent", "Persistent=true") for it in hosts]
+    groups[30] += [as_timer(it, "at30-late", "RandomizedDelaySec=45") for it in hosts]
+    groups[59] += [as_timer(it, "at59-persistent", "Persistent=true") for it in hosts]
     moved = [it for entries in groups.values() for it in entries]
     others = of_each_kind(hosts, "other") + [in_cron_d(it, "beside", "at0-system") for it in hosts]
+    punctual = [it for it in moved if it.name != "at30-late"]
     before = files_of(hosts)
-    wait_for_next_runs([it for it in moved if it.name != "late"] + others)
+    wait_for_next_runs(punctual + others)
 
     await move_in_browser(desk, "Adopt", groups)
     wait_for_next_runs(groups[0])
@@ -287,7 +288,7 @@ async def test_each_minute_runs_once_when_entries_move_from_a_browser(cluster, d
 
     assert files_of(hosts) == before
     wait_for_next_runs(moved + others)
-    cluster.assert_none_missed([it for it in moved if it.name != "late"], "host", "job", "host")
+    cluster.assert_none_missed(punctual, "host", "job", "host")
     cluster.assert_none_missed(moved, "job", "host")
     cluster.assert_none_missed(others, "host")
     assert all(it.started_by != "job" for found in records_of(others).values() for it in found)
