@@ -49,7 +49,11 @@ def test_an_adopted_timer_gets_its_commands(tmp_path):
     (file.parents[1] / "backup.timer").write_text("[Timer]\nOnCalendar=daily\n")
     (found,), _ = find_entries(Machine("n1", root=tmp_path))
     assert found.marker == MARKER
-    commands = f"rm '{file}' && systemctl daemon-reload && systemctl enable --now 'backup.timer'"
+    stamp = tmp_path / "var/lib/systemd/timers/stamp-backup.timer"
+    commands = (
+        f"rm '{file}' && touch -c '{stamp}' && "
+        "systemctl daemon-reload && systemctl enable --now 'backup.timer'"
+    )
     assert commands in notice(tmp_path)
 
 
