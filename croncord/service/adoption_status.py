@@ -3,6 +3,7 @@
 Only an alert's own text names a file, and only admins get it.
 """
 
+import shlex
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
@@ -103,6 +104,16 @@ def _problem(state: ClusterState, adoption: Adoption, job: Job | None) -> Proble
     is_expected_to_run = adoption.phase == "adopted" and is_pinned and not job.spec.paused
     is_stranded = is_expected_to_run or adoption.is_unconfirmed
     return _NODE_REMOVED if is_stranded and not has_node else None
+
+
+def deletion_warnings(state: ClusterState, job: Job) -> Iterator[str]:
+    adoption = ADOPTIONS.of(state).get(job.id)
+    if adoption and adoption.phase == "adopted" and not adoption.has_conflict:
+        yield (
+            f"Without the job, nothing runs its adopted entry in {adoption.entry.file} on "
+            f"{adoption.node}. To enable the entry again, run `croncord discover release --job "
+            f"{shlex.quote(job.name)}`. After a purge, release {adoption.node}:{adoption.entry.id} instead."
+        )
 
 
 def handover_text(state: ClusterState, job: Job) -> str:

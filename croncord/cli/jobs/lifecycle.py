@@ -45,9 +45,6 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
         return 0
 
     async def perform(item: Item) -> str:
-        if not pauses and (risk := await _double_run(client, item.job["id"])):
-            item.detail = risk
-            return "unchanged"
         await client.call(operation, ops.JobRef(job=item.job["id"]))
         return done
 
@@ -58,6 +55,9 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
     for item in items:
         if active := item.job["running"]:
             item.detail = f"has {fmt.plural(active, 'running or held run')}"
+        is_resumed = not pauses and item.result == "planned"
+        if is_resumed and (risk := await _double_run(client, item.job["id"])):
+            item.result, item.detail = "unchanged", risk
     return await run_bulk(args, items, perform, confirm="never")
 
 

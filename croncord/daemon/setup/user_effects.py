@@ -12,6 +12,8 @@ from croncord.config.data_files import JOB_HOME
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.setup.file_transfer import NodeFiles, job_home_owner
 from croncord.errors import CronCordError
+from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.requests import find_entries
 from croncord.operations.jobs import LIST_JOBS, JobsQuery
 
 _NAMES_SHOWN: Final = 10
@@ -30,6 +32,11 @@ def about_files(
             f"warning: container jobs need a runtime that {user.pw_name} can use. "
             "See /docs/operate/container-runtime in the manual."
         )
+    if previous.pw_uid == 0 and user.pw_uid != 0 and (adopted := _adopted_entries()):
+        yield (
+            f"warning: {user.pw_name} can neither run this host's adopted cron jobs and timers ({adopted}) "
+            "as other users nor release them. Run the node as root, or run `croncord discover release --local`."
+        )
     data_dir = files.data_dir
     before, after = _job_home(previous, data_dir), _job_home(user, data_dir)
     if before == after or not (data_dir / "runs").exists():
@@ -40,6 +47,10 @@ def about_files(
         f"other settings of {previous.pw_name}, are still in {before}"
         + (f" and belong to {owner.pw_name}." if owner else ".")
     )
+
+
+def _adopted_entries() -> int:
+    return sum(it.marker is not None for it in find_entries(Machine(""))[0])
 
 
 def _job_home(user: pwd.struct_passwd, data_dir: Path) -> Path:

@@ -1,7 +1,6 @@
 """Deleting jobs: downstream jobs first, and all of them or none."""
 
 import secrets
-import shlex
 from collections.abc import Sequence
 from itertools import accumulate
 from typing import NamedTuple
@@ -15,12 +14,12 @@ from croncord.errors import VersionChanged
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
 from croncord.service import Caller, Services
+from croncord.service.adoption_status import deletion_warnings
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.saving import delete_job
 from croncord.service.lookup import DeletedJobs, find_job
 from croncord.service.plans.commit import Delete, commit_changes, in_parts
-from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.jobs import DeleteJob
 from croncord.state.plans.batch import ApplyJobs
 from croncord.state.state import ClusterState
@@ -159,11 +158,5 @@ def _result(state: ClusterState, jobs: Sequence[Job], *, total: int) -> ops.Dele
 def _affected(state: ClusterState, job: Job) -> ops.AffectedJob:
     running = sum(run.kill is None for run in state.active_runs(job.id))
     warnings = [f"{count(running, 'run is', 'runs are')} {ops.STILL_ACTIVE}"] if running else []
-    adoption = ADOPTIONS.of(state).get(job.id)
-    if adoption and adoption.phase == "adopted" and not adoption.has_conflict:
-        warnings.append(
-            f"Without the job, nothing runs its adopted entry in {adoption.entry.file} on "
-            f"{adoption.node}. To enable the entry again, run `croncord discover release --job "
-            f"{shlex.quote(job.name)}`. After a purge, release {adoption.node}:{adoption.entry.id} instead."
-        )
+    warnings += deletion_warnings(state, job)
     return ops.AffectedJob(id=job.id, name=job.name, warnings=warnings)

@@ -11,6 +11,7 @@ from croncord.errors import Conflict
 from croncord.features.discovery.messages import Draft, Entry
 from croncord.features.imports.crontab.origin import field_digests, updated
 from croncord.features.imports.source_job import NAME_MAX, plain_name
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
@@ -46,12 +47,13 @@ def trusted_spec(draft: Draft, entry: Entry, node: str) -> JobSpec:
 
 
 def free_name(state: ClusterState, wanted: str, node: str, taken: set[str]) -> str:
-    """Return a name that no job has or depends on, and add it to `taken`."""
+    """Return a name that no job has, depends on or left with an adopted entry, and add it to `taken`."""
     suffix = plain_name(node)[: NAME_MAX // 2]
     for end in chain(["", f"-{suffix}"], (f"-{suffix}-{number}" for number in count(2))):
         name = composed(wanted)[: NAME_MAX - len(end)] + end
         is_used = state.job_named(name) or state.downstream_jobs(name, with_suspended=True)
-        if name not in taken and not is_used:
+        has_entry = any(it in ADOPTIONS.of(state) for it in state.deleted.get(name, ()))
+        if name not in taken and not is_used and not has_entry:
             break
     taken.add(name)
     return name

@@ -17,7 +17,8 @@ from croncord.features.discovery.inventory import NodeEntries
 from croncord.features.discovery.messages import Draft
 from croncord.features.discovery.operations import AdoptionRequest
 from croncord.features.discovery.ownership import ImportedJobs, Owned
-from croncord.features.discovery.selection import Selected, adopted_entry
+from croncord.features.discovery.selection import Selected
+from croncord.features.discovery.steps import as_released
 from croncord.features.imports.changes import Change, ChangeSet
 from croncord.features.imports.node_notes import node_notes
 from croncord.features.imports.node_plan import NodePlan
@@ -118,7 +119,10 @@ class AdoptionPlan:
             taken.add(job.id)
             self._names.add(composed(job.name))
             item.change = "update" if changed else "unchanged"
-            item.notes.insert(0, _reuse_note(job, changed))
+            item.notes.insert(0, _reuse_note(job, changed, self._request.tags))
+            if "schedule" in changed:
+                old, new = (", ".join(it.schedule) for it in (job.spec, spec))
+                item.warnings.append(f"the job's schedule changes from {old} to {new}")
             if kept:
                 item.warnings.append(
                     f"the job keeps what was edited in CronCord: {', '.join(kept)}"
@@ -217,7 +221,7 @@ class AdoptionPlan:
                 raise Conflict(
                     f"nothing was adopted, because the job {it.job.name} was just deleted"
                 )
-            entry = adopted_entry(it.owned.entry, it.host.host)
+            entry = it.host.host.as_adopted(it.owned.entry, job_id)
             is_repeated = known is not None and known.phase == "adopted"
             adoption = Adoption(
                 node=it.host.node,
@@ -236,9 +240,13 @@ class AdoptionPlan:
                 alert=known.alert if known else "",
             )
             yield AdoptionChange(adoption=adoption)
+            former = it.owned.adoption
+            if former is not None and former.phase == "adopted" and former.key != job_id:
+                yield AdoptionChange(adoption=as_released(former))  # its job was deleted
 
 
-def _reuse_note(job: Job, changed: list[str]) -> str:
+def _reuse_note(job: Job, changed: list[str], tags: tuple[str, ...]) -> str:
     resumed = " and resumed" if job.spec.paused else ""
     updates = f", with the entry's current {', '.join(changed)}" if changed else ""
-    return f"the existing job {job.name} is used{resumed}{updates}"
+    untagged = "; its tags do not change" if set(tags) - set(job.spec.tags) else ""
+    return f"the existing job {job.name} is used{resumed}{updates}{untagged}"

@@ -24,7 +24,6 @@ from croncord.features.discovery.host.requests import find_entries, move
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
 from croncord.features.discovery.operations import MoveProgress, MoveStatus, PlannedMove
 from croncord.features.discovery.ownership import HostEntries
-from croncord.features.discovery.selection import adopted_entry
 from croncord.text.timestamps import iso_or_none
 
 _NODE_RUNS: Final = (
@@ -125,7 +124,7 @@ def _has_node(machine: Machine) -> bool:
 def _restore(machine: Machine, host: HostEntries, entries: Sequence[Entry]) -> dict[str, Result]:
     """Repeat the orders while the host says to wait. Return the last result by job ID."""
     orders = {
-        it.marker: Order(action="release", job_id=it.marker, entry=adopted_entry(it, host))
+        it.marker: Order(action="release", job_id=it.marker, entry=host.as_adopted(it, it.marker))
         for it in entries
         if it.marker
     }

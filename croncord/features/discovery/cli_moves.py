@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import shlex
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -183,6 +184,9 @@ def _print_outcome(
     elif done and args.verb == "adopt":
         ids = fmt.printable(done[0].id) if len(done) == 1 else "ID..."
         note(f"To undo this: croncord discover release {ids}")
+        if args.node and len(done) > 1:
+            whole = f"croncord discover release --node {shlex.quote(args.node)}"
+            note(f"To release all adopted entries of the node: {fmt.printable(whole)}")
 
 
 def _finish(

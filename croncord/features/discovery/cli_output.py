@@ -33,7 +33,7 @@ def print_remarks(remarks: Iterable[tuple[str, str]], *, total: int = 0) -> None
         if len(ids) != total:
             echo(fmt.printable(f"  for {' '.join(ids)}"))
         elif total > 1:
-            echo(f"  for all {count_entries(total)}")
+            echo("  for both entries" if total == 2 else f"  for all {count_entries(total)}")
     sys.stdout.flush()  # before any note on standard error
 
 

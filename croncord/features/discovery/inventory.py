@@ -55,6 +55,8 @@ class NodeEntries:
         reply = reading.reply
         self.inventory = reply if isinstance(reply, Inventory) else Inventory()
         self.host = HostEntries(self.inventory)
+        is_drained = node in state.nodes and state.nodes[node].draining
+        self._why_idle = "the node is drained, so it starts no runs" if is_drained else ""
         self.owned = pair(state, node, self.host, adoptions, imported)
 
     @property
@@ -111,15 +113,8 @@ class NodeEntries:
 
     def _state(self, owned: Owned) -> tuple[EntryState, str]:
         entry, adoption, job = owned
-        if adoption is not None:
-            if adoption.is_moving:
-                is_adopting = adoption.phase == "adopting" and not adoption.is_canceled
-                return "adopting" if is_adopting else "releasing", adoption.problem
-            if conflict := self._conflict(adoption, owned):
-                return "conflict", conflict
-            if adoption.phase == "adopted" and job is not None:
-                is_gone = self.is_complete and entry.marker is None and self._is_current(adoption)
-                return "adopted", adoption.problem or (_GONE if is_gone else "")
+        if adoption is not None and (known := self._state_of_adoption(adoption, owned)):
+            return known
         if entry.marker is not None and not entry.is_active:
             return "conflict", _NO_JOB
         is_draining = adoption is not None and adoption.phase == "draining"
@@ -129,6 +124,21 @@ class NodeEntries:
         obstacle = entry.obstacle or self.inventory.read_only
         problem = adoption.problem if adoption else ""
         return ("unsupported", obstacle) if obstacle else ("unmanaged", problem)
+
+    def _state_of_adoption(self, adoption: Adoption, owned: Owned) -> tuple[EntryState, str] | None:
+        if adoption.is_moving:
+            is_adopting = adoption.phase == "adopting" and not adoption.is_canceled
+            return "adopting" if is_adopting else "releasing", adoption.problem
+        if conflict := self._conflict(adoption, owned):
+            if self.host.was_released_locally(adoption):
+                return "releasing", "it was restored on the host; the job is paused within a minute"
+            return "conflict", conflict
+        if adoption.phase != "adopted" or (owned.job is None and owned.entry.id in self.host.by_id):
+            return None
+        is_gone = self.is_complete and owned.entry.marker is None and self._is_current(adoption)
+        if owned.job is None:
+            return "adopted", "its job was deleted"
+        return "adopted", adoption.problem or (_GONE if is_gone else self._why_idle)
 
     def _is_current(self, adoption: Adoption) -> bool:
         return self.reading.steps.get(adoption.key) == adoption.step

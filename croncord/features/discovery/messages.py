@@ -123,11 +123,10 @@ def returned_entries(adopted: AdoptedEntry, job_id: str, entries: Iterable[Entry
     If its marker is gone, the file was replaced, and the new line may have another schedule.
     """
     related = [it for it in entries if it.command_digest == adopted.command_digest]
-    has_marker = any(it.marker == job_id for it in related)
-    return [
-        it
-        for it in related
-        if it.is_active
-        and it.id not in adopted.siblings
-        and (not has_marker or it.line_digest == adopted.line_digest)
-    ]
+    others = [it for it in related if it.marker != job_id]
+    same = [it for it in others if it.line_digest == adopted.line_digest]
+    if len(same) > adopted.twins:
+        others = same
+    elif len(others) < len(related) or len(others) <= len(adopted.siblings):
+        return []
+    return sorted((it for it in others if it.is_active), key=lambda it: it.id in adopted.siblings)

@@ -1,13 +1,14 @@
 """Pairs a host's entries with adoptions and imported jobs, and finds conflicts. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import cached_property
 from typing import NamedTuple
 
 from croncord.domain.model import Job
 from croncord.features.discovery.messages import Entry, Inventory, returned_entries
 from croncord.features.imports.crontab.origin import digest_of, imported_from
-from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
+from croncord.state.adoptions.table import ADOPTIONS, AdoptedEntry, Adoption, scheduler_of
 from croncord.state.state import ClusterState
 
 
@@ -41,6 +42,53 @@ class HostEntries:
         related = self.by_command.get(adoption.entry.command_digest, ())
         return returned_entries(adoption.entry, adoption.job_id, related)
 
+    @cached_property
+    def _by_word(self) -> dict[tuple[str, str, str], list[Entry]]:
+        found = defaultdict(list)
+        for entry in self.by_id.values():
+            for word in set(entry.command.split()):
+                found[entry.file, entry.user, digest_of(word)].append(entry)
+        return found
+
+    def as_adopted(self, entry: Entry, job_id: str) -> AdoptedEntry:
+        """Describe an entry so that it is recognized if it comes back."""
+
+        def others(entries: Iterable[Entry]) -> list[Entry]:
+            return [it for it in entries if it.id != entry.id and it.marker != job_id]
+
+        siblings = others(self.by_command.get(entry.command_digest, ()))
+        program = digest_of(_program(entry.command))
+        return AdoptedEntry(
+            id=entry.id,
+            kind="timer" if entry.kind == "timer" else "crontab",
+            file=entry.file,
+            user=entry.user,
+            schedule=entry.schedule,
+            line_digest=entry.line_digest,
+            command_digest=entry.command_digest,
+            siblings=tuple(it.id for it in siblings),
+            twins=sum(it.line_digest == entry.line_digest for it in siblings),
+            program_digest=program,
+            relatives=len(others(self._by_word.get((entry.file, entry.user, program), ()))),
+        )
+
+    def is_gone(self, adoption: Adoption) -> bool:
+        """Whether the host has neither the entry's marker nor the entry."""
+        return adoption.job_id not in self.by_marker and not self.returned(adoption)
+
+    def was_released_locally(self, adoption: Adoption) -> bool:
+        """Whether `discover release --local` has restored the entry."""
+        has_receipt = adoption.job_id in self.inventory.released
+        return adoption.phase == "adopted" and has_receipt and bool(self.returned(adoption))
+
+    def seems_replaced(self, adoption: Adoption) -> bool:
+        """Whether a line with other options may have taken the place of an adopted one."""
+        entry = adoption.entry
+        if adoption.phase != "adopted" or not self.is_gone(adoption):
+            return False
+        relatives = self._by_word.get((entry.file, entry.user, entry.program_digest), ())
+        return len(relatives) > entry.relatives and any(it.is_active for it in relatives)
+
     def conflict(self, adoption: Adoption, job: Job | None) -> str:
         """Return why a finished adoption or release does not leave exactly one owner."""
         if job is None:
@@ -53,19 +101,31 @@ class HostEntries:
                 "although the job has adopted it. Stop whatever restored the entry and adopt it "
                 "again, or release it"
             )
-        if adoption.phase != "released":
-            return ""
-        if not job.spec.paused and self.returned(adoption):
+        if not job.spec.paused and self.seems_replaced(adoption):
+            return (
+                f"the adopted entry is gone from {where}, and a new line there runs the same "
+                "program, so it may run twice. Remove that line, or release the adopted entry, "
+                "which pauses the job"
+            )
+        is_released = adoption.phase == "released"
+        if is_released and not job.spec.paused and self.returned(adoption):
             return (
                 f"the job was resumed after its release, and {scheduler} also runs the entry in "
                 f"{where}. Adopt the entry, or pause the job"
             )
-        if job.spec.paused and job.id in self.by_marker and not self.returned(adoption):
+        is_disabled = job.id in self.by_marker and not self.returned(adoption)
+        if is_released and job.spec.paused and is_disabled:
             return (
                 f"the entry in {where} was released but is disabled again, so nothing runs it. "
                 "Release it again"
             )
         return ""
+
+
+def _program(command: str) -> str:
+    """Return the first path in a command, or else its first word."""
+    words = command.partition(">")[0].split() or [""]
+    return next((it for it in words if "/" in it and "=" not in it), words[0])
 
 
 class ImportedJobs:
@@ -126,7 +186,7 @@ def pair(
         if job is None and entry.marker is None and not (adoption and adoption.is_owned):
             job = imported.take(node, entry, taken)
         found.append(Owned(entry, adoption, job))
-    return found + [Owned(_remembered(it), it, state.jobs.get(it.key)) for it in missing]
+    return found + [Owned(_remembered(it, host), it, state.jobs.get(it.key)) for it in missing]
 
 
 def _entry_of(adoption: Adoption, host: HostEntries) -> Entry | None:
@@ -137,11 +197,18 @@ def _entry_of(adoption: Adoption, host: HostEntries) -> Entry | None:
         return same
     if marked := host.by_marker.get(adoption.job_id):
         return marked
-    return same if same is not None and same.marker is None else None
+    if same is None or same.marker is not None:
+        return None
+    # An identical line has inherited the ID of one that was deleted.
+    return None if same.is_active and adoption.phase == "adopted" else same
 
 
-def _remembered(adoption: Adoption) -> Entry:
+def _remembered(adoption: Adoption, host: HostEntries) -> Entry:
     entry = adoption.entry
     return Entry(
-        id=entry.id, kind=entry.kind, file=entry.file, user=entry.user, schedule=entry.schedule
+        id=adoption.job_id if entry.id in host.by_id else entry.id,
+        kind=entry.kind,
+        file=entry.file,
+        user=entry.user,
+        schedule=entry.schedule,
     )

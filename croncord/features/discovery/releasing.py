@@ -8,8 +8,10 @@ from croncord.domain.jobs.after_end import after_end_delay
 from croncord.features.discovery.hosts import NoReply
 from croncord.features.discovery.inventory import NodeEntries
 from croncord.features.discovery.ownership import Owned
-from croncord.features.discovery.selection import Selected, adopted_entry
+from croncord.features.discovery.selection import Selected
+from croncord.features.discovery.steps import as_released
 from croncord.features.imports.crontab.origin import field_digests
+from croncord.state.adoptions.commands import AdoptionChange
 from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.state.state import ClusterState
 
@@ -26,6 +28,10 @@ def preview_release(host: NodeEntries, item: Selected) -> None:
         item.result, item.reason = "unchanged", "the entry is already being released"
     elif not is_owned and entry.marker is None:
         item.result, item.reason = "unchanged", "the entry is not adopted"
+    elif _only_ends_record(host, item.owned):
+        item.result = "ready"
+        paused = ", but the job is paused" if job else ""
+        item.warnings.append(f"the entry is no longer on the host, so nothing is restored{paused}")
     elif host.inventory.read_only and item.view.state != "adopting":
         item.refuse(
             f"{host.inventory.read_only}; or run `croncord discover release --local` as root on the host"
@@ -39,6 +45,13 @@ def preview_release(host: NodeEntries, item: Selected) -> None:
     else:
         item.result = "ready"
         _explain(host, item, item.owned)
+
+
+def _only_ends_record(host: NodeEntries, owned: Owned) -> bool:
+    _, adoption, job = owned
+    if adoption is None or adoption.phase != "adopted" or not host.is_complete:
+        return False
+    return host.host.seems_replaced(adoption) if job else host.host.is_gone(adoption)
 
 
 def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
@@ -70,20 +83,22 @@ def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
         item.warnings.append(
             f"the entry does not get what was edited in CronCord: {', '.join(edited)}"
         )
+    if job.spec.target.nodes != (host.node,):
+        item.warnings.append(f"the job can run on other nodes, but the entry only on {host.node}")
     if job.spec.paused and item.view is not None and item.view.state == "adopted":
         item.warnings.append(f"the job is paused now, but {scheduler} will run the entry")
 
 
 def released(
     state: ClusterState, host: NodeEntries, owned: Owned, *, request: str, at: datetime, by: str
-) -> Adoption:
-    """Return the record of an entry whose release is requested."""
+) -> AdoptionChange:
+    """Return the change that requests an entry's release."""
     adoption = owned.adoption
     if adoption is None or not (adoption.is_owned or adoption.job_id == owned.entry.marker):
         assert owned.entry.marker is not None, "the preview has checked this"
         adoption = Adoption(
             node=host.node,
-            entry=adopted_entry(owned.entry, host.host),
+            entry=host.host.as_adopted(owned.entry, owned.entry.marker),
             job_id=owned.entry.marker,
             has_job=False,
             phase="adopted",
@@ -94,6 +109,8 @@ def released(
         if known := ADOPTIONS.of(state).get(adoption.key):
             adoption = replace(adoption, step=known.step)
     adoption = replace(adoption, request=request, requested_at=at, requested_by=by, problem="")
+    if _only_ends_record(host, owned):
+        return AdoptionChange(adoption=as_released(adoption), paused=True)
     if adoption.phase == "adopting":
-        return replace(adoption, is_canceled=True)
-    return replace(adoption, phase="releasing")
+        return AdoptionChange(adoption=replace(adoption, is_canceled=True))
+    return AdoptionChange(adoption=replace(adoption, phase="releasing"))

@@ -8,10 +8,8 @@ from typing import Literal
 
 from croncord.errors import FieldError, Invalid
 from croncord.features.discovery.inventory import NodeEntries
-from croncord.features.discovery.messages import Entry
 from croncord.features.discovery.operations import DiscoveredEntry, PlannedMove
-from croncord.features.discovery.ownership import HostEntries, Owned
-from croncord.state.adoptions.table import AdoptedEntry
+from croncord.features.discovery.ownership import Owned
 
 
 @dataclass
@@ -73,17 +71,3 @@ def select(host: NodeEntries, ids: Iterable[str], now: datetime) -> list[Selecte
         for it in ids
     )
     return list({it.id: it for it in items}.values())
-
-
-def adopted_entry(entry: Entry, host: HostEntries) -> AdoptedEntry:
-    related = host.by_command.get(entry.command_digest, ())
-    return AdoptedEntry(
-        id=entry.id,
-        kind="timer" if entry.kind == "timer" else "crontab",
-        file=entry.file,
-        user=entry.user,
-        schedule=entry.schedule,
-        line_digest=entry.line_digest,
-        command_digest=entry.command_digest,
-        siblings=tuple(it.id for it in related if it.id != entry.id),
-    )

@@ -9,7 +9,7 @@ from typing import Literal
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.node_model import Node
-from croncord.errors import FieldError, Invalid, NotFound, NotReady, TooLarge
+from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, TooLarge
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.adopting import AdoptionPlan
 from croncord.features.discovery.hosts import NoReply
@@ -21,7 +21,7 @@ from croncord.service import Caller, Services
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
-from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
+from croncord.state.adoptions.commands import ChangeAdoptions
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.cluster.feature_level import check_level
 from croncord.state.state import ClusterState
@@ -83,21 +83,27 @@ class DiscoveryService:
         caller.require("admin")
         body, state = given.body, await self._read_for_move()
         _require_one(ids=body.ids, job=body.job, node=body.node)
-        ids = ids_by_node([_entry_of_job(state, caller, body.job)] if body.job else body.ids)
-        scans = dict.fromkeys(ids or [body.node], Scan(is_brief=True))
-        hosts, _ = await self._fleet.combined(await self._read(state, scans))
+        of_job = _adoption_of_job(state, caller, body.job) if body.job else None
+        ids = ids_by_node(body.ids)
+        nodes = ids or [of_job.node if of_job else body.node]
+        _require_members(state, nodes)
+        readings = await self._read(state, dict.fromkeys(nodes, Scan(is_brief=True)))
+        hosts, _ = await self._fleet.combined(readings)
         now, request = self._client.now(), secrets.token_hex(8)
         items, changes = [], {}
         for host in hosts:
-            for item in select(host, ids.get(host.node) or _whole_host(host, "release"), now):
-                await checkpoint()
+            if of_job is not None:
+                selected = [_item_of(host, of_job, now)]
+            else:
+                selected = select(host, ids.get(host.node) or _whole_host(host, "release"), now)
+            async for item in paced(selected):
                 preview_release(host, item)
                 items.append(item)
                 if item.result == "ready" and item.owned and not body.dry_run:
-                    record = released(
+                    change = released(
                         state, host, item.owned, request=request, at=now, by=caller.name
                     )
-                    changes[record.key], item.result = AdoptionChange(adoption=record), "started"
+                    changes[change.adoption.key], item.result = change, "started"
         if changes:
             with handling_repetition():
                 await self._client.propose(
@@ -158,7 +164,8 @@ def _require_one(**fields: object) -> None:
 def _whole_host(host: NodeEntries, action: Literal["adopt", "release"]) -> list[str]:
     """Return the IDs of the entries that a request for a whole node is about."""
     reply = host.reading.reply
-    if isinstance(reply, NoReply) or reply.is_off:
+    is_unknown = isinstance(reply, NoReply) or reply.is_off
+    if is_unknown and not (action == "release" and host.owned):
         raise NotReady(f"cannot list the entries of {host.node}: {'; '.join(host.view.problems)}")
     if action == "adopt":
         found = [it for it in host.owned if it.entry.is_active and not it.entry.package]
@@ -174,15 +181,44 @@ def _whole_host(host: NodeEntries, action: Literal["adopt", "release"]) -> list[
     return [it.entry.id for it in found]
 
 
-def _entry_of_job(state: ClusterState, caller: Caller, name: str) -> str:
+def _require_members(state: ClusterState, nodes: Iterable[str]) -> None:
+    """Raise NotFound for a node that has left the cluster with adopted entries."""
+    missing = set(nodes) - state.nodes.keys()
+    for adoption in ADOPTIONS.of(state).values() if missing else ():
+        if adoption.node in missing:
+            raise NotFound(
+                f"the node {adoption.node} is no longer in the cluster",
+                hint="Run `croncord discover release --local` as root on its host.",
+            )
+
+
+def _adoption_of_job(state: ClusterState, caller: Caller, name: str) -> Adoption:
+    """Return the adoption of a job, which may be deleted. Raises NotFound and Conflict."""
     job = find_job(state, caller, name, missing_ok=True)
-    job_ids = [job.id] if job else reversed(state.deleted.get(name, ()))
-    for adoption in filter(None, map(ADOPTIONS.of(state).get, job_ids)):
-        return f"{adoption.node}:{adoption.entry.id}"
+    job_ids = dict.fromkeys([job.id if job else name, *state.deleted.get(name, ())])
+    found = list(filter(None, map(ADOPTIONS.of(state).get, job_ids)))
+    owned = [it for it in found if it.is_owned]
+    if len(owned) > 1:
+        ids = " and ".join(f"{it.node}:{it.entry.id}" for it in owned)
+        raise Conflict(
+            f"several jobs, including deleted ones, had the name {name[:128]!r}",
+            hint=f"They have adopted {ids}. Release an entry by its ID.",
+        )
+    if found:
+        return (owned or found)[0]
     problem = f"the job {job.name} has adopted no entry" if job else f"job {name[:128]!r} not found"
     raise NotFound(
         problem, hint="List the adopted entries with `croncord discover list --state adopted`."
     )
+
+
+def _item_of(host: NodeEntries, adoption: Adoption, now: datetime) -> Selected:
+    """Find the entry by its record, because another job may own its ID by now."""
+    for owned in host.owned:
+        if owned.adoption is not None and owned.adoption.key == adoption.key:
+            return Selected.of(host, owned, now)
+    entry_id = f"{host.node}:{adoption.entry.id}"
+    return Selected(entry_id, result="unchanged", reason="the job owns no entry")
 
 
 def _planned(request: str | None, items: Iterable[Selected]) -> ops.PlannedMoves:

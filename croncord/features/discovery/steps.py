@@ -206,6 +206,11 @@ class Steps:
         return decision
 
 
+def as_released(adoption: Adoption) -> Adoption:
+    """End an adoption that leaves nothing to restore on the host."""
+    return replace(_settled(adoption, None), phase="released")
+
+
 def _settled(adoption: Adoption, at: datetime | None) -> Adoption:
     return replace(
         adoption,

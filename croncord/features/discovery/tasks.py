@@ -17,7 +17,7 @@ from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.inventory import Fleet
 from croncord.features.discovery.messages import Inventory, Result, Scan
 from croncord.features.discovery.ownership import HostEntries, adoptions_by_node
-from croncord.features.discovery.steps import Steps, order_for
+from croncord.features.discovery.steps import Steps, as_released, order_for
 from croncord.service import Services
 from croncord.service.state_client import error_of
 from croncord.service.supervisor import Tasks, report_failure
@@ -123,7 +123,7 @@ class NodeHandover:
         if adoption.phase not in ("adopted", "released"):
             return False
         if job is None or adoption.has_conflict:
-            return adoption.has_conflict
+            return adoption.has_conflict or adoption.phase == "adopted"
         since = max(adoption.requested_at, adoption.restored_at or adoption.requested_at)
         is_recent = now - since < WATCHED_AFTER_RELEASE
         return adoption.phase == "adopted" or not job.spec.paused or is_recent
@@ -160,13 +160,16 @@ class NodeHandover:
         await _commit(services, [self._checked(host, it) async for it in paced(adoptions)])
 
     def _checked(self, host: HostEntries, adoption: Adoption) -> AdoptionChange:
-        conflict = host.conflict(adoption, self._services.replica.state.jobs.get(adoption.key))
+        job = self._services.replica.state.jobs.get(adoption.key)
+        conflict = host.conflict(adoption, job)
+        is_adopted = adoption.phase == "adopted"
+        is_unmarked = adoption.job_id not in host.by_marker and not host.inventory.gaps
         if adoption.phase == "failed" and adoption.job_id in host.by_marker:
-            adoption = _resumed(adoption, self._services.replica.state.jobs.get(adoption.key))
-        elif (
-            conflict and adoption.phase == "adopted" and adoption.job_id in host.inventory.released
-        ):
-            now, by = self._services.state_client.now(), f"node:{self._node}"  # `release --local`
+            adoption = _resumed(adoption, job)
+        elif is_adopted and job is None and is_unmarked:
+            adoption = as_released(adoption)
+        elif conflict and host.was_released_locally(adoption):
+            now, by = self._services.state_client.now(), f"node:{self._node}"
             adoption = replace(adoption, phase="releasing", requested_at=now, requested_by=by)
         elif conflict or not host.inventory.gaps:
             adoption = replace(

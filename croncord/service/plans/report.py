@@ -6,6 +6,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.model import JobSpec, join_names
 from croncord.jobfiles.plan import spec_differences, work_of
 from croncord.operations.job_plans import FieldDifference, Plan, PlannedChange
+from croncord.service.adoption_status import deletion_warnings
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import seen_jobs
@@ -53,6 +54,8 @@ class PlanReport:
         if self._forecast and step.change in ("create", "update", "delete"):
             runs = await self._forecast.changes(old, spec)
         warnings = await self._warnings.of(spec, old, ignored_fields) if spec else []
+        if old and step.change == "delete":
+            warnings += deletion_warnings(self._comparison.state, old)
         return PlannedChange.of(
             step.location,
             job=step.name,

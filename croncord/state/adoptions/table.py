@@ -25,6 +25,11 @@ class AdoptedEntry(Value, frozen=True, kw_only=True):
     command_digest: str = ""
     siblings: tuple[str, ...] = ()
     """The other entries that had the same command then, and are therefore no conflict."""
+    twins: int = 0
+    """How many of them were the same line."""
+    program_digest: str = ""
+    relatives: int = 0
+    """How many other entries of its file and user named that program."""
 
 
 class Adoption(Value, frozen=True, kw_only=True):

@@ -9,7 +9,6 @@ from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import move, scan
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result, Scan
 from croncord.features.discovery.ownership import HostEntries
-from croncord.features.discovery.selection import adopted_entry
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
 
 APP = "/etc/cron.d/app"
@@ -52,7 +51,7 @@ class SampleHost:
                 action="adopt",
                 job_id=f"job-{it.id}",
                 entry=msgspec.structs.replace(
-                    adopted_entry(host.by_id[it.id], host), fingerprint=it.fingerprint
+                    host.as_adopted(host.by_id[it.id], ""), fingerprint=it.fingerprint
                 ),
             )
             for it in inventory.drafts

@@ -169,7 +169,8 @@ async def test_an_imported_job_keeps_its_edits_and_gets_the_new_schedule(host):
 
     spec = host.backend.state.jobs[job.id].spec
     assert (spec.schedule, spec.script) == (("5 * * * *",), "report --all\n")
-    assert "script" in item.warnings[0]
+    assert "from * * * * * to 5 * * * *" in item.warnings[0]
+    assert "script" in item.warnings[1]
 
 
 def with_spec(**fields):

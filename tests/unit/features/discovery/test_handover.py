@@ -7,11 +7,13 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.errors import Conflict
+from croncord.errors import Conflict, NotFound
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import move
 from croncord.features.discovery.messages import Move, Order, Results
 from croncord.features.discovery.tasks import Handovers
+from croncord.operations.job_plans import DesiredJobs, PlanRequest
+from croncord.service.adoption_status import adoption_problems
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.jobs import DeleteJob, PauseJob
@@ -214,6 +216,8 @@ async def test_removing_the_node_ends_its_moves(host):
 
     [status] = await host.progress(adoption)
     assert (status.status, status.reason) == ("failed", "the node was removed from the cluster")
+    with pytest.raises(NotFound, match="no longer in the cluster"):
+        await host.release(job=JOB)
     await host.backend.services.jobs.delete(ADMIN, JOB)
 
 
@@ -252,6 +256,80 @@ async def test_identical_lines_are_separate_entries_and_no_conflict(host):
     await host.release()
     await host.settle()
     assert host.read() == LINE * 2
+
+
+async def test_a_line_with_other_options_in_its_place_is_a_conflict(host):
+    other = "0 3 * * * root /opt/report weekly\n"
+    host.write("* * * * * root /opt/report\n" + other)
+    await host.adopt(ids=((await host.entries())[0].id,))
+    await host.settle()
+    host.write(other + "* * * * * root flock /run/r /opt/report >/dev/null\n")
+    await host.wait(61)
+    assert await host.states() == ["unmanaged", "unmanaged", "conflict"]
+    assert alerts(host) == ["adoption_problem"]
+
+    text = host.read()
+    await host.release(job=JOB)
+    assert (host.read(), job(host).spec.paused) == (text, True)
+    assert (await host.states(), alerts(host)[1:]) == (["unmanaged"] * 2, ["adoption_recovery"])
+
+
+@pytest.mark.parametrize("other", [LINE, "*/2 * * * * root report\n"])
+async def test_deleting_the_comment_does_not_make_a_sibling_a_conflict(host, other):
+    host.write(LINE + other)
+    await host.adopt(ids=((await host.entries())[0].id,))
+    await host.settle()
+    host.write(other.replace("/2", "/4"))
+    await host.wait(61)
+
+    entries = await host.entries()
+    assert ([it.state for it in entries], alerts(host)) == (["unmanaged", "adopted"], [])
+    assert entries[0].id != entries[1].id
+
+
+async def test_another_job_can_adopt_the_entry_of_a_deleted_one(adopted):
+    host, old_id = adopted, job(adopted).id
+    host.write(LINE)
+    await host.backend.do(DeleteJob(at=host.clock.now(), job_id=old_id))
+    [new] = (await host.adopt()).items
+    await host.settle()
+    assert (new.job, await host.states()) == (f"{JOB}-n1", ["adopted"])
+
+    assert [it.result for it in (await host.release(job=old_id)).items] == ["unchanged"]
+    await host.release(job=new.job)
+    await host.settle()
+    assert (host.read(), await host.states()) == (LINE, ["unmanaged"])
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+async def test_a_deleted_job_whose_line_is_gone_leaves_nothing_behind(adopted, is_released):
+    host = adopted
+    host.write("")
+    await host.backend.do(DeleteJob(at=host.clock.now(), job_id=job(host).id))
+    if is_released:
+        assert [it.status for it in await host.progress(await host.release(job=JOB))] == [
+            "released"
+        ]
+    else:
+        await host.wait(61)
+
+    assert (await host.entries(), await adoption_problems(host.backend.state, ADMIN)) == ([], [])
+
+
+async def test_a_prune_warns_of_an_adopted_entry(adopted):
+    request = PlanRequest(body=DesiredJobs(jobs=(), delete=(JOB,)))
+    [item] = (await adopted.backend.services.plans.plan(ADMIN, request)).items
+
+    assert "nothing runs its adopted entry" in item.warnings[0]
+
+
+async def test_the_entries_of_a_node_that_is_down_are_released_when_it_returns(adopted):
+    host = adopted
+    host.is_up = False
+    assert [it.result for it in (await host.release()).items] == ["started"]
+    host.is_up = True
+    await host.settle()
+    assert host.read() == LINE
 
 
 async def test_resuming_a_released_job_is_a_conflict(adopted):
