@@ -53,6 +53,7 @@ from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
+from croncord.features.discovery.host_process import wait_after_local_release
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.secrets.checks import SecretChecks
 from croncord.features.sources.git_programs import ProgramCheck
@@ -384,6 +385,10 @@ class Daemon(BackgroundTasks):
         self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
         if not settings.run_jobs:  # leaders of every release skip a node under pressure
             probe.withheld = probe.pressure = "configured to run no jobs"
+        waiting = wait_after_local_release(
+            settings, probe, lambda: replica.status().has_quorum, clock
+        )
+        self._in_background("local-release", waiting, endless=False)
         self._in_background("agent", agent.run())
         if checks := checks_for(settings, os.environ):
             self._in_background("capabilities", watch_capabilities(checks, probe, clock.machine))

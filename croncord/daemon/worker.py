@@ -31,7 +31,7 @@ from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
-from croncord.features.discovery.host_process import HostProcess
+from croncord.features.discovery.host_process import HostProcess, wait_after_local_release
 from croncord.node.execution import build_execution
 from croncord.node.host.instance import instance_id
 from croncord.node.secret_stores.stores import ExternalStores
@@ -280,6 +280,7 @@ class Worker:
 
     def _parts(self) -> list[Coroutine[Any, Any, None]]:
         parts = [
+            self._wait_after_local_release(),
             self._attachment.run(self._measure),
             self._introduce(),
             self._execution.files.run(),
@@ -293,6 +294,12 @@ class Worker:
             checks = capability_checks.checks_for(self._settings, os.environ)
             parts.append(capability_checks.watch_capabilities(checks, self._probe, self._clock))
         return parts
+
+    async def _wait_after_local_release(self) -> None:
+        await wait_after_local_release(
+            self._settings, self._probe, lambda: self._attachment.link is not None, self._clock
+        )
+        await asyncio.Event().wait()  # a part that ends stops the worker
 
     async def _become_member(self) -> None:
         """Stop accepting runs, finish the active ones, and restart to join as a member."""

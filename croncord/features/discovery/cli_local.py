@@ -19,11 +19,13 @@ from croncord.features.discovery.cli_output import (
     print_preview,
     print_remarks,
 )
+from croncord.features.discovery.host import RELEASED_LOCALLY
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import find_entries, move
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
 from croncord.features.discovery.operations import MoveProgress, MoveStatus, PlannedMove
 from croncord.features.discovery.ownership import HostEntries
+from croncord.text.os_errors import os_error_text
 from croncord.text.timestamps import iso_or_none
 
 _NODE_RUNS: Final = (
@@ -32,8 +34,7 @@ _NODE_RUNS: Final = (
     "If the cluster works, omit --local to avoid that."
 )
 _NODE_RETURNS: Final = (
-    "note: if this host's node connects to its cluster again, an entry may run twice for about a "
-    "minute, until the cluster has paused its job."
+    "note: if this host's node connects to its cluster again, the cluster pauses these jobs."
 )
 _DUPLICATE: Final = "the same entry is also enabled, so it will run twice; remove one afterward"
 _STILL_MARKED: Final = "another copy of the entry was restored; this one still has its marker"
@@ -66,6 +67,8 @@ def release_here(args: argparse.Namespace) -> int:
         return 1
     else:
         statuses = _statuses(machine, items, _restore(machine, host, chosen))
+        if any(it.status == "released" for it in statuses) and not _has_node(machine):
+            _tell_next_start(machine)
     failed = [it for it in statuses if it.status == "failed"]
     if args.json:
         progress = MoveProgress(is_finished=True, items=statuses) if statuses else None
@@ -119,6 +122,14 @@ def _has_node(machine: Machine) -> bool:
         "serve" in it.arguments and "croncord" in (Path(word).name for word in it.arguments)
         for it in machine.processes(*programs)
     )
+
+
+def _tell_next_start(machine: Machine) -> None:
+    try:
+        machine.path(RELEASED_LOCALLY).touch()
+    except OSError as error:
+        cause = f"cannot write to {machine.own_directory}: {os_error_text(error)}"
+        note(f"warning: pause the jobs before the node starts, or each may run twice ({cause})")
 
 
 def _restore(machine: Machine, host: HostEntries, entries: Sequence[Entry]) -> dict[str, Result]:

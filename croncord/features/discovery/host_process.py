@@ -7,11 +7,15 @@ import asyncio
 import logging
 import os
 import sys
-from typing import Final
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, Protocol
 
+from croncord.clock import Clock
 from croncord.clock.bounded_process import TimedOut, TooMuchOutput, run_bounded
 from croncord.config.settings import Settings
 from croncord.errors import Unreachable
+from croncord.features.discovery.host import RELEASED_LOCALLY
 from croncord.protocol.host_requests import READ_SECONDS, REPLY_BYTES_MAX
 from croncord.text.os_errors import os_error_text
 
@@ -20,6 +24,36 @@ _log = logging.getLogger(__name__)
 CHANGE_SECONDS: Final = 60.0
 _READS_MAX: Final = 3
 _PATH: Final = "/usr/sbin:/usr/bin:/sbin:/bin"
+_NOTICE_SECONDS: Final = 10
+"""How long a member may need to check a node that has connected."""
+_WAITING: Final = "waiting for the cluster to pause the jobs of released entries"
+
+
+class Gate(Protocol):
+    """Keeps a node from starting runs; see `croncord.node.host.vitals`."""
+
+    withheld: str
+    pressure: str
+
+
+async def wait_after_local_release(
+    settings: Settings, gate: Gate, has_cluster: Callable[[], bool], clock: Clock
+) -> None:
+    """Start no runs at first: those that queued up while the node was stopped may be cron's."""
+    flag = (settings.discovery_samples or Path("/")) / RELEASED_LOCALLY
+    if gate.withheld or not os.access(flag, os.F_OK):
+        return
+    gate.withheld = gate.pressure = _WAITING
+    seconds = 0
+    while seconds < _NOTICE_SECONDS:
+        await clock.sleep(1)
+        seconds = seconds + 1 if has_cluster() else 0
+    if gate.withheld == _WAITING:
+        gate.withheld = ""
+    try:
+        flag.unlink(missing_ok=True)
+    except OSError as error:
+        _log.warning("cannot delete %s: %s", flag, os_error_text(error))
 
 
 class HostProcess:

@@ -62,7 +62,9 @@ def select(host: NodeEntries, ids: Iterable[str], now: datetime) -> list[Selecte
     known = {it.adoption.entry.id: it for it in host.owned if it.adoption and it.adoption.is_owned}
     known |= {it.entry.id: it for it in host.owned}
     missing = "the node has no such entry; it may have been changed or removed since it was listed"
-    if not host.is_complete:
+    if host.view.read_at is None:
+        missing = f"cannot read the node's entries: {'; '.join(host.view.problems)}; try again"
+    elif not host.is_complete:
         missing = f"the entry was not found: {'; '.join(host.view.problems)}"
     items = (
         Selected.of(host, known[it], now)

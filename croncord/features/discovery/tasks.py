@@ -170,7 +170,8 @@ class NodeHandover:
             adoption = as_released(adoption)
         elif conflict and host.was_released_locally(adoption):
             now, by = self._services.state_client.now(), f"node:{self._node}"
-            adoption = replace(adoption, phase="releasing", requested_at=now, requested_by=by)
+            adoption = replace(as_released(adoption), requested_at=now, requested_by=by)
+            return AdoptionChange(adoption=adoption, paused=True)
         elif conflict or not host.inventory.gaps:
             adoption = replace(
                 adoption, is_unconfirmed=False, has_conflict=bool(conflict), alert=conflict

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, Self
 
 from croncord.clock import SystemClock
 from croncord.domain.model import JobSpec
+from croncord.features.discovery.host import OWN_DIRECTORY
 from croncord.features.discovery.messages import Entry
 from croncord.features.imports.crontab.host_files import machine_zone
 from croncord.features.imports.crontab.marker import Marker
@@ -66,7 +67,7 @@ class Machine:
     @property
     def own_directory(self) -> Path:
         """Holds backups and receipts. It outlasts the node's data directory."""
-        return self.path("/var/backups/croncord")
+        return self.path(OWN_DIRECTORY)
 
     @cached_property
     def zone(self) -> str:
