@@ -51,7 +51,8 @@ class HeldChange:
         self._pid = int(self._holder.stdout.readline())
 
     def kill(self):
-        self._host(f"kill -9 {self._pid}")
+        """Kill it, unless its node has: a worker does so when it loses its member."""
+        self._host(f"kill -9 {self._pid} || ! test -d /proc/{self._pid}")
 
     def let_go(self):
         self._holder.stdin.close()
