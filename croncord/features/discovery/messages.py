@@ -123,7 +123,8 @@ def returned_entries(adopted: AdoptedEntry, job_id: str, entries: Iterable[Entry
     If its marker is gone, the file was replaced, and the new line may have another schedule.
     """
     related = [it for it in entries if it.command_digest == adopted.command_digest]
-    others = [it for it in related if it.marker != job_id]
+    # A timer that is enabled again still has its marker.
+    others = [it for it in related if it.marker != job_id or it.is_active]
     same = [it for it in others if it.line_digest == adopted.line_digest]
     if len(same) > adopted.twins:
         others = same

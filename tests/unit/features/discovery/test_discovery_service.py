@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from croncord.domain.model import Dependency, Target
 from croncord.errors import Forbidden, Invalid, NotFound, NotReady
 from croncord.features.discovery import operations as ops
-from croncord.features.discovery.messages import Entry, Inventory
+from croncord.features.discovery.messages import Entry, Inventory, returned_entries
+from croncord.features.discovery.ownership import HostEntries
 from croncord.features.imports.operations import ImportWish
 from croncord.state.cluster.settings import PauseCluster
 from tests.support.backend.cron_host import FILE, cron_host
@@ -229,6 +230,15 @@ async def test_the_release_of_an_interval_timer_warns_of_its_early_run(host):
     [item] = (await host.release(node="n1", dry_run=True)).items
 
     assert "a run at once" in item.warnings[0]
+
+
+@pytest.mark.parametrize("is_active", [True, False])
+def test_a_marked_timer_has_come_back_if_it_is_active(is_active):
+    timer = Entry(id="0123456789", kind="timer", file="/t.timer", command_digest="1", marker="j1")
+    adopted = HostEntries(Inventory(entries=(timer,))).as_adopted(timer, "j1")
+    timer = replace(timer, is_active=is_active)
+
+    assert returned_entries(adopted, "j1", [timer]) == ([timer] if is_active else [])
 
 
 async def test_a_reply_beyond_the_limits_is_rejected(host):
