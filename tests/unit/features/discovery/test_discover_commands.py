@@ -1,6 +1,5 @@
 """`croncord discover list`, `adopt` and `release`, and what other commands say about adoptions."""
 
-import asyncio
 import io
 import json
 import re
@@ -11,6 +10,7 @@ import sys
 
 import pytest
 
+from croncord.client.http import Answer, Transport
 from croncord.daemon.demo_hosts import write_samples
 from croncord.features.discovery import cli_moves, cli_output
 from croncord.features.discovery.operations import EntryRelease, ReleaseRequest
@@ -165,13 +165,15 @@ def test_the_wait_survives_a_restart_of_the_member(croncord, hosts, node, monkey
     def stop_once():
         hosts.before_poll = lambda: None
         node.do(node.stop_server_async())
-        monkeypatch.setattr(asyncio, "sleep", start_again)
 
-    async def start_again(_seconds):
-        monkeypatch.setattr(asyncio, "sleep", sleep)
-        restarts.append(node.start_server())
+    async def start_after_failure(client, *arguments, **options):
+        result = await attempt(client, *arguments, **options)
+        if not isinstance(result, Answer):
+            restarts.append(node.start_server())
+        return result
 
-    sleep, restarts, hosts.before_poll = asyncio.sleep, [], stop_once
+    attempt, restarts, hosts.before_poll = Transport._attempt, [], stop_once
+    monkeypatch.setattr(Transport, "_attempt", start_after_failure)
     assert croncord("discover", "adopt", "--node", "n2", "--yes")[0] == 0
     assert len(restarts) == 1
 

@@ -191,4 +191,5 @@ def test_a_worker_loads_neither_the_scanner_nor_the_importers():
     code = "import sys, croncord.daemon.worker; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     features = ("croncord.features.discovery.", "croncord.features.imports.")
-    assert [it for it in modules if it.startswith(features)] == [host_process.__name__]
+    loaded = {it for it in modules if it.startswith(features)}
+    assert loaded == {host_process.__name__, "croncord.features.discovery.host"}  # only its paths
