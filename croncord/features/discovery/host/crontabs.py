@@ -297,7 +297,7 @@ class Crontabs:
         if not is_read(path.name, self.daemon.cron, system=True):
             return False
         try:
-            return bool(path.stat().st_mode & 0o111)  # for root, whoever this process runs as
+            return bool(path.stat().st_mode & 0o111)  # as root would see it
         except FileNotFoundError:
             return False
         except OSError as error:
