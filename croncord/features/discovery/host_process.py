@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from croncord.clock import Clock
-from croncord.clock.bounded_process import TimedOut, TooMuchOutput, run_bounded
+from croncord.clock.bounded_process import TooMuchOutput, run_bounded
 from croncord.config.settings import Settings
 from croncord.errors import Unreachable
 from croncord.features.discovery.host import RELEASED_LOCALLY
@@ -84,7 +84,7 @@ class HostProcess:
                         "PATH": _PATH,
                     },
                 )
-        except (TimeoutError, TimedOut):
+        except TimeoutError:
             raise Unreachable(f"the host did not finish within {seconds:g} s") from None
         except TooMuchOutput:
             size = REPLY_BYTES_MAX // 2**20
