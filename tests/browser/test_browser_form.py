@@ -206,7 +206,7 @@ async def test_a_script_is_tried_beside_the_form(desk_tab, backend):
         await desk_tab.see("No logs yet.")
         (run,) = {*backend.replica.state.open_runs} - before
         await backend.launch(run)
-        await backend.write(run, f"it {state}\n".encode())
+        await backend.write(run, f"40%\nit {state}\n".encode())
         await desk_tab.see(f"it {state}")
         await backend.finish(run, state)
         await desk_tab.see(words)

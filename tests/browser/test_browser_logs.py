@@ -100,6 +100,26 @@ async def test_after_back_and_after_a_lost_connection_each_line_is_there_once(de
     await desk_tab.see("Finished")
 
 
+async def test_a_refresh_keeps_the_progress_until_the_run_ends(desk_tab, backend):
+    async def shown_after_a_refresh():
+        await backend.write(run, lines(1, 100))  # more than a refresh reads
+        await desk_tab.run("document.querySelector('h1').id = 'old'")
+        await desk_tab.until(f"({refresh}, !document.getElementById('old'))")
+        return await desk_tab.run(shown)
+
+    refresh = "document.dispatchEvent(new Event('croncord:refresh'))"
+    shown = "document.querySelector('.progress:not([hidden]) progress')?.value ?? null"
+    run = await started(backend)
+    await backend.write(run, b"40%\n")
+    await desk_tab.go(f"/runs/{run}")
+    assert await shown_after_a_refresh() == 40
+    await backend.write(run, b"70%\n")
+    await desk_tab.until(f"({shown}) === 70")
+    assert await shown_after_a_refresh() == 70
+    await backend.finish(run)
+    await desk_tab.until(f"({shown}) === null")
+
+
 async def test_progress_bar_is_one_row_live_after_a_reload_and_in_a_search(desk_tab, backend):
     async def draw(start, stop):
         bar = "".join(f"\r{n}/3000|{'█' * 30}|" for n in range(start, stop + 1)).encode()

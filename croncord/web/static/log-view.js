@@ -8,6 +8,8 @@ const CHUNK_LINES = 100;
 const NEAR_END_PX = 40;
 const STATUS_MS = 10000;
 
+const progressBar = () => document.querySelector("[data-log-progress]");
+
 export function startLogView() {
   const box = document.querySelector("[data-log]");
   if (!box) return;
@@ -17,6 +19,7 @@ export function startLogView() {
   const follow = box.querySelector("[data-log-follow]");
   const [chunks, queue] = [[], []];
   let [source, opening, cursor, lines, statusAt, top] = [null, false, box.dataset.place, 0, 0, 0];
+  let percent = null;
 
   // Append and scroll in one step, so a position above `top` means that the user scrolled.
   const show = () => {
@@ -37,10 +40,18 @@ export function startLogView() {
   };
 
   function showProgress(value) {
-    const bar = document.querySelector("[data-log-progress]");
+    const bar = progressBar();
+    if (!bar) return; // a test run, or a finished one
     bar.hidden = false;
-    bar.querySelector("progress").value = value;
+    bar.querySelector("progress").value = percent = value;
     bar.querySelector("span").textContent = `${value} %`;
+  }
+
+  // A refresh reads only the last lines, which may not have the last percentage.
+  function keepProgress() {
+    const bar = progressBar();
+    if (bar && !bar.hidden) percent = bar.querySelector("progress").value;
+    else if (percent !== null) showProgress(percent);
   }
 
   function append({ lines: html, count, unfinished, progress }) {
@@ -124,7 +135,9 @@ export function startLogView() {
   document.addEventListener("croncord:page", ({ detail }) => {
     const fresh = detail.querySelector("[data-log]");
     if (fresh && fresh.dataset.attempt !== box.dataset.attempt) location.reload(); // a new attempt
+    keepProgress();
   });
+  keepProgress();
   if (view.hasAttribute("data-log-at-end")) view.scrollTop = view.scrollHeight;
   top = view.scrollTop;
   startLineLinks(box, view);

@@ -86,7 +86,7 @@ async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_nex
     assert "id=L4 href=#L4" in text
     assert '"progress":70' in text
     await page_client.backend.finish(run)
-    assert re.search(r"data-log-progress hidden", await page_client.text(f"/runs/{run}"))
+    assert "<progress" not in await page_client.text(f"/runs/{run}")
 
 
 async def test_a_part_in_the_middle_is_not_mixed_with_what_comes_live(page_client):
