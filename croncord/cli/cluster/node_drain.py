@@ -23,6 +23,7 @@ from croncord.operations.nodes import (
     NodesQuery,
     NodeView,
 )
+from croncord.text.format import count
 from croncord.text.parsing import pairs_text, parse_pairs
 
 _MESSAGES: Final = {
@@ -90,8 +91,10 @@ async def change_draining(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call(_OPERATIONS[args.verb], NodeRef(name=args.node))
     if not args.json:
         echo(_MESSAGES[args.verb].format(fmt.cell(args.node)))
-    if args.verb == "drain" and args.wait:
-        await _wait_until_idle(client, {args.node})
+    if args.verb == "drain":
+        _warn_of_adopted_entries([reply.value])
+        if args.wait:
+            await _wait_until_idle(client, {args.node})
     if args.json:
         print_json(reply.json)
 
@@ -119,6 +122,7 @@ async def _change_labelled(client: Transport, args: argparse.Namespace) -> None:
             note(
                 f"Already draining: {_named(before)}. A later `node undrain` with the same --label will undrain these nodes too."
             )
+        _warn_of_adopted_entries(found)
         await _warn_of_quorum_loss(client, names)
         if args.wait:
             await _wait_until_idle(client, names)
@@ -127,6 +131,16 @@ async def _change_labelled(client: Transport, args: argparse.Namespace) -> None:
     if args.json:
         nodes = (await client.call(LIST_NODES, NodesQuery())).json["items"]
         print_json([node for node in nodes if node["name"] in names])
+
+
+def _warn_of_adopted_entries(nodes: Sequence[NodeView]) -> None:
+    if hosts := [node for node in nodes if node.adopted_entries]:
+        entries = sum(node.adopted_entries for node in hosts)
+        note(
+            f"warning: nothing runs {count(entries, 'adopted entry', 'adopted entries')} of "
+            f"{_named(hosts)} during the drain. For cron or systemd to take over, run "
+            "`croncord discover release --node NAME`."
+        )
 
 
 async def _warn_of_quorum_loss(client: Transport, names: set[str]) -> None:

@@ -104,6 +104,7 @@ class NodePages:
             "groupings": groupings,
             "total": len(found),
             "runs": sum(node.running_runs for node in found),
+            "adopted": sum(node.adopted_entries for node in found),
             "wanted": wanted,
             "filtered": any(wanted),
             "has_form": len(everything) > _FILTER_FROM or any(wanted) or bool(by),
@@ -139,8 +140,11 @@ class NodePages:
 
     async def drain_one(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        await self._frame.services.cluster.drain(auth.caller(request), NodeRef(name=name))
+        node = await self._frame.services.cluster.drain(auth.caller(request), NodeRef(name=name))
         note = f"Draining {name}. It gets no new runs, and its current runs continue."
+        if node.adopted_entries:
+            entries = count(node.adopted_entries, "adopted entry", "adopted entries")
+            note += f" Nothing runs its {entries} during the drain."
         return see_other(await _list_before(request), note)
 
     async def undrain_one(self, request: web.Request) -> web.Response:

@@ -253,6 +253,15 @@ def test_removing_a_node_warns_of_its_own_adopted_entries(croncord, name):
     assert (status, "nothing runs 1 adopted entry of n2" in err) == (0, name == "n2")
 
 
+@pytest.mark.parametrize("name", ["n1", "n2"])
+def test_a_drained_node_warns_of_its_adopted_entries_and_can_release_them(croncord, hosts, name):
+    croncord("discover", "adopt", "--node", name, "--yes")
+    status, _, err = croncord("node", "drain", "n2")
+    assert (status, "nothing runs 1 adopted entry of n2" in err) == (0, name == "n2")
+    assert croncord("discover", "release", "--node", name, "--yes")[0] == 0
+    assert hosts.read("n2") == SHARED
+
+
 def test_an_import_points_to_adoption(croncord, hosts):
     options = ("--system", "--paused", "--node", "n2")
     out = croncord("crontab", "import", str(hosts.path("n2")), *options)[1]
