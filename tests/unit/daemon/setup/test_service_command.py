@@ -11,6 +11,7 @@ from croncord.__main__ import main
 from croncord.daemon.setup import drop_ins, systemd_service, user_change, user_effects
 from croncord.errors import CronCordError
 from tests.support.backend.services import fast_directory
+from tests.support.system.fake_systemd import FakeSystemd
 from tests.support.system.system_service import needs_root, owners
 
 pytestmark = [needs_root, pytest.mark.heavy]
@@ -102,6 +103,16 @@ def test_a_change_replaces_the_drop_in_and_a_repetition_does_nothing(host, run_a
     assert host.state() == ("nobody", {NOBODY}, files)
     assert not json.loads(run_as("nobody").out)["changed"]
     assert host.starts == 1
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_leaving_root_warns_of_adopted_entries(host, run_as, monkeypatch, tmp_path, is_adopted):
+    timers = FakeSystemd(tmp_path, monkeypatch)
+    timers.add()
+    if is_adopted:
+        timers.send(timers.order())
+    monkeypatch.setattr(user_effects, "Machine", lambda _: timers.machine)
+    assert ("adopted cron jobs and timers (1)" in run_as("nobody").err) == is_adopted
 
 
 def test_a_failed_start_is_undone(host, run_as):
