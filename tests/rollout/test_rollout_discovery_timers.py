@@ -24,11 +24,17 @@ STEPS = 32
 """More than the changes of any move."""
 
 
+def seconds(text):
+    return datetime.fromisoformat(text).timestamp()
+
+
 class TimerHost:
     def __init__(self, lab):
         self.lab, self.sh = lab, Shell(lab, lab.hosts[0])
         self.handovers = {}
         """By timer, the times of its adoptions and releases in turn."""
+        self.missed = {}
+        """By timer, the periods whose times its job records as missed."""
         self.since = 0.0
 
     def add(self, name, timer="", *, unit="", service="", install="", then="true", folder=UNITS):
@@ -52,8 +58,8 @@ class TimerHost:
     def now(self):
         return float(self.sh("date +%s.%N").stdout)
 
-    def wait_past_a_scheduled_time(self, seconds=1):
-        until = (self.now() // PERIOD + 1) * PERIOD + seconds
+    def wait_past_a_scheduled_time(self, delay=1):
+        until = (self.now() // PERIOD + 1) * PERIOD + delay
         wait_for(lambda: self.now() >= until, 3 * PERIOD, "a scheduled time")
 
     def send(self, action, *options):
@@ -61,9 +67,11 @@ class TimerHost:
         return json.loads(self.sh(command).stdout)
 
     def move(self, action):
-        for times, result in zip(self.handovers.values(), self.send(action), strict=True):
+        for name, result in zip(self.handovers, self.send(action), strict=True):
             assert result["outcome"] == "done", result
-            times.append(datetime.fromisoformat(result["at"]).timestamp())
+            self.handovers[name].append(seconds(result["at"]))
+            for since, until in result.get("lapses", ()):
+                self.missed.setdefault(name, []).append((seconds(since), seconds(until) - PERIOD))
 
     def reboot(self):
         """Return the period in which no timer could run."""
@@ -82,7 +90,7 @@ class TimerHost:
         scheduled = range(first, int(self.now()) - PERIOD + 3, PERIOD)
         for name, times in self.handovers.items():
             runs = [int(it) // PERIOD * PERIOD for it in self.sh(f"cat {name}.runs").stdout.split()]
-            adopted = list(zip(times[::2], times[1::2], strict=True))
+            adopted = list(zip(times[::2], times[1::2], strict=True)) + self.missed.get(name, [])
             for at in scheduled:
                 owners = runs.count(at) + sum(start < at <= end for start, end in adopted)
                 is_down = any(start <= at <= end for start, end in outages)
@@ -139,8 +147,11 @@ def test_a_killed_move_is_finished_by_the_same_order(host, reboots):
         killed = host.send(action, "--kill")
         assert (killed[0], killed[-1]) == (True, False)
         if reboots:
+            host.wait_past_a_scheduled_time()
             outages.append(host.reboot())
+            host.wait_past_a_scheduled_time()
         host.wait_past_a_scheduled_time()
         host.move(action)
     assert host.files() == before
+    assert bool(host.missed) == reboots
     host.assert_one_owner(*outages)

@@ -13,12 +13,15 @@ from croncord.state.adoptions.table import AdoptedEntry
 
 ENTRIES_MAX: Final = 2000
 TEXT_MAX: Final = 1000
+LAPSES_MAX: Final = 5
 
 Text = Annotated[str, msgspec.Meta(max_length=TEXT_MAX)]
 Texts = Annotated[tuple[Text, ...], msgspec.Meta(max_length=100)]
 Digest = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{8,16}\Z")]
 JobId = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9_-]{1,64}\Z")]
 Kind = Literal["crontab", "timer", "script"]
+Lapse = tuple[Instant, Instant]
+"""The last run of a timer that a reboot stopped during its release, and its next start."""
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -85,6 +88,7 @@ class Result(Message, frozen=True, kw_only=True):
     outcome: Literal["done", "ready", "wait", "refused"]
     at: Instant | None = None
     """The handover time; None if the entry had already come back."""
+    lapses: Annotated[tuple[Lapse, ...], msgspec.Meta(max_length=LAPSES_MAX)] = ()
     reason: Text = ""
     retry_seconds: Annotated[float, msgspec.Meta(ge=0, le=60)] = 15
 

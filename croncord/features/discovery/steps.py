@@ -15,7 +15,7 @@ from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.gates import GATES, Source, gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import run_id
-from croncord.features.discovery.messages import Order, Result
+from croncord.features.discovery.messages import Lapse, Order, Result
 from croncord.scheduler.ticks import TICKS_PER_JOB, skip_cause
 from croncord.state.adoptions.commands import AdoptionChange
 from croncord.state.adoptions.table import Adoption
@@ -58,7 +58,7 @@ class Steps:
 
     def after(self, result: Result) -> AdoptionChange:
         adoption = self._adoption
-        at = result.at and min(max(result.at, self._now - _PAST_MAX), self._now + _FUTURE_MAX)
+        at = result.at and self._limited(result.at)
         if result.outcome == "wait":
             return self._change(replace(adoption, problem=result.reason))
         if result.outcome == "refused":
@@ -69,7 +69,7 @@ class Steps:
             return self._change(replace(adoption, phase="returning", is_stopped=True, problem=""))
         if result.outcome == "ready":  # it was not restored after all, so the job must run again
             return self._run_again(replace(adoption, phase="releasing", problem=result.reason))
-        return self._hand_back(at)
+        return self._hand_back(at, result.lapses)
 
     def abandon(self, reason: str, *, is_unconfirmed: bool = False) -> AdoptionChange:
         """Leave the entry with the owner that it had before the request."""
@@ -96,6 +96,9 @@ class Steps:
         ended = replace(self._adoption, phase="released", is_stopped=False)
         return AdoptionChange(adoption=ended, paused=True, next_due=self._next_due())
 
+    def _limited(self, at: datetime) -> datetime:
+        return min(max(at, self._now - _PAST_MAX), self._now + _FUTURE_MAX)
+
     def _activate(self, at: datetime) -> AdoptionChange:
         old = self._adoption
         phase = "releasing" if old.is_canceled else "adopted"
@@ -121,10 +124,10 @@ class Steps:
             next_due=self._next_due(),
         )
 
-    def _hand_back(self, at: datetime | None) -> AdoptionChange:
+    def _hand_back(self, at: datetime | None, lapses: tuple[Lapse, ...]) -> AdoptionChange:
         """Finish a release. Without `at`, the host's scheduler has been running the entry."""
         settled = _settled(self._adoption, at)
-        decisions = self._since_stop(at) if at else ()
+        decisions = (*self._since_stop(at), *self._lapsed(at, lapses)) if at else ()
         if any(it.state is RunState.PENDING for it in decisions) or self._has_pending_runs(at):
             return AdoptionChange(adoption=replace(settled, phase="draining"), decisions=decisions)
         return AdoptionChange(
@@ -160,6 +163,13 @@ class Steps:
     def _since_stop(self, until: datetime) -> tuple[Decision, ...]:
         due = self._adoption.stopped_due if self._adoption.is_stopped else None
         return self._gap(due - _MILLISECOND, until) if due else ()
+
+    def _lapsed(self, after: datetime, lapses: tuple[Lapse, ...]) -> Iterator[Decision]:
+        """Record the times that a released timer lost. systemd has caught up with the last."""
+        for since, until in lapses:
+            start = max(after, self._limited(since))
+            after = max(start, self._limited(until))
+            yield from self._gap(start, after)[:-1]
 
     def _gap(self, after: datetime, until: datetime) -> tuple[Decision, ...]:
         """Run the last of the times that the scheduler did not see, and record the others."""

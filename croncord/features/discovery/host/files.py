@@ -19,7 +19,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+import msgspec
+
 from croncord.features.discovery.host.machine import Machine, short_digest
+from croncord.features.discovery.messages import LAPSES_MAX, Lapse
 from croncord.features.imports.crontab.host_files import BYTES_MAX
 from croncord.text.os_errors import os_error_text
 
@@ -330,5 +333,21 @@ class Receipts:
     def store(self, job_id: str, at: datetime) -> None:
         write(own_folder(self._machine, self._folder.name) / job_id, at.isoformat().encode())
 
+    def lapses(self, job_id: str) -> tuple[Lapse, ...]:
+        try:
+            data = self._lapse_file(job_id).read_bytes()
+            return msgspec.json.decode(data, type=tuple[Lapse, ...])
+        except (FileNotFoundError, NotADirectoryError, PermissionError, msgspec.DecodeError):
+            return ()
+
+    def add_lapse(self, job_id: str, since: datetime, until: datetime) -> None:
+        """Record a lapse, or extend it if the timer has still not run."""
+        lapses = dict(self.lapses(job_id)) | {since: until}
+        write(self._lapse_file(job_id), msgspec.json.encode(list(lapses.items())[-LAPSES_MAX:]))
+
     def delete(self, job_id: str) -> None:
+        self._lapse_file(job_id).unlink(missing_ok=True)
         (self._folder / job_id).unlink(missing_ok=True)
+
+    def _lapse_file(self, job_id: str) -> Path:
+        return self._folder / f"{job_id}.lapses"

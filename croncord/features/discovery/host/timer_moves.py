@@ -180,7 +180,7 @@ class _Move:
                 return refused(GONE)
             if not is_preparation and not read_only:
                 yield from self._tidy()
-            return Result(outcome="done", at=at)
+            return self._done(at)
         stamp = self._files.stamp()
         has_run = at is not None and stamp is not None and stamp > at
         is_systemds = self._before.is_running or has_run
@@ -231,6 +231,8 @@ class _Move:
             at = self._machine.now()
             self._receipts.store(self._order.job_id, at)
             self._files.set_stamp(at)
+        elif last_run := self._files.stamp():  # it had no links yet, so a reboot has stopped it
+            self._receipts.add_lapse(self._order.job_id, last_run, self._machine.now())
         if not state["TimersCalendar"]:  # with a stamp, systemd skips OnBootSec and never begins
             self._files.remove_stamp()
         systemd.change_only(self._name, "start")
@@ -250,7 +252,10 @@ class _Move:
     def _finish(self, at: datetime | None) -> Steps:
         self._files.end_persistence()
         yield from self._tidy()
-        return Result(outcome="done", at=at)
+        return self._done(at)
+
+    def _done(self, at: datetime | None) -> Result:
+        return Result(outcome="done", at=at, lapses=self._receipts.lapses(self._order.job_id))
 
     def _tidy(self) -> Generator[None]:
         yield

@@ -113,6 +113,28 @@ async def test_the_receipt_decides_an_interrupted_release(adopted, lost, expecte
     assert (host.read(), job(host).spec.paused) == (LINE, True)
 
 
+@pytest.mark.parametrize("repetitions", [1, 2])
+async def test_the_times_of_a_lapse_are_missed_except_the_last(adopted, repetitions):
+    def with_lapse(reply):
+        if not isinstance(reply, Results):
+            return reply
+        [result] = reply.results
+        lapse = result.at + timedelta(minutes=1), result.at + timedelta(minutes=4)
+        return Results(results=(replace(result, lapses=(lapse,) * repetitions),))
+
+    host = adopted
+    await host.release()
+    await host.wait(1)
+    host.lose = lambda: "reply"
+    await host.wait(300)
+    host.lose, host.falsify = lambda: None, with_lapse
+    await host.settle()
+
+    # The model's cron has no lapses.
+    assert owners(host)[:4] == ["cron", "cron+missed", "cron+missed", "cron"]
+    assert (len(host.backend.runs(JOB)), host.adoptions[0].phase) == (2, "released")
+
+
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(it, marks=pytest.mark.heavy) for it in range(1, 9))]
 )

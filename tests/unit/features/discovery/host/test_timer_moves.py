@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from croncord.features.discovery.host import systemd
 from croncord.features.discovery.host.orders import GONE
+from croncord.features.discovery.host.timer_files import TimerFiles
 from tests.support.system.fake_systemd import (
     EVERY_MINUTE,
     MINUTE,
@@ -122,6 +123,32 @@ def test_a_killed_move_is_finished_by_the_same_order(tmp_path, monkeypatch, acti
         if not failed:
             break
     assert step > 10
+
+
+@pytest.mark.parametrize("text", [EVERY_MINUTE, PERSISTENT])
+@pytest.mark.parametrize("reboots", [1, 2])
+def test_a_release_reports_when_a_reboot_had_stopped_its_timer(host, monkeypatch, text, reboots):
+    def killed(*_):
+        raise Killed
+
+    timer = host.add(timer=text)
+    order = host.order()
+    adopted = done(host, order, "adopt")
+    for _ in range(reboots):
+        with monkeypatch.context() as patch, suppress(Killed):
+            patch.setattr(TimerFiles, "restore_links", killed)
+            send(host, order, "release")
+        host.wait(60)
+        host.reboot()
+        host.wait(180)
+    result = send(host, order, "release")
+    assert (result.outcome, len(result.lapses)) == ("done", reboots)
+    assert send(host, order, "release") == result
+    missed = [it for since, until in result.lapses for it in (since, until - MINUTE)]
+    assert_each_minute_has_one_owner(host, timer, adopted, result.at, *missed)
+
+    done(host, order, "adopt")
+    assert send(host, order, "release").lapses == ()
 
 
 @pytest.mark.parametrize("action", ["adopt", "release"])
