@@ -92,7 +92,7 @@ class Services:
         """
         self.state_client = state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
-        self.name, self.replica = name, replica
+        self.name, self.replica, self.cache = name, replica, state_client.cache
         self.clock, self.ages = clock, ages or clock
         self.ledger = ledger
         self.logs = logs

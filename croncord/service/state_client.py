@@ -35,6 +35,7 @@ from croncord.errors import (
 )
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
+from croncord.service.cache import Cache
 from croncord.service.idempotency import RepeatableRequest, canonical, key_reused, repeatable
 from croncord.state.command import Command
 from croncord.state.commands import COMMAND_BYTES_MAX, encode_command
@@ -134,6 +135,7 @@ class StateClient:
         self._vault = vault
         self.replica = replica
         self.clock = clock
+        self.cache = Cache()
 
     @property
     def state(self) -> ClusterState:

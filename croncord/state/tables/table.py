@@ -27,6 +27,10 @@ class BaseTable(MutableMapping[str, V]):
         """128-bit digest of all entries."""
         return (self._unsorted or self._sorted).sum
 
+    def stamp(self, key: str) -> int | None:
+        """Return the hash of an entry, which tells readers that it changed without decoding it."""
+        return self._sorted.hashes.get(key)
+
     def use_sorted_digest(self) -> None:
         self._unsorted = None
 

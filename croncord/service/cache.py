@@ -1,0 +1,67 @@
+"""The one cache for what readers derive from the cluster's state: views, rows and responses.
+
+Nothing is invalidated. An entry carries a stamp of its inputs, and is used only while the reader
+presents an equal stamp. `BaseTable.stamp` and `BaseTable.digest` stand for a table's contents.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+CACHE_BYTES_MAX: Final = 32 * 2**20
+_ENTRY_BYTES: Final = 400
+"""An estimate for an entry's key, stamp and bookkeeping."""
+
+
+class Cache:
+    """Keeps one value for each key, and drops the least recently used beyond a total size.
+
+    Only the event loop may use it. Values are shared between requests, so nobody may change them.
+    """
+
+    def __init__(self, bytes_max: int = CACHE_BYTES_MAX) -> None:
+        self.bytes_max = bytes_max
+        self.bytes_used = 0
+        self._entries: OrderedDict[Hashable, tuple[object, Any, int]] = OrderedDict()
+
+    def get(
+        self, key: Hashable, stamp: object, compute: Callable[[], T], size: int | Callable[[T], int]
+    ) -> T:
+        """Return the value for this key and stamp, and compute it if it is not here.
+
+        The key begins with a word for the kind of value. `size` estimates the value's bytes.
+        """
+        entry = self._entries.get(key)
+        if entry is not None and entry[0] == stamp:
+            self._entries.move_to_end(key)
+            kept: T = entry[1]
+            return kept
+        value = compute()
+        self.put(key, stamp, value, size if isinstance(size, int) else size(value))
+        return value
+
+    def find(self, key: Hashable, stamp: object) -> Any:
+        """Return the value for this key and stamp, or None. With `put`, for work that awaits."""
+        entry = self._entries.get(key)
+        if entry is None or entry[0] != stamp:
+            return None
+        self._entries.move_to_end(key)
+        return entry[1]
+
+    def put(self, key: Hashable, stamp: object, value: object, size: int) -> None:
+        """Keep a value. Take its stamp before computing it, so that a change in between is a miss."""
+        if old := self._entries.pop(key, None):
+            self.bytes_used -= old[2]
+        size += _ENTRY_BYTES
+        if size > self.bytes_max // 4:  # it would push out many values that are read more often
+            return
+        self._entries[key] = (stamp, value, size)
+        self.bytes_used += size
+        while self.bytes_used > self.bytes_max:
+            self.bytes_used -= self._entries.popitem(last=False)[1][2]
+
+    def clear(self) -> None:
+        self._entries.clear()
+        self.bytes_used = 0
