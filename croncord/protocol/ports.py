@@ -240,6 +240,9 @@ class RunHistory(Protocol):
         None while records may be missing and not every member has been asked for them.
         """
 
+    def revision(self, key: str) -> int:
+        """Return a number that changes with the records of the job or workflow run with this ID."""
+
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace run records by ID. They are durable within the commit window."""
 

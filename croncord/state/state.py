@@ -101,6 +101,8 @@ class ClusterState(OpenRuns):
         self.audit_head: ChainHead | None = None
         """Advanced by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
         self.jobs = Table(Job)
+        self.definitions_stamp = object()
+        """For readers on this node: replaced when a job is added, removed, edited or suspended."""
         self.versions = JobVersions(store)
         self.open_runs = Table(Run)
         self.lost = Table(Run)
@@ -248,6 +250,10 @@ class ClusterState(OpenRuns):
         rows = () if found else self.recent.get(self._filed.get(run_id, ""), ())
         return found or next((row for row in rows if row.id == run_id), None)
 
+    def has_finished_run(self, run_id: str) -> bool:
+        """Check whether a run is lost or recently finished, without decoding it."""
+        return run_id in self.lost or run_id in self._filed
+
     def has_row(self, job_id: str, run_id: str) -> bool:
         """Check whether the job's run is active, lost or recently finished."""
         if run_id in self.open_runs or run_id in self.lost:
@@ -309,11 +315,14 @@ class ClusterState(OpenRuns):
     def put_job(self, job: Job) -> None:
         """Store a job and update the indexes."""
         old = self.jobs.get(job.id)
-        if old is not None:
+        if old is None:
+            self.definitions_stamp = object()
+        else:
             if old.name != job.name:
                 del self._names[old.name]
             self._unlink(old)
             if (old.spec, old.rights) != (job.spec, job.rights):
+                self.definitions_stamp = object()
                 self.queues.job_changed(job.id)
             for resumed in map(self.job_named, old.rights.suspended):
                 if resumed is not None and resumed.name not in job.rights.suspended:
@@ -339,6 +348,7 @@ class ClusterState(OpenRuns):
         while len(self.deleted) > DELETED_KEPT:
             del self.deleted[next(iter(self.deleted))]
         self.tagged.remove(self.jobs.pop(job.id))
+        self.definitions_stamp = object()
         del self._names[job.name]
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))

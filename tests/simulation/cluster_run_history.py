@@ -16,6 +16,7 @@ import msgspec
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.logs.history.keys import day_of_id, matches
+from croncord.logs.history.revisions import Revisions
 from croncord.protocol.ports import RunFilter
 
 COMMIT_SECONDS = (0.0, 0.1)
@@ -34,6 +35,8 @@ class SimulatedLedger:
         self._waiting: dict[str, Run] = {}
         self._flushed: list[asyncio.Future[None]] = []
         self._is_committing = False
+        self._revisions = Revisions()
+        self.revision = self._revisions.of
         self.is_filling = False
         self.copied_count = 0
         self.lacks_rows = asyncio.Event()
@@ -41,6 +44,8 @@ class SimulatedLedger:
     def put(self, rows) -> None:
         """Write rows; on disk a little later."""
         self._waiting |= {row.id: row for row in rows}
+        for row in rows:
+            self._revisions.change(row)
         if self._waiting and not self._is_committing:
             self._is_committing = True
             self._life.call_later(self._rng.uniform(*COMMIT_SECONDS), self._commit)

@@ -55,6 +55,7 @@ from croncord.logs.history.keys import (
 )
 from croncord.logs.history.query import Query
 from croncord.logs.history.recent_cache import NewestRows
+from croncord.logs.history.revisions import Revisions
 from croncord.logs.history.state_counts import count_states
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.store import Reading, Store, Writing
@@ -66,6 +67,8 @@ PAGE_ROWS: Final = 300
 INDEXED_AT_ONCE: Final = 5000
 COUNTED_AT_ONCE: Final = 20_000
 COUNTING_PAUSE_SECONDS: Final = 0.1
+_DELETIONS_READ_MAX: Final = 200
+"""A larger deletion changes all revisions, because reading its records would take too long."""
 
 _Result = TypeVar("_Result")
 _ID = attrgetter("id")
@@ -88,6 +91,7 @@ class RunHistoryStore(DayStore[Run | None]):
         self._changed_jobs: set[str] = set()
         self._has_damage = False
         """A record was found corrupted, which the stored checksums do not show to other nodes."""
+        self._revisions = Revisions()
         self._newest = NewestRows(lambda job_id, n: self.page(RunFilter(job_id=job_id), limit=n))
 
     @classmethod
@@ -99,15 +103,27 @@ class RunHistoryStore(DayStore[Run | None]):
     def sync_revision(self) -> int | None:
         return None if self.is_filling or self.lacks_rows.is_set() else self.copied_count
 
+    def revision(self, key: str) -> int:
+        return self._revisions.of(key)
+
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace records. They are durable within the commit window."""
         for run in rows:
             self._newest.put(run)
+            self._revisions.change(run)
         self._write({run.id.encode(): run for run in rows})
+        buffered = len(self._waiting)
         self._let_go()
+        if len(self._waiting) < buffered:
+            self._revisions.change_all()
 
     async def delete(self, run_ids: Sequence[str]) -> None:
         """Delete records and wait until that is on disk. Works on a full disk too."""
+        if len(run_ids) > _DELETIONS_READ_MAX:
+            self._revisions.change_all()
+        else:
+            for run in filter(None, map(self.get, run_ids)):
+                self._revisions.change(run)
         self._write({run_id.encode(): None for run_id in run_ids})
         self._newest.delete(run_ids)
         await self._writer.flush_relief()
