@@ -129,6 +129,7 @@ class Rule(Enum):
     MCP_KEYS_PER_TOKEN = 5, "Each token has its own idempotency keys for the MCP tool run_job"
     JOB_IDENTITY = 5, "Deleted jobs and former names are kept, and a job can change its source"
     WORKER_TOKEN = 5, "A member withholds reserved labels from the workers of worker_token_file"
+    MASKED_CSRF_TOKENS = 5, "Pages hold masked CSRF tokens, which every member accepts"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -12,6 +12,7 @@ from croncord.web.api.endpoint import Endpoints, route
 from croncord.web.api.metrics import REQUESTS, RequestTally
 from croncord.web.api.waiting import end_waits_on_shutdown
 from croncord.web.app_keys import SERVICES, SITE, Site
+from croncord.web.compression import compress_responses
 from croncord.web.errors import ErrorPage
 from croncord.web.large_bodies import release_slots_on_response
 from croncord.web.middleware import (
@@ -57,6 +58,7 @@ def create_app(
             receive_form,
             check_caller,
             limit_reads,
+            compress_responses,
             release_slots_on_response,
         ],
         client_max_size=JSON_BYTES_MAX + FORM_OVERHEAD_BYTES,

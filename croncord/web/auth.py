@@ -3,15 +3,21 @@
 Browsers send cookies regardless of which page makes the request. A change with a cookie must
 therefore include the CSRF token in the `X-CSRF-Token` header or the `csrf_token` form field. A
 Bearer token needs none, because a foreign page cannot send it.
+
+A page holds the token beside reflected input, so the size of a compressed page could reveal it
+(BREACH). Each response therefore masks the token with new random bytes.
 """
 
+import base64
 import hashlib
 import hmac
+import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from aiohttp import web
 
+from croncord.domain.feature_level import Rule
 from croncord.errors import Forbidden, NotReady, Unauthenticated
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS
@@ -26,6 +32,7 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 TOKEN_CHARACTERS_MAX = 512
 FORMS = ("application/x-www-form-urlencoded", "multipart/form-data")
 _CALLER: web.RequestKey[Caller] = web.RequestKey("caller", Caller)
+_MASK: web.RequestKey[bytes] = web.RequestKey("csrf_mask", bytes)
 
 
 def caller(request: web.Request) -> Caller:
@@ -106,11 +113,50 @@ async def check_csrf(request: web.Request) -> None:
     if sent is None and request.content_type in FORMS:
         field = (await form_of(request)).get(CSRF_FIELD)
         sent = field if isinstance(field, str) else None
-    if not hmac.compare_digest((sent or "").encode(errors="replace"), found.csrf.encode()):
+    token, given = found.csrf.encode(), (sent or "").encode(errors="replace")
+    if not hmac.compare_digest(given if len(given) == len(token) else _unmasked(given), token):
         raise Forbidden(
             "the CSRF token is missing or belongs to another session",
             hint="Reload the page and try again.",
         )
+
+
+def page_token(request: web.Request, reader: Caller | None) -> str:
+    """Return the CSRF token to put into a page. It is the same throughout one response.
+
+    It is not masked while members of an earlier release, which would reject that, may receive the
+    form. A caller without a session has no token, or a placeholder that is returned as it is.
+    """
+    if reader is None:
+        return ""
+    state = request.app[SERVICES].replica.state
+    if not reader.csrf or reader.session is None or not state.has(Rule.MASKED_CSRF_TOKENS):
+        return reader.csrf
+    token = reader.csrf.encode()
+    if _MASK not in request:
+        request[_MASK] = secrets.token_bytes(len(token))
+    mask = request[_MASK]
+    return base64.urlsafe_b64encode(mask + _xor(mask, token)).decode().rstrip("=")
+
+
+def has_unmasked_token(request: web.Request, body: bytes) -> bool:
+    """Whether a response holds the caller's CSRF token without a mask."""
+    found: Caller | None = request.get(_CALLER)
+    return found is not None and bool(found.csrf) and found.csrf.encode() in body
+
+
+def _unmasked(given: bytes) -> bytes:
+    """Return the token in a masked one; empty if it is malformed."""
+    try:
+        data = base64.urlsafe_b64decode(given + b"==")
+    except ValueError:
+        return b""
+    half = len(data) // 2
+    return _xor(data[:half], data[half:]) if len(data) == 2 * half else b""
+
+
+def _xor(left: bytes, right: bytes) -> bytes:
+    return (int.from_bytes(left) ^ int.from_bytes(right)).to_bytes(len(left))
 
 
 def cookie_name(request: web.Request) -> str:

@@ -27,6 +27,7 @@ from croncord.web.pages.live import ChangeStream, SharedPages
 from croncord.web.pages.manual import ManualPages
 from croncord.web.pages.nodes import NodePages
 from croncord.web.pages.overview import Overview
+from croncord.web.pages.parts import send_changed_parts
 from croncord.web.pages.preferences import CommonRoutes
 from croncord.web.pages.problem import render_error
 from croncord.web.pages.repeated_parameters import check_repeated_parameters
@@ -79,6 +80,7 @@ def setup_pages(app: web.Application, services: Services, features: Sequence[Mod
     app[FRAME] = frame
     folders = (Path(str(module.__file__)).with_name("templates") for module in features)
     setup_templates(app, folders)
+    app.middlewares.append(send_changed_parts)
     app.middlewares.extend([check_repeated_parameters, SharedPages(frame).middleware])
     pages = (*_CORE_PAGES, *(page for module in features for page in getattr(module, "PAGES", ())))
     app.add_routes(with_any_names(route for page in pages for route in page(frame).routes()))

@@ -8,14 +8,17 @@ import hashlib
 import mimetypes
 from importlib import resources
 
-from aiohttp import web
+from aiohttp import hdrs, web
+
+from croncord.web.compression import Encoding, accepted_encoding, compressed
 
 mimetypes.add_type("text/javascript", ".js")
 _FOREVER = "public, max-age=31536000, immutable"
+_LEVEL = 6
 
 
 class Assets:
-    """The files of `static/`, read once."""
+    """The files of `static/`, read once and compressed once."""
 
     def __init__(self) -> None:
         folder = resources.files("croncord.web") / "static"
@@ -24,6 +27,7 @@ class Assets:
         for name in sorted(self._files):
             digest.update(name.encode() + b"\0" + self._files[name] + b"\0")
         self.hash = digest.hexdigest()[:12]
+        self._compressed: dict[tuple[str, Encoding], bytes] = {}
 
     def url(self, name: str) -> str:
         """Return the URL of a file. Raises KeyError for an unknown name."""
@@ -44,5 +48,11 @@ class Assets:
             headers={"Cache-Control": _FOREVER if current else "no-cache"},
         )
         response.headers["X-Content-Type-Options"] = "nosniff"
-        response.enable_compression()
+        response.headers[hdrs.VARY] = hdrs.ACCEPT_ENCODING
+        if encoding := accepted_encoding(request):
+            key = (name, encoding)
+            if key not in self._compressed:
+                self._compressed[key] = await compressed(self._files[name], encoding, _LEVEL)
+            response.body = self._compressed[key]
+            response.headers[hdrs.CONTENT_ENCODING] = encoding
         return response

@@ -253,7 +253,7 @@ class Frame:
             "blocking_dependents": lambda job_id: (
                 caller and self.services.jobs.checks.blocking_dependents(caller, job_id)
             ),
-            "csrf": caller.csrf if caller else "",
+            "csrf": auth.page_token(request, caller),
             "now": now,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "settings_links": self.settings_links,

@@ -110,7 +110,9 @@ class SharedPages:
             return await handler(request)
         await checkpoint()
         auth.confirm(request)
-        body = body.replace(self._csrf_placeholder.encode(), caller.csrf.encode())
+        body = body.replace(
+            self._csrf_placeholder.encode(), auth.page_token(request, caller).encode()
+        )
         return web.Response(body=body, content_type="text/html", charset="utf-8")
 
     def _is_shared(self, request: web.Request) -> bool:

@@ -2,14 +2,16 @@
 
 import { debounce, urlFor, parseHtml } from "./ask.js";
 import { connect } from "./events.js";
+import { changedParts } from "./parts.js";
 import { tick } from "./times.js";
 
 const PULSE_MS = 2000;
 const PAGE_MS = 9000;
 const TIMEOUT_MS = 5000;
 const FILTER_MS = 150;
+const PULSE_URL = urlFor("/pulse");
 
-const sent = new WeakMap(); // region → its HTML as the server sent it
+const sent = new WeakMap(); // region → its markup as the server sent it
 const newer = new Map(); // region → deferred HTML
 const hasContent = Boolean(document.querySelector("main [data-live-region]"));
 const isSignedIn = "signedIn" in document.body.dataset;
@@ -20,8 +22,25 @@ let lastReply = 0;
 let notBefore = 0;
 let pending = null; // the headers of the next refresh
 let isOffline = false;
+let token = tokenOf(document);
 
 const regions = () => document.querySelectorAll("[data-live-region]");
+
+function tokenOf(page) {
+  return page.querySelector('meta[name="csrf-token"]')?.content;
+}
+
+function fillTokens() {
+  for (const field of document.getElementsByName("csrf_token")) field.value = token;
+}
+
+/** A region's HTML without what differs in every response. `swap` fills that in. */
+function markup(region) {
+  const copy = region.cloneNode(true);
+  for (const time of copy.querySelectorAll("time[data-relative], time[data-elapsed]")) time.textContent = "";
+  for (const field of copy.querySelectorAll("[name=csrf_token]")) field.value = "";
+  return copy.innerHTML;
+}
 
 function focusables(region) {
   return [...region.querySelectorAll("a[href], button, input, select, summary, [tabindex]")];
@@ -32,6 +51,8 @@ function swap(region, html) {
   const open = [...region.querySelectorAll("details")].map((it) => it.open);
   const checked = [...region.querySelectorAll(":checked")].map((it) => `${it.name}=${it.value}`);
   region.innerHTML = html;
+  fillTokens();
+  tick();
   for (const box of checked.length ? region.querySelectorAll("[type=checkbox]") : []) {
     box.checked ||= checked.includes(`${box.name}=${box.value}`);
   }
@@ -39,7 +60,6 @@ function swap(region, html) {
   newer.delete(region);
   region.querySelectorAll("details").forEach((it, index) => (it.open = open[index] ?? it.open));
   if (focused >= 0) focusables(region)[focused]?.focus({ preventScroll: true });
-  tick();
 }
 
 function ids(root) {
@@ -47,7 +67,8 @@ function ids(root) {
 }
 
 function update(region, fresh) {
-  const html = fresh.innerHTML;
+  const html = markup(fresh);
+  newer.delete(region);
   if (sent.get(region) === html || region.querySelector("dialog[open]")) return;
   const canSwap = ids(region) === ids(fresh) || !ids(region) || !region.matches(":hover, :focus-within");
   if (canSwap) swap(region, html);
@@ -56,8 +77,8 @@ function update(region, fresh) {
 
 function show(fresh, apply = update) {
   // After signing in again in another tab, forms belong to the new session.
-  const token = fresh.querySelector('meta[name="csrf-token"]')?.content;
-  for (const field of document.getElementsByName("csrf_token")) field.value = token || field.value;
+  token = tokenOf(fresh) || token;
+  fillTokens();
   for (const region of regions()) {
     const other = fresh.querySelector(`[data-live-region="${region.dataset.liveRegion}"]`);
     if (other) apply(region, other);
@@ -68,7 +89,11 @@ function show(fresh, apply = update) {
 
 async function fetchPage(url, signal, headers) {
   const zone = document.querySelector("[data-drawn-in]")?.dataset.drawnIn ?? "";
-  const response = await fetch(url, { headers: { "X-Croncord-Live": "1", "X-Croncord-Zone": zone, ...headers }, signal });
+  const parts = url === PULSE_URL ? { read: parseHtml } : changedParts();
+  const response = await fetch(url, {
+    headers: { "X-Croncord-Live": "1", "X-Croncord-Zone": zone, ...parts.headers, ...headers },
+    signal,
+  });
   lastReply = Date.now();
   if (response.status === 503) notBefore = lastReply + 1000 * response.headers.get("Retry-After");
   if (response.url.startsWith(urlFor("/login"))) {
@@ -76,7 +101,7 @@ async function fetchPage(url, signal, headers) {
     return null;
   }
   if (response.status >= 500 && response.status !== 503) return null;
-  return parseHtml(response);
+  return parts.read(response);
 }
 
 function setBanner(why) {
@@ -121,7 +146,7 @@ function startFilter(form) {
     const fresh = await fetchPage(url, signal);
     if (!fresh) return;
     history.replaceState(null, "", url);
-    show(fresh, (region, other) => swap(region, other.innerHTML));
+    show(fresh, (region, other) => swap(region, markup(other)));
   });
   form.addEventListener("input", filter);
   form.addEventListener("submit", (event) => {
@@ -131,7 +156,7 @@ function startFilter(form) {
 }
 
 export function startLive() {
-  for (const region of regions()) sent.set(region, region.innerHTML);
+  for (const region of regions()) sent.set(region, markup(region));
   document.querySelectorAll("[data-live-form]").forEach(startFilter);
   document.addEventListener("croncord:refresh", refresh);
   newerButton?.addEventListener("click", () => {
@@ -140,7 +165,7 @@ export function startLive() {
   });
   setInterval(() => {
     if (pending || Date.now() - lastPage > PAGE_MS) refresh();
-    if (Date.now() - lastReply > 1000) poll(urlFor("/pulse"));
+    if (Date.now() - lastReply > 1000) poll(PULSE_URL);
   }, PULSE_MS);
   document.addEventListener("visibilitychange", refresh);
   // WebKit fails a pending poll when the user leaves, and Back restores the page with its banner.

@@ -71,7 +71,7 @@ class LoginPages:
                 "carried": carried,
                 "lacks": carried.lacks,
                 "caller": caller,
-                "csrf": caller.csrf,
+                "csrf": auth.page_token(request, caller),
             }
             response = await self._frame.page(request, "carry_on.html", context)
         else:

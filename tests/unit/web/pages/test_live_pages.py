@@ -81,7 +81,8 @@ async def test_users_with_equal_rights_share_one_rendering(backend, sign_in, ren
     pages = await asyncio.gather(*(browser.refresh(path) for browser in browsers * 4))
     assert rendered.total() == 1
     for browser, page in zip(browsers * 4, pages, strict=True):
-        assert set(re.findall(r'csrf.token" (?:content|value)="(.*?)"', page)) == {browser.csrf}
+        (browser.csrf,) = set(re.findall(r'csrf.token" (?:content|value)="(.*?)"', page))
+        assert (await browser.post("/preferences")).status == 303
         assert "person-" not in page
 
 
