@@ -22,33 +22,50 @@ log = logging.getLogger(__name__)
 LIFETIME_SECONDS: Final = 60.0
 """A process then takes no more requests: an idle node has none, and group changes take effect."""
 _EXIT_SECONDS: Final = 1.0
-_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
+_LINE_BYTES_MAX: Final = 512 * 1024 * 1024
 _PROGRAM: Final = (
     "import sys; sys.path.append(sys.argv[1]); "
     "from croncord.node.files.scan import main; main(sys.argv[2:])"
 )
 _ROOT: Final = str(Path(__file__).parents[3])
-_decode = msgspec.json.Decoder(tuple[int, list[Listing]]).decode
+_decode = msgspec.json.Decoder(list[tuple[int, list[Listing]]]).decode
+_Answer = asyncio.Future[Sequence[Listing]]
 
 
 class _Scanner:
-    """One process and its unanswered requests."""
+    """One process and its unanswered requests. Those of one loop iteration form a batch."""
 
     def __init__(self, user: str, *, needs_own_user: bool) -> None:
-        self._requests: asyncio.Queue[bytes] = asyncio.Queue()
-        self._answers: dict[int, asyncio.Future[list[Listing]]] = {}
+        self._unsent: list[tuple[int, JobWatch]] = []
+        self._has_unsent = asyncio.Event()
+        self._unanswered: dict[int, tuple[JobWatch, _Answer]] = {}
         self._numbers = count()
         self.is_open = True
         self.task = asyncio.create_task(self._run(user, needs_own_user=needs_own_user))
+        self.task.add_done_callback(self._answer_the_rest)
 
-    async def check(self, watch: JobWatch) -> Sequence[Listing]:
-        number = next(self._numbers)
-        answer = self._answers[number] = asyncio.Future[list[Listing]]()
-        self._requests.put_nowait(msgspec.json.encode((number, watch)) + b"\n")
-        await asyncio.wait((answer, self.task), return_when=asyncio.FIRST_COMPLETED)
-        if answer.done():
-            return answer.result()
-        return [Listing(status=self.task.result()) for run in watch.runs for _ in run.queries]
+    def check(self, watch: JobWatch) -> _Answer:
+        number, answer = next(self._numbers), self.task.get_loop().create_future()
+        self._unanswered[number] = watch, answer
+        self._unsent.append((number, watch))
+        self._has_unsent.set()
+        return answer
+
+    def _answer(self, number: int, listings: Sequence[Listing]) -> None:
+        _, answer = self._unanswered.pop(number)
+        if not answer.cancelled():
+            answer.set_result(listings)
+
+    def _answer_the_rest(self, task: asyncio.Task[str]) -> None:
+        for number, (watch, answer) in list(self._unanswered.items()):
+            if task.cancelled():
+                answer.cancel()
+            elif error := task.exception():
+                if not answer.cancelled():
+                    answer.set_exception(error)
+            else:
+                listing = Listing(status=task.result())
+                self._answer(number, [listing for run in watch.runs for _ in run.queries])
 
     async def _run(self, user: str, *, needs_own_user: bool) -> str:
         """Serve requests, and return the status of those that got no answer."""
@@ -80,8 +97,8 @@ class _Scanner:
         writing = asyncio.create_task(self._write(process.stdin))
         try:
             async for line in process.stdout:
-                number, listings = _decode(line)
-                self._answers.pop(number).set_result(listings)
+                for number, listings in _decode(line):
+                    self._answer(number, listings)
             self.is_open = False
             if status := await process.wait():
                 raise ChildProcessError(f"the checking process ended with status {status}")
@@ -95,11 +112,16 @@ class _Scanner:
         with suppress(TimeoutError):
             async with asyncio.timeout(LIFETIME_SECONDS):
                 while True:
-                    stdin.write(await self._requests.get())
+                    await self._has_unsent.wait()
+                    self._send(stdin)
         self.is_open = False
-        while not self._requests.empty():
-            stdin.write(self._requests.get_nowait())
+        self._send(stdin)
         stdin.close()
+
+    def _send(self, stdin: asyncio.StreamWriter) -> None:
+        stdin.write(msgspec.json.encode(self._unsent) + b"\n")
+        self._unsent.clear()
+        self._has_unsent.clear()
 
 
 class ScanProcesses:
@@ -107,14 +129,15 @@ class ScanProcesses:
         self._current: dict[tuple[str, bool], _Scanner] = {}
         self._tasks: set[asyncio.Task[str]] = set()
 
-    async def check(self, watch: JobWatch) -> Sequence[Listing]:
+    def check(self, watch: JobWatch) -> _Answer:
         key = watch.user, watch.needs_own_user
-        self._current = {user: it for user, it in self._current.items() if it.is_open}
-        if key not in self._current:
+        scanner = self._current.get(key)
+        if scanner is None or not scanner.is_open:
+            self._current = {user: it for user, it in self._current.items() if it.is_open}
             scanner = self._current[key] = _Scanner(watch.user, needs_own_user=watch.needs_own_user)
             self._tasks.add(scanner.task)
             scanner.task.add_done_callback(self._tasks.discard)
-        return await self._current[key].check(watch)
+        return scanner.check(watch)
 
     async def stop(self) -> None:
         for task in self._tasks:

@@ -1,7 +1,8 @@
 """The child process that lists files as a job's user. It starts without site packages.
 
-Each input line is a JSON `[number, JobWatch]`, and each output line `[number, [Listing, ...]]`.
-Every request has its own thread, so a mount that hangs stops only the jobs that use it.
+Each input line is a batch, a JSON list of `[number, JobWatch]`, which reads each directory once. Each
+output line is a list of `[number, [Listing, ...]]`. A batch gets more threads while it is not done,
+so a mount that hangs stops only the jobs that use it.
 """
 
 # pathlib would normalize paths, which must keep the form of their pattern.
@@ -14,9 +15,10 @@ import sys
 import threading
 import traceback
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import islice
+from queue import SimpleQueue
 from typing import Any, Final
 
 from croncord.domain.jobs.file_pattern import directory_of, name_matches
@@ -24,6 +26,10 @@ from croncord.domain.jobs.file_pattern import directory_of, name_matches
 ENTRIES_MAX: Final = 100_000
 FILES_MAX: Final = 100
 """Files per request, but at least one per query. Their `steady_seconds` pass at the same time."""
+_STALLED_SECONDS: Final = 0.05
+"""An unfinished batch sends its answers and doubles its threads this often."""
+_ANSWERS_PER_LINE: Final = 100
+"""The daemon limits the length of a line."""
 _MOST_USEFUL_FIRST: Final = (
     "too_many", "io_error", "denied", "bad_name", "too_small", "too_old", "no_new",
     "other_file", "not_a_file", "missing",
@@ -32,16 +38,46 @@ _MOST_USEFUL_FIRST: Final = (
 _File = tuple[int, str, int, int]
 
 
-class _Scan:
-    """One request, which reads each directory once."""
+class Directories:
+    """The sorted names in each directory, read once for all threads."""
 
-    def __init__(self, watch: dict[str, Any]) -> None:
+    def __init__(self) -> None:
+        self._locks: dict[str, threading.Lock] = {}
+        self._read: dict[str, tuple[list[str], str]] = {}
+
+    def names(self, directory: str) -> tuple[list[str], str]:
+        """Also return the status of a query that none of them matches."""
+        if directory not in self._read:
+            with self._locks.setdefault(directory, threading.Lock()):
+                if directory not in self._read:
+                    self._read[directory] = _read_directory(directory)
+        return self._read[directory]
+
+
+def _read_directory(directory: str) -> tuple[list[str], str]:
+    try:
+        with os.scandir(f"{directory}/") as entries:
+            return sorted(it.name for it in islice(entries, ENTRIES_MAX + 1)), "missing"
+    except OSError as error:
+        return [], _status_of(error)
+
+
+def _status_of(error: OSError) -> str:
+    if isinstance(error, FileNotFoundError | NotADirectoryError):
+        return "missing"
+    return "denied" if isinstance(error, PermissionError) else "io_error"
+
+
+class _Scan:
+    """The check of one job."""
+
+    def __init__(self, watch: dict[str, Any], directories: Directories) -> None:
         self._used = set(map(tuple, watch["used"]))
         self._used_until = tuple(watch["used_until"] or ())
         limits = watch["used_until_in_directories"]
         self._used_until_in = {directory_of(it[1]): tuple(it) for it in limits}
         self._returned = set(map(tuple, watch["returned"]))
-        self._directories: dict[str, list[str]] = {}
+        self._directories = directories
         self._problems: set[str] = set()
 
     def listing(self, query: dict[str, Any], limit: int) -> tuple[list[object], str]:
@@ -49,8 +85,10 @@ class _Scan:
         is_literal = query["is_literal"] or "*" not in query["path"]
         files: list[_File] = []
         for path in [query["path"]] if is_literal else self._paths(query["path"]):
-            with self._noting_errors():
+            try:
                 files += self._file(path, query)
+            except OSError as error:
+                self._problems.add(_status_of(error))
         status = min(self._problems, key=_MOST_USEFUL_FIRST.index)
         return [(*it, os.access(it[1], os.R_OK)) for it in sorted(files)[:limit]], status
 
@@ -78,8 +116,9 @@ class _Scan:
         return file <= until and file not in self._returned
 
     def _paths(self, pattern: str) -> list[str]:
-        paths, entries = [""], 0
-        for part in pattern.split("/")[1:]:
+        start = directory_of(pattern.partition("*")[0])
+        paths, entries = [start], start.count("/")
+        for part in pattern[len(start) + 1 :].split("/"):
             found: list[str] = []
             for directory in paths:
                 names = self._names(directory) if "*" in part else [part]
@@ -87,27 +126,14 @@ class _Scan:
                 if entries > ENTRIES_MAX:
                     self._problems.add("too_many")
                     return []
-                found += (f"{directory}/{name}" for name in _matching(names, part))
+                found += [f"{directory}/{name}" for name in _matching(names, part)]
             paths = found
         return paths
 
     def _names(self, directory: str) -> list[str]:
-        if directory not in self._directories:
-            with self._noting_errors(), os.scandir(f"{directory}/") as entries:
-                names = (it.name for it in islice(entries, ENTRIES_MAX + 1))
-                self._directories[directory] = sorted(names)
-        return self._directories.get(directory, [])
-
-    @contextmanager
-    def _noting_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except (FileNotFoundError, NotADirectoryError):
-            self._problems.add("missing")
-        except PermissionError:
-            self._problems.add("denied")
-        except OSError:
-            self._problems.add("io_error")
+        names, status = self._directories.names(directory)
+        self._problems.add(status)
+        return names
 
 
 def _matching(names: list[str], pattern: str) -> Iterator[str]:
@@ -119,18 +145,50 @@ def _matching(names: list[str], pattern: str) -> Iterator[str]:
             yield names[index]
 
 
-def listings(watch: dict[str, Any]) -> list[object]:
-    scan = _Scan(watch)
+def listings(watch: dict[str, Any], directories: Directories) -> list[object]:
+    scan = _Scan(watch, directories)
     queries = [query for run in watch["runs"] for query in run["queries"]]
     return [scan.listing(query, max(1, FILES_MAX // len(queries))) for query in queries]
 
 
-def _answer(line: bytes, output: threading.Lock) -> None:
-    number, watch = json.loads(line)
-    answer = json.dumps([number, listings(watch)])
-    with output:
-        sys.stdout.write(f"{answer}\n")
-        sys.stdout.flush()
+class _Batch:
+    def __init__(self, line: bytes, output: threading.Lock) -> None:
+        self._requests = deque(json.loads(line))
+        self._unsent = len(self._requests)
+        self._output = output
+        self._directories = Directories()
+        self._answers: SimpleQueue[object] = SimpleQueue()
+        self._has_idle_thread = threading.Event()
+
+    def answer(self) -> None:
+        threads = 1
+        while self._requests:
+            for _ in range(min(threads, len(self._requests))):
+                threading.Thread(target=self._work).start()
+            threads *= 2
+            self._has_idle_thread.wait(_STALLED_SECONDS)
+            self._send([])
+        while self._unsent:
+            self._send([self._answers.get()])
+
+    def _work(self) -> None:
+        while True:
+            try:
+                number, watch = self._requests.popleft()
+            except IndexError:
+                self._has_idle_thread.set()
+                return
+            self._answers.put((number, listings(watch, self._directories)))
+
+    def _send(self, answers: list[object]) -> None:
+        """Send these answers and all others that are ready."""
+        answers += [self._answers.get() for _ in range(self._answers.qsize())]
+        self._unsent -= len(answers)
+        for start in range(0, len(answers), _ANSWERS_PER_LINE):
+            line = json.dumps(answers[start : start + _ANSWERS_PER_LINE])
+            with self._output:
+                sys.stdout.write(f"{line}\n")
+                sys.stdout.flush()
 
 
 def _exit_on_error(failure: "threading.ExceptHookArgs") -> None:
@@ -151,4 +209,4 @@ def main(ids: list[str]) -> None:
     threading.excepthook = _exit_on_error
     output = threading.Lock()
     for line in sys.stdin.buffer:
-        threading.Thread(target=_answer, args=(line, output)).start()
+        threading.Thread(target=_Batch(line, output).answer).start()

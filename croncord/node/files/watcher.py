@@ -6,13 +6,14 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
-from itertools import islice
+from functools import partial
+from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from croncord.clock import Clock
+from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
-from croncord.node.pace import FifoThrottle
 from croncord.protocol.file_checks import (
     EXCEPTIONS_MAX,
     FileCheck,
@@ -31,6 +32,7 @@ PERIOD_SECONDS: Final = 5.0
 HANGS_SECONDS: Final = 10.0
 _REMEMBERED_SECONDS: Final = 600.0
 """Observations outlast a wait, so that the next run need not wait for `steady_seconds` again."""
+_UNSTEADY: Final = frozenset({"settling", "growing"})
 
 
 class _Observation(NamedTuple):
@@ -40,13 +42,28 @@ class _Observation(NamedTuple):
     has_changed: bool
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Progress:
     """The checks of one job version. Only one is under way at a time, even if it hangs."""
 
+    watch: JobWatch
     statuses: dict[int, str] = field(default_factory=dict)
-    checking_since: float | None = None
-    pause: asyncio.Task[None] | None = None
+    round: "_Round | None" = None
+
+
+_Round = list[_Progress]
+"""Checks that start together, so that they can share the listing of a directory."""
+_Check = asyncio.Future[Sequence[Listing]]
+
+
+class _Started(NamedTuple):
+    watch: JobWatch
+    at: float
+    check: _Check
+
+
+def _key(watch: JobWatch) -> tuple[str, int]:
+    return watch.job_id, watch.job_version
 
 
 class FileWatcher:
@@ -67,18 +84,24 @@ class FileWatcher:
         self._check = check
         self._watches: dict[tuple[str, int], JobWatch] = {}
         self._progress: dict[tuple[str, int], _Progress] = {}
+        self._started: dict[_Progress, _Started] = {}
+        """The oldest first."""
+        self._answered: list[_Progress] = []
+        self._common_round: _Round = []
+        """The next round of the jobs that have no unsteady file."""
+        self._summary: FileStatuses | None = None
+        """The result of `statuses`, until a watch or a status changes."""
         self._observations: dict[str, _Observation] = {}
         """By path, the least recently seen first."""
         self._findings: dict[str, Finding] = {}
+        self._has_new_watches = False
         self._has_work = asyncio.Event()
-        self._pace = FifoThrottle()
+        self._has_findings = asyncio.Event()
 
     def update(self, watches: Sequence[JobWatch]) -> None:
         """Replace the watches. New and changed ones are checked at once."""
-        before, self._watches = self._watches, {(it.job_id, it.job_version): it for it in watches}
-        for key, progress in self._progress.items():
-            if progress.pause is not None and before.get(key) != self._watches.get(key):
-                progress.pause.cancel()
+        self._watches = {_key(it): it for it in watches}
+        self._summary, self._has_new_watches = None, True
         self._has_work.set()
 
     async def receive(self, watches: Sequence[JobWatch]) -> None:
@@ -87,12 +110,18 @@ class FileWatcher:
 
     def statuses(self) -> FileStatuses | None:
         """Return the results of the last checks, for the node's heartbeat."""
+        hung_since = self._clock.monotonic() - HANGS_SECONDS
+        hanging = set(takewhile(lambda it: self._started[it].at <= hung_since, self._started))
+        if hanging:
+            return self._summarize(hanging)
+        self._summary = self._summary or self._summarize(hanging)
+        return self._summary
+
+    def _summarize(self, hanging: set[_Progress]) -> FileStatuses | None:
         found: dict[int, str] = {}
-        now = self._clock.monotonic()
         for key, watch in self._watches.items():
-            progress = self._progress.get(key) or _Progress()
-            since = progress.checking_since
-            hangs = since is not None and now - since >= HANGS_SECONDS
+            progress = self._progress.get(key) or _Progress(watch)
+            hangs = progress in hanging
             for run in watch.runs:
                 for it in run.queries:
                     found[it.key] = "hangs" if hangs else progress.statuses.get(it.key, "unchecked")
@@ -108,32 +137,84 @@ class FileWatcher:
 
     async def run(self) -> None:
         """Check and report until cancelled."""
-        async with asyncio.TaskGroup() as tasks:
-            while True:
-                await self._has_work.wait()
-                self._has_work.clear()
-                for key in self._watches:
-                    if key not in self._progress:
-                        self._progress[key] = _Progress()
-                        tasks.create_task(self._follow(key, tasks))
-                while self._findings:
-                    await self._report()
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._report_findings())
+                while True:
+                    await self._has_work.wait()
+                    self._has_work.clear()
+                    await self._handle_answers(tasks)
+                    if self._has_new_watches:
+                        self._follow_watches()
+        finally:
+            for it in self._started.values():
+                it.check.cancel()
 
-    async def _follow(self, key: tuple[str, int], tasks: asyncio.TaskGroup) -> None:
-        progress = self._progress[key]
-        while watch := self._watches.get(key):
-            await self._pace.turn()
-            began = progress.checking_since = self._clock.monotonic()
-            listings = await self._check(watch)
-            progress.checking_since = None
-            progress.statuses = self._evaluate(watch, listings, began)
-            if self._watches.get(key) == watch:
-                progress.pause = tasks.create_task(self._clock.sleep(PERIOD_SECONDS))
-                await asyncio.wait([progress.pause])
-        del self._progress[key]
+    def _follow_watches(self) -> None:
+        self._has_new_watches = False
+        for key in self._progress.keys() - self._watches.keys():
+            if self._progress[key] not in self._started:
+                self._progress.pop(key).round = None
+        for key, watch in self._watches.items():
+            progress = self._progress.get(key)
+            if progress is None:
+                progress = self._progress[key] = _Progress(watch)
+                self._start(progress)
+            elif progress.watch != watch:
+                progress.watch = watch
+                if progress not in self._started:
+                    self._start(progress)
+
+    def _start(self, progress: _Progress) -> None:
+        progress.round, began = None, self._clock.monotonic()
+        check = asyncio.ensure_future(self._check(progress.watch))
+        check.add_done_callback(partial(self._note_answer, progress))
+        self._started[progress] = _Started(progress.watch, began, check)
+
+    def _note_answer(self, progress: _Progress, _check: _Check) -> None:
+        self._answered.append(progress)
+        self._has_work.set()
+
+    async def _handle_answers(self, tasks: asyncio.TaskGroup) -> None:
+        answered, self._answered = self._answered, []
+        now = self._clock.monotonic()
+        own_round: _Round = []
+        async for progress in paced(answered):
+            watch, began, check = self._started.pop(progress)
+            if check.cancelled():  # the node is stopping
+                continue
+            statuses = self._evaluate(watch, check.result(), began, now)
+            if statuses != progress.statuses:
+                progress.statuses, self._summary = statuses, None
+            if _key(watch) not in self._watches:
+                del self._progress[_key(watch)]
+            elif progress.watch is not watch:
+                self._start(progress)
+            elif _UNSTEADY.isdisjoint(statuses.values()):
+                self._join(progress, self._common_round, tasks)
+            else:  # other intervals would prolong the wait for `steady_seconds`
+                self._join(progress, own_round, tasks)
+        while (oldest := next(iter(self._observations.values()), None)) and (
+            now - oldest.last_at > _REMEMBERED_SECONDS
+        ):
+            del self._observations[oldest.file.path]
+
+    def _join(self, progress: _Progress, due: _Round, tasks: asyncio.TaskGroup) -> None:
+        """Add a check to a round, which starts one period after its first check was added."""
+        if not due:
+            tasks.create_task(self._start_after_period(due))
+        due.append(progress)
+        progress.round = due
+
+    async def _start_after_period(self, due: _Round) -> None:
+        await self._clock.sleep(PERIOD_SECONDS)
+        for progress in due:
+            if progress.round is due:
+                self._start(progress)
+        due.clear()
 
     def _evaluate(
-        self, watch: JobWatch, listings: Sequence[Listing], began: float
+        self, watch: JobWatch, listings: Sequence[Listing], began: float, now: float
     ) -> dict[int, str]:
         """Queue the findings, and return the status of each query."""
         statuses: dict[int, str] = {}
@@ -141,17 +222,13 @@ class FileWatcher:
         for run in watch.runs:
             files = []
             for query in run.queries:
-                statuses[query.key], file = self._choose(query, next(remaining), began)
+                statuses[query.key], file = self._choose(query, next(remaining), began, now)
                 if file is not None:
                     files.append(file)
             self._findings.pop(run.run_id, None)
             if len(files) == len(run.queries):
                 self._findings[run.run_id] = self._finding(run.run_id, files)
-                self._has_work.set()
-        while (oldest := next(iter(self._observations.values()), None)) and (
-            began - oldest.last_at > _REMEMBERED_SECONDS
-        ):
-            del self._observations[oldest.file.path]
+                self._has_findings.set()
         return statuses
 
     def _finding(self, run_id: str, files: Sequence[FileInfo]) -> Finding:
@@ -163,18 +240,19 @@ class FileWatcher:
         )
 
     def _choose(
-        self, query: FileQuery, listing: Listing, began: float
+        self, query: FileQuery, listing: Listing, began: float, now: float
     ) -> tuple[str, FileInfo | None]:
-        statuses = [self._observe(file, query.steady_seconds, began) for file in listing.files]
+        if not listing.files:
+            return listing.status, None
+        statuses = [self._observe(it, query.steady_seconds, began, now) for it in listing.files]
         if "ready" in (statuses[:1] if query.is_new else statuses):
             return "ready", listing.files[statuses.index("ready")]
-        return statuses[0] if statuses else listing.status, None
+        return statuses[0], None
 
-    def _observe(self, file: FileInfo, steady_seconds: int, began: float) -> str:
+    def _observe(self, file: FileInfo, steady_seconds: int, began: float, now: float) -> str:
         """Return a file's status. Its own times do not count: a file server has another clock."""
         if not file.is_readable:
             return "denied"
-        now = self._clock.monotonic()
         seen = self._observations.pop(file.path, None)
         if seen is None or seen.file != file:
             seen = _Observation(file, now, now, has_changed=seen is not None)
@@ -183,6 +261,13 @@ class FileWatcher:
             return "ready"
         is_growing = seen.has_changed and now < seen.first_at + PERIOD_SECONDS
         return "growing" if is_growing else "settling"
+
+    async def _report_findings(self) -> None:
+        while True:
+            await self._has_findings.wait()
+            self._has_findings.clear()
+            while self._findings:
+                await self._report()
 
     async def _report(self) -> None:
         findings = tuple(map(self._findings.pop, list(islice(self._findings, FINDINGS_MAX))))

@@ -47,7 +47,7 @@ class FileSite:
                 await asyncio.Event().wait()
             own = f'"{self._root}/{self.disks[name]}/in/'
             request = json.loads(msgspec.json.encode(watch).decode().replace('"/in/', own))
-            answer = json.dumps(scan.listings(request)).replace(own, '"/in/')
+            answer = json.dumps(scan.listings(request, scan.Directories())).replace(own, '"/in/')
             return msgspec.json.decode(answer, type=list[Listing])
 
         clock = self.backend.clock

@@ -3,12 +3,14 @@
 import asyncio
 import os
 import tempfile
+from collections import Counter
 from pathlib import Path
 
 import psutil
 import pytest
 from msgspec.structs import replace
 
+from croncord.domain.jobs.file_pattern import path_matches
 from croncord.errors import NoLeader
 from croncord.node.files import processes
 from croncord.node.files.watcher import FileWatcher
@@ -99,6 +101,44 @@ async def test_one_process_answers_1000_jobs_while_another_hangs(scans, tmp_path
     assert await seen(scans, watch(tmp_path / "a")) == "missing"
 
 
+@pytest.mark.heavy
+async def test_hanging_directory_or_link_blocks_only_its_jobs(scans, tmp_path, monkeypatch):
+    hang = (
+        "import os, threading; wait, scandir, stat = threading.Event().wait, os.scandir, os.stat; "
+        "os.scandir = lambda it: wait() if it.endswith('/mount/') else scandir(it); "
+        "os.stat = lambda it, **_: wait() if str(it).endswith('.link') else stat(it); "
+    )
+    monkeypatch.setattr(processes, "_PROGRAM", hang + processes._PROGRAM)
+    (tmp_path / "a.csv").touch()
+    (tmp_path / "a.link").symlink_to("mount/a")
+    hanging = [scans.check(watch(tmp_path / it)) for it in ["mount/*", "*.link"] * 20]
+    (listing,) = await scans.check(watch(tmp_path / "*.csv"))
+    assert [it.path for it in listing.files] == [str(tmp_path / "a.csv")]
+    assert not any(it.done() for it in hanging)
+
+
+async def test_checks_that_start_together_share_one_fresh_listing(scans, tmp_path, monkeypatch):
+    record = tmp_path / "listed"
+    counting = (
+        f"import os; scandir, record = os.scandir, open({str(record)!r}, 'a', buffering=1); "
+        "os.scandir = lambda it: print(it, file=record) or scandir(it); "
+    )
+    monkeypatch.setattr(processes, "_PROGRAM", counting + processes._PROGRAM)
+    (tmp_path / "loop").symlink_to("loop")
+    watches = [watch(tmp_path / f"{it}{n}-*") for it in ("", "loop/") for n in range(150)]
+    expected = ["missing"] * 150 + ["io_error"] * 150
+    assert await asyncio.gather(*(seen(scans, it) for it in watches)) == expected
+    (tmp_path / "7-a").touch()
+    expected[7] = ["7-a"]
+    assert await asyncio.gather(*(seen(scans, it) for it in watches)) == expected
+    assert Counter(record.read_text().splitlines()) == {f"{tmp_path}/": 2, f"{tmp_path}/loop/": 2}
+
+
+async def test_cancelled_check_does_not_affect_others(scans, tmp_path):
+    scans.check(watch(tmp_path / "a")).cancel()
+    assert await seen(scans, watch(tmp_path / "a")) == "missing"
+
+
 async def test_an_unused_process_exits(scans, tmp_path, monkeypatch):
     monkeypatch.setattr(processes, "LIFETIME_SECONDS", 0)
     for _ in range(2):
@@ -112,15 +152,19 @@ class Host:
     def __init__(self):
         self.clock, self.state = ManualClock(NOON), ClusterState()
         self.sizes, self.checks, self.reported, self.has_leader = {}, [], [], True
+        self.start, self.times = self.clock.monotonic(), []
         self.watcher = FileWatcher(
             name="n1", replica=self, clock=self.clock, offset=int, check=self.check
         )
 
     async def check(self, wanted):
         self.checks.append(wanted.job_id)
+        self.times.append(self.clock.monotonic() - self.start)
         if wanted.job_id == "h":
             await asyncio.Event().wait()
-        return [Listing(tuple(FileInfo(1, path, size, 1) for path, size in self.sizes.items()))]
+        pattern = wanted.runs[0].queries[0].path
+        found = (it for it in self.sizes.items() if path_matches(pattern, it[0]))
+        return [Listing(tuple(FileInfo(1, path, size, 1) for path, size in found))]
 
     async def propose(self, command):
         if not self.has_leader:
@@ -171,3 +215,36 @@ async def test_a_check_that_hangs_is_shown_is_not_repeated_and_blocks_no_other_j
     assert await host.status_after(9, "h") == "unchecked"
     assert await host.status_after(1, "h") == "hangs"
     assert host.checks == ["h", "a", "a", "a"]
+
+
+async def test_new_watches_are_checked_at_once_and_then_together(host):
+    for count in (1, 2, 3):
+        host.watcher.update([watch("/a", it) for it in "abc"[:count]])
+        await host.status_after(1)
+    await host.status_after(7)
+    assert host.times == [0, 1, 2, 5, 5, 5, 10, 10, 10]
+
+
+async def test_changed_watch_is_checked_at_once_and_a_removed_one_never(host):
+    host.watcher.update([watch("/a"), watch("/b", "b")])
+    await host.status_after(2)
+    host.watcher.update([watch("/c")])
+    await host.status_after(3)
+    assert (host.checks, host.times) == (["a", "b", "a", "a"], [0, 0, 2, 5])
+
+
+async def test_checks_of_other_jobs_do_not_prolong_steady_seconds(host):
+    host.sizes["/b"] = 1
+    host.watcher.update([watch("/a")])
+    await host.status_after(2)
+    host.watcher.update([watch("/a"), watch("/b", "b", steady_seconds=10)])
+    assert await host.status_after(9, "b") == "settling"
+    assert (await host.status_after(1, "b"), host.reported) == ("ready", ["/b"])
+
+
+async def test_heartbeats_reuse_unchanged_statuses(host):
+    host.watcher.update([watch("/a")])
+    await host.status_after(0)
+    first = host.watcher.statuses()
+    await host.status_after(10)
+    assert host.watcher.statuses() is first
