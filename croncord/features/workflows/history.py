@@ -1,8 +1,11 @@
 """The runs of a workflow: the recent ones, and the one that determines its status."""
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from datetime import datetime, timedelta
+from itertools import chain
 from typing import Final
+
+from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import worst_failure
@@ -16,14 +19,16 @@ from croncord.features.workflows.groups import upstream_names
 from croncord.features.workflows.operations import StepStatus, WorkflowRun
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
-from croncord.service.auth.visibility import sees_job_id
+from croncord.service.auth.visibility import sees_job_id, visibility_key
 from croncord.service.runs.history import list_order, run_page
+from croncord.service.runs.stamps import job_runs_stamp, runs_bytes, workflow_stamp
 from croncord.state.failures.reading import still_failing
 from croncord.text.timestamps import iso_utc
 
 _RECORDS_PER_RUN: Final = 100
 """Workflows with more run records per run get a shorter history, which bounds the cost."""
 _BATCH: Final = 100
+_STEP_BYTES: Final = 300
 _LAST_RUNS_MAX: Final = 30
 _WORST_FIRST: Final = ("failed", "running", "incomplete", "succeeded")
 _WITHOUT_RUN: Final = {"open": "waiting", "not_needed": "not_needed"}
@@ -36,25 +41,70 @@ class WorkflowHistory:
         self._services = services
         self._caller = caller
         self._until = services.state_client.now() + timedelta(milliseconds=1)
-        self._by_flow: dict[str, WorkflowRun] = {}
 
     async def containing(self, run: Run) -> WorkflowRun:
         """Return the workflow run of a visible run. Its outcome includes hidden steps."""
-        if run.flow_id not in self._by_flow:
-            whole = await self._services.flows.outcome_of(run)
-            state = self._services.replica.state
+        services, cache = self._services, self._services.cache
+        key = ("workflow run", run.flow_id, run.nominal_time, visibility_key(self._caller))
+        stamp = workflow_stamp(services.replica.state, services.ledger, run.flow_id)
+        found: WorkflowRun | None = cache.find(key, stamp)
+        if found is None:
+            whole = await services.flows.outcome_of(run)
+            state = services.replica.state
             steps = [it for it in whole.steps if sees_job_id(state, self._caller, it.job_id)]
-            self._by_flow[run.flow_id] = WorkflowRun(
-                run=next((step.group.runs[0].id for step in steps if step.group), run.id),
+            found = WorkflowRun(
+                run=next((step.group.runs[0].id for step in steps if step.group), ""),
                 outcome=whole.state,
                 summary=whole.text_for(steps),
                 nominal_time=iso_utc(run.nominal_time),
                 steps={step.job_id: _status(step) async for step in paced(steps)},
             )
-        return self._by_flow[run.flow_id]
+            cache.put(key, stamp, found, _STEP_BYTES * (1 + len(steps)))
+        return found if found.run else replace(found, run=run.id)
 
-    async def recent(self, jobs: Sequence[Job], limit: int) -> list[WorkflowRun]:
-        """Return the newest workflow runs in which any of the jobs took part, newest first."""
+    async def status_and_recent(
+        self, jobs: Sequence[Job], limit: int
+    ) -> tuple[WorkflowRun | None, list[WorkflowRun]]:
+        """Return the worst workflow run that is still current, and the newest ones, newest first.
+
+        `jobs` are in dependency order. An open failure always counts as current.
+        """
+        cache = self._services.cache
+        key = ("workflow history", tuple(job.id for job in jobs), limit)
+        stamp = [(job.name, upstream_names(job), self._stamp(job)) async for job in paced(jobs)]
+        found: tuple[list[list[Run]], list[Run]] | None = cache.find(key, stamp)
+        if found is None:
+            found = await self._current(jobs), await self._recent(jobs, limit)
+            size = runs_bytes([*chain(*found[0]), *found[1]]) + _STEP_BYTES * len(jobs)
+            cache.put(key, stamp, found, size)
+        current: list[Run] = []
+        async for job, runs in paced(zip(jobs, found[0], strict=True)):
+            current += self._failure(job) + runs
+        by_flow: dict[str, WorkflowRun] = {}
+        current.sort(key=list_order, reverse=True)
+        for run in (*current, *found[1]):
+            if run.flow_id not in by_flow:
+                by_flow[run.flow_id] = await self.containing(run)
+        outcomes = (by_flow[run.flow_id] for run in current)
+        worst = min(outcomes, key=lambda run: _WORST_FIRST.index(run.outcome), default=None)
+        return worst, [by_flow[run.flow_id] for run in found[1]]
+
+    def _stamp(self, job: Job) -> Hashable:
+        """Return a value that changes with those runs of the job that count, also as time passes."""
+        state, ledger = self._services.replica.state, self._services.ledger
+        stamp = job_runs_stamp(state, ledger, job.id)
+        newest = self._services.cache.get(
+            ("newest record", job.id),
+            ledger.revision(job.id),
+            lambda: [it.nominal_time for it in ledger.page(RunFilter(job_id=job.id), limit=1)],
+            size=0,
+        )
+        if newest and newest[0] >= self._until:
+            return stamp, self._until
+        return stamp, sum(run.nominal_time < self._until for run in state.runs_of_job(job.id))
+
+    async def _recent(self, jobs: Sequence[Job], limit: int) -> list[Run]:
+        """Return one run for each of the newest workflow runs in which any of the jobs took part."""
         state, ledger = self._services.replica.state, self._services.ledger
         where = RunFilter(job_ids=frozenset(job.id for job in jobs), until=self._until)
         found: dict[str, Run] = {}
@@ -65,20 +115,18 @@ class WorkflowHistory:
             if len(batch) < _BATCH or len(found) > limit:
                 break
             before = batch[-1].id
-        newest = sorted(found.values(), key=list_order, reverse=True)[:limit]
-        return [await self.containing(run) for run in newest]
+        return sorted(found.values(), key=list_order, reverse=True)[:limit]
 
-    async def status(self, jobs: Sequence[Job]) -> WorkflowRun | None:
-        """Return the worst workflow run that is still current. `jobs` are in dependency order.
+    async def _current(self, jobs: Sequence[Job]) -> list[list[Run]]:
+        """Return, for each job, the runs whose workflow runs are still current.
 
-        The newest one alone could hide a failure: it may cover only one step, or one of two first
-        steps. So each job's last run counts until a job upstream of it starts the workflow again.
-        An open failure always counts.
+        The newest workflow run alone could hide a failure: it may cover only one step, or one of two
+        first steps. So each job's last run counts until a job upstream of it starts the workflow again.
         """
-        current: list[Run] = []
+        by_job = []
         restarted: dict[str, tuple[datetime, datetime]] = {}
         async for job in paced(jobs):
-            current += self._failure(job)
+            current = []
             starts = [restarted[name] for name in upstream_names(job) if name in restarted]
             for run in await self._last_runs(job):
                 at = (run.nominal_time, run.decided_at)
@@ -89,9 +137,8 @@ class WorkflowHistory:
             if starts:
                 restarted[job.name] = max(starts)
             active = self._services.replica.state.active_runs(job.id)
-            current += [run for run in active if run.state is RunState.RUNNING][:1]
-        runs = [await self.containing(it) for it in sorted(current, key=list_order, reverse=True)]
-        return min(runs, key=lambda run: _WORST_FIRST.index(run.outcome), default=None)
+            by_job.append(current + [run for run in active if run.state is RunState.RUNNING][:1])
+        return by_job
 
     async def _last_runs(self, job: Job) -> list[Run]:
         """Return a job's last run and, if that ran without downstream jobs, the last one with them."""

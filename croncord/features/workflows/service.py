@@ -48,12 +48,9 @@ class WorkflowCatalog:
     async def get(self, caller: Caller, query: JobQuery) -> ops.WorkflowGraph:
         state = await self._services.state_client.read(stale=bool(query.stale))
         jobs = await group_of(state, caller, find_job(state, caller, query.job))
-        history = WorkflowHistory(self._services, caller)
+        status, runs = await WorkflowHistory(self._services, caller).status_and_recent(jobs, _RUNS)
         return ops.WorkflowGraph(
-            name=jobs[0].name,
-            steps=await _steps(jobs),
-            status=await history.status(jobs),
-            runs=await history.recent(jobs, _RUNS),
+            name=jobs[0].name, steps=await _steps(jobs), status=status, runs=runs
         )
 
     async def run(self, caller: Caller, run_id: str) -> ops.WorkflowRun:
@@ -69,7 +66,7 @@ class WorkflowCatalog:
 
     async def _summary(self, caller: Caller, jobs: Sequence[Job]) -> ops.WorkflowSummary:
         history = WorkflowHistory(self._services, caller)
-        status = await history.status(jobs)
+        status, runs = await history.status_and_recent(jobs, _RUNS_IN_LIST)
         return ops.WorkflowSummary(
             name=jobs[0].name,
             job_id=jobs[0].id,
@@ -78,7 +75,7 @@ class WorkflowCatalog:
             tags=sorted(_tags(jobs)),
             schedules=list(values_of([_schedule(job) async for job in paced(jobs)])),
             status=ops.WorkflowResult.of(status) if status else None,
-            runs=[ops.WorkflowResult.of(run) for run in await history.recent(jobs, _RUNS_IN_LIST)],
+            runs=[ops.WorkflowResult.of(run) for run in runs],
         )
 
 

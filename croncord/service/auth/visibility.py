@@ -3,7 +3,7 @@
 `sees_tags` decides, and the other functions apply it. No other module contains a read check.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Hashable
 
 from croncord.domain.model import Job
 from croncord.service.auth.rbac import Caller
@@ -13,6 +13,11 @@ from croncord.state.state import ClusterState
 def tags_for_visibility(caller: Caller) -> tuple[str, ...]:
     """Return tags with which a job is visible to the caller."""
     return tuple(caller.granted_tags or ())
+
+
+def visibility_key(caller: Caller) -> Hashable:
+    """Return a cache key that only callers who see the same jobs share."""
+    return caller.granted_tags
 
 
 def sees_tags(caller: Caller, tags: Collection[str]) -> bool:

@@ -17,35 +17,35 @@ from croncord.state.state import ClusterState
 
 
 class GroupHistory:
-    """The records of the group that `run` belongs to."""
+    """The records of one group."""
 
-    def __init__(self, run: Run, rows: Iterable[Run]) -> None:
-        self._run = run
-        members = (it for it in rows if it.group == run.group)
+    def __init__(self, group: str, rows: Iterable[Run]) -> None:
+        members = (it for it in rows if it.group == group)
         self._rows = sorted(members, key=lambda it: (it.inherited.generation, it.shard_index))
         self._newest = {it.shard_index: it for it in self._rows}
         self._undone = [it for it in self._newest.values() if _is_undone(it)]
+        self._repetitions = {it.rerun_of: it for it in reversed(self._rows)}
+        self._has_ended = not any(it.is_open for it in self._rows)
 
-    def can_resume(self) -> bool:
-        return self.repetition() is None and bool(self._undone)
+    def can_resume(self, run: Run) -> bool:
+        return self.repetition(run) is None and bool(self._undone)
 
-    def repetition(self) -> Run | None:
+    def repetition(self, run: Run) -> Run | None:
         """Return the run that has repeated this one, unless only others are left to continue."""
-        known = next((it for it in self._rows if it.rerun_of == self._run.id), None)
-        has_ended = not any(it.is_open for it in self._rows)
-        if known and has_ended and not _is_undone(known) and self._undone:
+        known = self._repetitions.get(run.id)
+        if known and self._has_ended and not _is_undone(known) and self._undone:
             return None
         return known
 
-    def to_resume(self, state: ClusterState) -> tuple[Run, GroupRepetition]:
+    def to_resume(self, state: ClusterState, run: Run) -> tuple[Run, GroupRepetition]:
         """Select all members whose work is not done. Raises Conflict."""
-        current, undone = self._current(), self._undone
+        current, undone = self._current(run), self._undone
         if not undone:
             raise Conflict(
                 "there is nothing to continue: all runs of the group succeeded",
                 hint="Run the job again instead.",
             )
-        first = next((it for it in undone if it.id == self._run.id), undone[0])
+        first = next((it for it in undone if it.id == run.id), undone[0])
         if state.has(Rule.OUTDATED_STEPS):
             first = replace(first, fire_dependents=self._rows[0].fire_dependents)
         elif tally_of(current).verdict == "tolerated":  # the dependent jobs have started already
@@ -56,22 +56,22 @@ class GroupHistory:
             repetition = replace(repetition, changed_nodes=tuple(sorted(changed)))
         return first, repetition
 
-    def to_rerun(self) -> tuple[Run, GroupRepetition]:
+    def to_rerun(self, run: Run) -> tuple[Run, GroupRepetition]:
         """Select only this member. Raises Conflict."""
-        current = self._current()
-        run = replace(self._run, fire_dependents=self._rows[0].fire_dependents)
+        current = self._current(run)
+        run = replace(run, fire_dependents=self._rows[0].fire_dependents)
         return run, _repetition(current, run, [run])
 
-    def _current(self) -> list[Run]:
-        if any(it.is_open for it in self._rows):
+    def _current(self, run: Run) -> list[Run]:
+        if not self._has_ended:
             raise Conflict(
                 STILL_ACTIVE,
-                hint=f"Wait for it to finish, or end it with `croncord run kill {self._run.id} --group`.",
+                hint=f"Wait for it to finish, or end it with `croncord run kill {run.id} --group`.",
             )
         newest = self._newest
-        if len(newest) < self._run.shard_count:
+        if len(newest) < run.shard_count:
             raise Conflict(
-                f"the run history has only {len(newest)} of the group's {self._run.shard_count} runs",
+                f"the run history has only {len(newest)} of the group's {run.shard_count} runs",
                 hint="If retention has deleted the others, run the job again instead.",
             )
         return [it for it in self._rows if newest[it.shard_index] is it]

@@ -36,7 +36,8 @@ from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.views import with_business_date
-from croncord.service.runs.workflows import run_record, workflow_runs
+from croncord.service.runs.workflow_records import workflow_records, workflow_runs
+from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
 from croncord.state.groups.handover import has_handovers
 from croncord.state.groups.repeating import GroupRepetition
@@ -87,8 +88,8 @@ class RerunService:
         group = known = None
         if run.group:
             history = self._history(run)
-            if (known := history.repetition()) is None:
-                run, group = history.to_resume(self._state_client.state)
+            if (known := history.repetition(run)) is None:
+                run, group = history.to_resume(self._state_client.state, run)
         elif run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."
@@ -148,7 +149,7 @@ class RerunService:
         inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
         async with inputs as (values, given):
             if supersedes:
-                run, group = self._history(run).to_rerun() if run.group else (run, None)
+                run, group = self._history(run).to_rerun(run) if run.group else (run, None)
                 run = msgspec.structs.replace(run, target=target)
                 return await self._repeat(caller, run, values, given, rerun_id=new_id, group=group)
             value = await self._state_client.propose(
@@ -173,11 +174,10 @@ class RerunService:
         run = run_record(state, self._ledger, run_id)
         if run.group in state.group_index.members:
             return "kill"
-        return "continue" if run.group and self._history(run).can_resume() else ""
+        return "continue" if run.group and self._history(run).can_resume(run) else ""
 
     def _history(self, run: Run) -> GroupHistory:
-        state = self._state_client.state
-        return GroupHistory(run, workflow_runs(state, self._ledger, run.flow_id, run.job_id))
+        return workflow_records(self._state_client, self._ledger, run).group_history(run)
 
     async def _repeatable(self, caller: Caller, run_id: str) -> tuple[Run, Job]:
         """Return a run that the caller may repeat, with its hidden upstream runs, and its job."""

@@ -1,11 +1,10 @@
 """Workflow runs: their outcome and their steps."""
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from datetime import datetime
 from statistics import median
-from typing import Final
+from typing import Final, NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.model import Job
@@ -14,7 +13,6 @@ from croncord.domain.runs.outcome import (
     GroupOutcome,
     StepOutcome,
     WorkflowOutcome,
-    event_order,
     group_outcome,
     member_order,
     workflow_outcome,
@@ -23,15 +21,17 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.domain.runs.summary import RunSummary, summary_of, work_durations_ms
 from croncord.errors import NotFound
-from croncord.operations.runs import FlowPart, FlowView, RunView
-from croncord.protocol.ports import RunFilter, RunHistory
+from croncord.operations.runs import FlowPart, FlowView
+from croncord.protocol.ports import RunHistory
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text, redact_wait
-from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
+from croncord.service.auth.visibility import sees_all, sees_job_id, visibility_key, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
+from croncord.service.runs.stamps import runs_bytes, workflow_stamp
 from croncord.service.runs.views import run_view, with_business_date
+from croncord.service.runs.workflow_records import WorkflowRecords, workflow_records, workflow_runs
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
@@ -39,12 +39,22 @@ from croncord.text.timestamps import iso_utc
 ROWS_MAX: Final = 1000
 """Maximum runs listed in a workflow view, newest first. The outcome counts all runs."""
 _MEMBERS_MAX: Final = 10
-_ALL_ROWS: Final = 1_000_000
+_PART_BYTES: Final = 600
 _DURATION_SAMPLES_MIN: Final = 3
 """Minimum number of runs needed to estimate a job's typical duration."""
 _HISTORIES_MAX: Final = 100
 """The run history is read for the steps of workflows up to this size."""
 WAITING, NOT_STARTED = "waiting", "not_started"
+
+
+class _Outline(NamedTuple):
+    """The part of a workflow view that changes only with the workflow run's records and jobs."""
+
+    view: FlowView
+    """Without its ID, time, runs, typical durations and the reasons for which runs wait."""
+    listed: dict[str, list[Run]]
+    """By job ID, not redacted."""
+    job_ids: tuple[str, ...]
 
 
 class WorkflowService:
@@ -69,70 +79,41 @@ class WorkflowService:
         """
         state = await self._state_client.read(stale=stale)
         requested = self._runs.row(state, caller, run_id)
-        rows = workflow_runs(
-            state, self._ledger, run_record(state, self._ledger, requested.id).flow_id
-        )
-        jobs = _jobs(state, rows)
-        await checkpoint()
-        whole = shown = workflow_outcome(rows, jobs)
-        if not sees_all(caller):
-            await checkpoint()
-            state = self._state_client.state
-            rows = [run for run in rows if sees_job_id(state, caller, run.job_id)]
-            visible = (job for job in jobs.values() if sees_job_id(state, caller, job.id))
-            jobs = {job.id: redact_job(state, caller, job) for job in visible}
-            shown = _restricted(whole, workflow_outcome(rows, jobs))
-        by_job: dict[str, list[Run]] = {}
-        listed = [run for step in shown.steps for run in _listed_members(step)]
-        listed += [run for run in rows if not run.group][:ROWS_MAX]
-        async for run in paced(listed):
-            by_job.setdefault(run.job_id, []).append(
-                redact_run(self._state_client.state, self._ledger, caller, run)
-            )
-        usual = await self._usual(caller, jobs)
-        names = {step.job for step in shown.steps}
-        succeeded = {run.id for run in rows if status(run).dependents in ("success", "empty")}
+        outline = await self._outline(caller, run_record(state, self._ledger, requested.id))
+        usual = await self._usual(caller, outline.job_ids)
         parts = []
-        async for step in paced(shown.steps):
-            runs = by_job.get(step.job_id, [])
-            shown_runs = [run_view(with_business_date(state, run)) async for run in paced(runs)]
-            part = _part(step, jobs.get(step.job_id), shown_runs, names, usual.get(step.job_id))
+        async for part in paced(outline.view.parts):
+            runs = [
+                redact_run(self._state_client.state, self._ledger, caller, run)
+                async for run in paced(outline.listed.get(part.job_id, ()))
+            ]
+            views = [run_view(with_business_date(state, run)) async for run in paced(runs)]
+            text = part.text
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
                 text = self._waits(self._state_client.state, caller, waiting)
-                part = msgspec.structs.replace(part, text=text)
-            if step.group and _is_unblocked(step, succeeded):
-                part = msgspec.structs.replace(part, go_on_from=[step.group.run.id])
-            parts.append(part)
-        return FlowView(
-            flow=requested.flow_id,
-            state="failed" if whole.state == "incomplete" else whole.state,
-            outcome=whole.state,
-            summary=whole.text_for(shown.steps),
-            nominal_time=iso_utc(requested.nominal_time),
-            parts=parts,
-            is_more=len(rows) > len(listed),
-        )
+            parts.append(replace(part, runs=views, text=text, usual_ms=usual.get(part.job_id)))
+        at = iso_utc(requested.nominal_time)
+        return replace(outline.view, flow=requested.flow_id, nominal_time=at, parts=parts)
 
     def group(self, run_id: str) -> GroupOutcome:
         """Return the outcome of a run's job in its workflow run, on all nodes. Checks no permission."""
         state = self._state_client.state
         run = run_record(state, self._ledger, run_id)
+        if run.shard_count > 1:
+            return self._records(run).group(run)
         return group_outcome(workflow_runs(state, self._ledger, run.flow_id, run.job_id) or [run])
 
     def workflow(self, run_id: str) -> WorkflowOutcome:
         """Return the outcome of the workflow run that a run belongs to. Checks no permission."""
-        state = self._state_client.state
-        rows = workflow_runs(state, self._ledger, run_record(state, self._ledger, run_id).flow_id)
-        return workflow_outcome(rows, _jobs(state, rows))
+        return self._records(run_record(self._state_client.state, self._ledger, run_id)).outcome
 
     async def outcome_of(self, run: Run) -> WorkflowOutcome:
-        """Like `workflow`, but with checkpoints, for callers that read many workflow runs."""
+        """Like `workflow`, for callers that read many: it has checkpoints and keeps no records."""
         await checkpoint()
         state = self._state_client.state
-        rows = workflow_runs(state, self._ledger, run.flow_id) or [run]
-        jobs = _jobs(state, rows)
+        records = WorkflowRecords(state, workflow_runs(state, self._ledger, run.flow_id) or [run])
         await checkpoint()
-        return workflow_outcome(rows, jobs)
+        return records.outcome
 
     def is_in_workflow(self, caller: Caller, run_id: str) -> bool:
         """Whether the run's workflow has other runs or steps. Reads the local state."""
@@ -142,10 +123,55 @@ class WorkflowService:
         if run.upstream or (run.shard_count > 1 and not run.group) or follow:
             return True
         seen = visible_job_ids(state, caller)
-        others = {it.job_id for it in workflow_runs(state, self._ledger, run.flow_id)} - {
-            run.job_id
-        }
+        others = self._records(run).by_job.keys() - {run.job_id}
         return any(seen is None or job_id in seen for job_id in others)
+
+    def _records(self, run: Run) -> WorkflowRecords:
+        return workflow_records(self._state_client, self._ledger, run)
+
+    async def _outline(self, caller: Caller, run: Run) -> _Outline:
+        state, cache = self._state_client.state, self._state_client.cache
+        key = ("workflow outline", run.flow_id, visibility_key(caller))
+        stamp = workflow_stamp(state, self._ledger, run.flow_id)
+        outline: _Outline | None = cache.find(key, stamp)
+        if outline is None:
+            outline = await self._outline_of(caller, self._records(run))
+            listed = [it for runs in outline.listed.values() for it in runs]
+            cache.put(key, stamp, outline, runs_bytes(listed) + _PART_BYTES * len(outline.job_ids))
+        return outline
+
+    async def _outline_of(self, caller: Caller, records: WorkflowRecords) -> _Outline:
+        rows, jobs = records.runs, records.jobs
+        await checkpoint()
+        whole = shown = records.outcome
+        if not sees_all(caller):
+            await checkpoint()
+            state = self._state_client.state
+            rows = [run for run in rows if sees_job_id(state, caller, run.job_id)]
+            visible = (job for job in jobs.values() if sees_job_id(state, caller, job.id))
+            jobs = {job.id: redact_job(state, caller, job) for job in visible}
+            shown = _restricted(whole, workflow_outcome(rows, jobs))
+        await checkpoint()
+        listed = [run for step in shown.steps for run in _listed_members(step)]
+        listed += [run for run in rows if not run.group][:ROWS_MAX]
+        by_job: dict[str, list[Run]] = {}
+        for run in listed:
+            by_job.setdefault(run.job_id, []).append(run)
+        names = {step.job for step in shown.steps}
+        succeeded = {run.id for run in rows if status(run).dependents in ("success", "empty")}
+        view = FlowView(
+            flow="",
+            state="failed" if whole.state == "incomplete" else whole.state,
+            outcome=whole.state,
+            summary=whole.text_for(shown.steps),
+            nominal_time="",
+            parts=[
+                _part(step, jobs.get(step.job_id), names, succeeded)
+                async for step in paced(shown.steps)
+            ],
+            is_more=len(rows) > len(listed),
+        )
+        return _Outline(view, by_job, tuple(jobs))
 
     async def _usual(self, caller: Caller, job_ids: Collection[str]) -> dict[str, int | None]:
         """Return the typical duration of each job; in a large workflow, from its last few runs."""
@@ -172,47 +198,6 @@ def run_record(state: ClusterState, ledger: RunHistory, run_id: str) -> Run:
     return run
 
 
-def workflow_runs(
-    state: ClusterState, ledger: RunHistory, flow_id: str, job_id: str = ""
-) -> list[Run]:
-    """Return the runs of a workflow run, or those of one job in it, the newest first."""
-    where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
-    found = {run.id: run for run in ledger.page(where, limit=_ALL_ROWS)}
-    if first := ledger.get(flow_id) or state.run(flow_id):
-        found[first.id] = first
-    found |= {run.id: run for run in state.runs_of_flow(flow_id)}
-    rows = (run for run in found.values() if job_id in ("", run.job_id))
-    return sorted(rows, key=event_order, reverse=True)
-
-
-def _jobs(state: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
-    """Return the jobs of a workflow run, including downstream jobs that existed at the time."""
-    begun = min(run.decided_at for run in rows)
-    is_over = not any(run.is_open for run in rows)
-    ended = max(run.finished_at or run.decided_at for run in rows) if is_over else None
-    found = {run.job_id: state.jobs[run.job_id] for run in rows if run.job_id in state.jobs}
-    starting = {run.job_id for run in rows if run.fire_dependents}
-    todo = [job for job in found.values() if job.id in starting]
-    while todo:
-        upstream = todo.pop()
-        for job in state.jobs_after(upstream.name):
-            if job.id in found or job.created_at > begun:
-                continue
-            if ended is None or not _was_added_after(state, job, upstream, ended):
-                found[job.id] = job
-                todo.append(job)
-    return found
-
-
-def _was_added_after(state: ClusterState, job: Job, upstream: Job, at: datetime) -> bool:
-    """Whether the retained versions show that a job gained its dependency on another after that time."""
-    earlier = state.versions.current_at(job.id, at)
-    # The upstream job may have been renamed.
-    if earlier is None or len(earlier.spec.after) >= len(job.spec.after):
-        return False
-    return all(entry.job != upstream.name for entry in earlier.spec.after)
-
-
 def _listed_members(step: StepOutcome) -> list[Run]:
     members = (run for run in step.group.runs if run.group) if step.group else ()
     return sorted(members, key=member_order)[:_MEMBERS_MAX]
@@ -229,18 +214,15 @@ def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOut
 
 
 def _part(
-    step: StepOutcome,
-    job: Job | None,
-    runs: list[RunView],
-    names: Collection[str],
-    usual_ms: int | None,
+    step: StepOutcome, job: Job | None, names: Collection[str], succeeded: set[str]
 ) -> FlowPart:
-    """Return a step of the view; `names` are the jobs of all steps."""
-    group = step.group
+    """Return a step of the outline; `names` are the jobs of all steps, `succeeded` run IDs."""
+    group, stops = step.group, []
     if group is None:
         state = WAITING if step.result == "open" else NOT_STARTED
     else:
         state = str(group.state)
+        stops = [group.run.id] if _is_unblocked(step, succeeded) else _stops(group)
     after = [] if job is None else [entry.job for entry in job.spec.after if entry.job in names]
     return FlowPart(
         job=step.job,
@@ -251,9 +233,9 @@ def _part(
         after=list(dict.fromkeys(after)),
         after_mode="any" if job is None else job.spec.after_mode,
         text=step.text,
-        usual_ms=usual_ms,
-        runs=runs,
-        go_on_from=_stops(group) if group else [],
+        usual_ms=None,
+        runs=[],
+        go_on_from=stops,
     )
 
 

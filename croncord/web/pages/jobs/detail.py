@@ -160,7 +160,7 @@ class JobPage:
         try:
             for run in runs:
                 if run.group:
-                    return group_progress(services.flows.group(run.id), run.group)
+                    return group_progress(services, run.id)
         except NotFound:
             return None  # retention has just deleted the record
         return None

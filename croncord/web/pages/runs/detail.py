@@ -87,7 +87,7 @@ class RunPage:
         window = await read_window(output, wanted, is_brief=is_refresh(request))
         progress = window.progress if window.progress is not None else run.messages.progress
         recent = await services.runs.recent(caller, [run.job_id]) if run.state == "running" else {}
-        await checkpoint()  # each of the next three calls can read all records of a run group
+        await checkpoint()  # after a change, the next calls process all records of a run group
         group = services.flows.group(run.id)
         await checkpoint()
         group_action = services.reruns.group_action(run.id)
@@ -103,7 +103,7 @@ class RunPage:
             ),
             "may_resolve": services.runs.may_resolve(caller, run.id),
             "group": group,
-            "run_group": group_progress(group, run.group, request.query.get("members", "")),
+            "run_group": group_progress(services, run.id, request.query.get("members", "")),
             "group_action": group_action,
             "has_flow": has_flow,
             "usual": usual(recent.get(run.job_id, [])),

@@ -2,17 +2,25 @@
 
 from typing import Final, NamedTuple
 
+import msgspec
+
 from croncord.domain.runs.group_verdict import tally_of
 from croncord.domain.runs.outcome import GroupOutcome, group_outcome, member_order
 from croncord.domain.runs.status import shown_state
 from croncord.operations.runs import RunView
+from croncord.service import Services
+from croncord.service.runs.stamps import workflow_stamp
 from croncord.service.runs.views import run_view
+from croncord.service.runs.workflows import run_record
 
 _FIRST_PAGE: Final = 10
 _LATER_PAGES: Final = 50
+_MEMBER_BYTES: Final = 2000
 
 
 class GroupProgress(NamedTuple):
+    summary: str
+    """Of all current runs of the job in the workflow run, which may be in several groups."""
     state: str
     counts: str
     canaries: str
@@ -23,16 +31,33 @@ class GroupProgress(NamedTuple):
     offset: int
 
 
-def group_progress(outcome: GroupOutcome, group: str, start: str = "") -> GroupProgress | None:
-    """Return None if the outcome has no such group. `start` is the offset from the URL."""
-    runs = sorted((it for it in outcome.runs if group and it.group == group), key=member_order)
+def group_progress(services: Services, run_id: str, start: str = "") -> GroupProgress | None:
+    """Return None if the run is in no current group. `start` is the offset from the URL.
+
+    Checks no permission. Raises NotFound.
+    """
+    state, ledger = services.replica.state, services.ledger
+    run = run_record(state, ledger, run_id)
+    if not run.group:
+        return None
+    offset = int(start[:9]) if start.isdecimal() else 0
+    return services.cache.get(
+        ("group progress", run.flow_id, run.group, offset),
+        workflow_stamp(state, ledger, run.flow_id),
+        lambda: _progress(services.flows.group(run_id), run.group, offset),
+        lambda it: _MEMBER_BYTES * len(it.members) + len(msgspec.msgpack.encode(it)) if it else 0,
+    )
+
+
+def _progress(whole: GroupOutcome, group: str, offset: int) -> GroupProgress | None:
+    runs = sorted((it for it in whole.runs if it.group == group), key=member_order)
     if not runs:
         return None
-    if len(runs) < len(outcome.runs):
-        outcome = group_outcome(runs)
-    offset = min(int(start[:9]), len(runs) - 1) if start.isdecimal() else 0
+    outcome = group_outcome(runs) if len(runs) < len(whole.runs) else whole
+    offset = min(offset, len(runs) - 1)
     canaries = [run for run in runs if run.turn and run.turn.is_canary]
     return GroupProgress(
+        summary=whole.text,
         state=shown_state(outcome.status, outcome.run.reason),
         counts=outcome.counts,
         canaries=tally_of(it for it in canaries if not it.is_open).text

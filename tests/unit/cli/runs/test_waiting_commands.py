@@ -9,7 +9,7 @@ from croncord.client import waiting
 from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.operations.runs import FlowView
-from croncord.service.runs import workflows
+from croncord.service.runs import workflow_records
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.waiting import HANG_SECONDS, eventually
 
@@ -105,9 +105,11 @@ def test_wait_continues_while_the_next_node_has_not_started(croncord, node, monk
 
 @pytest.mark.usefixtures("rollout")
 def test_wait_fails_if_the_record_of_a_node_is_missing(run_with, monkeypatch):
-    rows = workflows.workflow_runs
+    rows = workflow_records.workflow_runs
     monkeypatch.setattr(
-        workflows, "workflow_runs", lambda *args: [run for run in rows(*args) if run.target != "n2"]
+        workflow_records,
+        "workflow_runs",
+        lambda *args: [run for run in rows(*args) if run.target != "n2"],
     )
     assert run_with("job run rollout --wait", "n2")[:2] == (
         1,

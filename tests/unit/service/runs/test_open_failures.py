@@ -14,7 +14,7 @@ from croncord.operations import failures as ops
 from croncord.operations.jobs import TagsQuery
 from croncord.operations.runs import RunKill, RunRead
 from croncord.scheduler.file_watches import watches_of
-from croncord.service.runs import reruns
+from croncord.service.runs import reruns, workflow_records
 from croncord.service.runs.context import RunContextService
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import RemoveNode
@@ -367,9 +367,11 @@ async def test_a_node_with_an_outdated_history_cannot_continue_a_group_again(bac
     await backend.services.reruns.resume(ADMIN, failed[0].id)
     await backend.schedule()
     assert len(await backend.end_all()) == 2
-    monkeypatch.setattr(
-        reruns, "workflow_runs", lambda *_: [backend.ledger.get(it.id) for it in failed]
-    )
+    for module in (reruns, workflow_records):
+        monkeypatch.setattr(
+            module, "workflow_runs", lambda *_: [backend.ledger.get(it.id) for it in failed]
+        )
+    backend.services.cache.clear()
     with pytest.raises(Conflict, match="just been continued"):
         await backend.services.reruns.resume(ADMIN, failed[1].id)
 

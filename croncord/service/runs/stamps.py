@@ -1,0 +1,39 @@
+"""Stamps and sizes for cached values that are derived from run records."""
+
+from collections.abc import Hashable, Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from croncord.domain.runs.record import Run
+from croncord.protocol.ports import RunHistory
+from croncord.state.state import ClusterState
+
+_RUN_BYTES: Final = 1200
+"""A decoded run without its texts."""
+
+
+def job_runs_stamp(state: ClusterState, ledger: RunHistory, job_id: str) -> Hashable:
+    """Return a value that changes with a job's active runs and its records."""
+    return ledger.revision(job_id), _active_stamp(state, state.runs_of_job(job_id))
+
+
+def workflow_stamp(state: ClusterState, ledger: RunHistory, flow_id: str) -> Hashable:
+    """Return a value that changes with the runs of a workflow run, its jobs and their tags."""
+    return (
+        ledger.revision(flow_id),
+        _active_stamp(state, state.runs_of_flow(flow_id)),
+        state.has_finished_run(flow_id),  # the state can have a first run that the history lacks
+        state.definitions_stamp,
+        state.versions.digest,
+        state.deleted_jobs.digest,
+    )
+
+
+def runs_bytes(runs: Sequence[Run]) -> int:
+    """Estimate the memory that these runs take."""
+    return _RUN_BYTES * len(runs) + len(msgspec.msgpack.encode(runs))
+
+
+def _active_stamp(state: ClusterState, runs: Iterable[Run]) -> int:
+    return sum(state.open_runs.stamp(run.id) or 0 for run in runs)
