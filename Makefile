@@ -95,11 +95,11 @@ guard: $(VENV)/.tested
 pages: $(VENV)/.tested browser-tools
 	$(PYTEST) $(PARALLEL) -m 'browser and not slow'
 
-bench: $(VENV)/.measured  ## every benchmark in its short form
-	$(BIN)/python benchmarks/all.py
+bench: $(VENV)/.measured  ## speed and memory against their aims; dkron on PATH takes part
+	$(BIN)/python benchmarks/aims/measure.py
 
-bench-long: $(VENV)/.measured  ## every benchmark in its full form: an hour and a half
-	$(BIN)/python benchmarks/all.py --long
+bench-long: $(VENV)/.measured  ## every benchmark: over an hour, and 25 GB of disk space
+	$(BIN)/python benchmarks/all.py
 
 lint: $(VENV)/.tested  ## style only
 	$(BIN)/ruff check . && $(BIN)/ruff format --check .
@@ -202,7 +202,8 @@ $(VENV)/.tested:   EXTRAS = [test,browser]
 $(VENV)/.fuzzing:  EXTRAS = [test,browser,hostile]
 $(VENV)/.fuzzing:  INCLUDES = $(VENV)/.tested
 $(VENV)/.packaged: EXTRAS = [package]
-$(VENV)/.measured: EXTRAS = [bench]
+$(VENV)/.measured: EXTRAS = [test,browser,bench]
+$(VENV)/.measured: INCLUDES = $(VENV)/.tested
 $(addprefix $(VENV)/.,installed tested fuzzing packaged measured): \
     pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | version-stamp
 	$(PIP) install -e '.$(EXTRAS)'

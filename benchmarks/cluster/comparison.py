@@ -82,13 +82,16 @@ class Cluster(Protocol):
 
 
 class CronCord:
-    """Three nodes of this working copy."""
+    """Nodes of this working copy."""
 
     def __init__(self, nodes: Fleet) -> None:
         self._nodes = nodes
 
     def burst(self, place: Path, count: int) -> Sequence[Start]:
         return at_once.croncord(self._nodes, place, count)
+
+    def schedule_burst(self, place: Path, count: int) -> tuple[Path, int]:
+        return at_once.schedule(self._nodes.leader(), place, count)
 
     def by_hand(self, script: Path) -> Callable[[], object]:
         leader = self._nodes.leader()
@@ -108,18 +111,23 @@ class CronCord:
 
 
 class OtherCluster:
-    """Three Dkron servers."""
+    """Dkron servers."""
 
     def __init__(self, cluster: Dkron) -> None:
         self._cluster = cluster
 
     def burst(self, place: Path, count: int) -> Sequence[Start]:
+        witness, _ = self.schedule_burst(place, count)
+        return at_once.all_starts(witness, count)
+
+    def schedule_burst(self, place: Path, count: int) -> tuple[Path, int]:
         script, witness = at_once.witnessed(place, "dkron")
         at, leader = int(time.time() + 10 + count / 50), self._cluster.leader()
         schedule = f"@at {datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
         for number in range(count):
             leader.put_job(f"{place.name}-{number:05}", schedule, script, at)
-        return at_once.all_starts(witness, count)
+        assert time.time() < at - at_once.AHEAD_SECONDS, "Dkron did not create the jobs in time"
+        return witness, at
 
     def by_hand(self, script: Path) -> Callable[[], object]:
         leader = self._cluster.leader()

@@ -1,4 +1,4 @@
-"""Three Dkron servers on loopback, for the comparison: started, asked and ended by this program only."""
+"""Dkron servers on loopback, for the comparison: started, asked and ended by this program only."""
 
 import contextlib
 import json
@@ -32,6 +32,11 @@ class DkronNode:
         self._command, self._log = command, log
         self._process: subprocess.Popen[bytes] | None = None
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
     def start(self) -> None:
         """Start it in a session of its own, so that it can be ended with all that it started."""
         with self._log.open("ab") as log:
@@ -63,17 +68,17 @@ class DkronNode:
 
 
 class Dkron:
-    """A cluster of three; use as a context manager."""
+    """A cluster; use as a context manager."""
 
-    def __init__(self, program: Path, place: Path) -> None:
+    def __init__(self, program: Path, place: Path, count: int = 3) -> None:
         """`program` is the `dkron` executable, `place` an empty directory."""
         self._place = place
-        ports = free_ports(9)
-        gossip = [f"127.0.0.1:{port}" for port in ports[:3]]
+        ports = free_ports(3 * count)
+        gossip = [f"127.0.0.1:{port}" for port in ports[:count]]
         self.nodes = []
         for index, address in enumerate(gossip):
-            name, http, rpc = f"d{index + 1}", ports[3 + index], ports[6 + index]
-            command = [str(program), "agent", "--server", "--bootstrap-expect=3"]
+            name, http, rpc = f"d{index + 1}", ports[count + index], ports[2 * count + index]
+            command = [str(program), "agent", "--server", f"--bootstrap-expect={count}"]
             command += [f"--node-name={name}", f"--data-dir={place / name}", "--log-level=error"]
             command += [f"--bind-addr={address}", f"--advertise-addr={address}"]
             command += [f"--http-addr=127.0.0.1:{http}", f"--rpc-port={rpc}"]
@@ -87,7 +92,7 @@ class Dkron:
         except BaseException:
             self.__exit__()
             raise
-        assert has_begun, f"{BEGINS_MAX} times three nodes of Dkron found no leader"
+        assert has_begun, f"{BEGINS_MAX} times the nodes of Dkron found no leader"
         return self
 
     def _begin(self) -> bool:

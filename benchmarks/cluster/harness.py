@@ -13,7 +13,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
@@ -25,8 +25,9 @@ sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
 from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet
 
-__all__ = ["Fleet", "FleetNode", "GrowingFleet", "free_ports", "wait_for"]
+__all__ = ["TOKEN", "Fleet", "FleetNode", "GrowingFleet", "free_ports", "wait_for"]
 
+AS_ADMIN = {"Authorization": f"Bearer {TOKEN}"}
 TICK_SECONDS = 1 / os.sysconf("SC_CLK_TCK")
 WITNESS = 'echo "$EPOCHREALTIME ${CRONCORD_NOMINAL_TIME:-$1} $CRONCORD_JOB $N" >> %s\n'
 """A script whose first act is to note the time."""
@@ -44,13 +45,13 @@ def fleet(count: int = 3, *arguments: str) -> Iterator[Fleet]:
 class Client:
     """One kept-alive connection to one node, as a browser or a program has."""
 
-    def __init__(self, node: FleetNode) -> None:
+    def __init__(self, node: FleetNode, headers: Mapping[str, str] = AS_ADMIN) -> None:
         self._host = node.url.removeprefix("http://")
         self._connection = http.client.HTTPConnection(self._host, timeout=60)
-        self._headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        self._headers = {**headers, "Content-Type": "application/json"}
 
     def raw(self, method: str, path: str, body: object = None) -> bytes:
-        """Ask, and return the body of an answer that is not an error."""
+        """Ask, and return the body of an answer that is neither an error nor a redirect."""
         data = None if body is None else json.dumps(body).encode()
         try:
             self._connection.request(method, path, data, self._headers)
@@ -59,7 +60,7 @@ class Client:
             self._connection.request(method, path, data, self._headers)
         answer = self._connection.getresponse()
         content = answer.read()
-        if answer.status >= 400:
+        if answer.status >= 300:
             message = f"{method} {path}: {answer.status} {content[:300]!r}"
             raise RuntimeError(message)
         return content
@@ -129,17 +130,6 @@ def one_tick_a_second(node: FleetNode, witness: Path) -> None:
             "retention": {"runs": 100_000},
         }
         node.post("/api/v1/jobs", fields)
-
-
-def table_of_jobs(node: FleetNode, count: int, *, at_once: int = 16) -> float:
-    """Create so many daily jobs over some connections; returns seconds."""
-
-    def create(client: Client, number: int) -> None:
-        client.raw("POST", "/api/v1/jobs", daily_job(number))
-
-    begun = time.perf_counter()
-    each_at_once(node, at_once, range(count), create)
-    return time.perf_counter() - begun
 
 
 def daily_job(number: int) -> dict[str, Any]:

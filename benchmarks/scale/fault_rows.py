@@ -25,10 +25,10 @@ def distant(directory: Path, seconds: int) -> Iterator[Result]:
     """Run a job every second on three nodes, with and without a slow network between them."""
     (directory / "near").mkdir()
     with Fleet(directory / "near") as fleet:
-        near, _ = _every_second(fleet, seconds)
+        near, _ = every_second(fleet, seconds)
     (directory / "far").mkdir()
-    with _distant_fleet(directory / "far") as fleet:
-        far, reasons = _every_second(fleet, 6 * seconds)
+    with distant_fleet(directory / "far") as fleet:
+        far, reasons = every_second(fleet, 6 * seconds)
     yield Result(
         "nodes 100 ms apart with 1 % loss",
         f"{len(far)} of {6 * seconds} started, median {statistics.median(far):.0f} ms late",
@@ -41,7 +41,7 @@ def distant(directory: Path, seconds: int) -> Iterator[Result]:
     )
 
 
-def _every_second(fleet: Fleet, count: int) -> tuple[list[float], Counter[str]]:
+def every_second(fleet: Fleet, count: int) -> tuple[list[float], Counter[str]]:
     """Return the lateness of the runs that started, and the reasons in the run records."""
     leader = fleet.leader()
     with job_every_second(leader, fleet.directory) as lateness:
@@ -52,7 +52,7 @@ def _every_second(fleet: Fleet, count: int) -> tuple[list[float], Counter[str]]:
 
 
 @contextlib.contextmanager
-def _distant_fleet(directory: Path) -> Iterator[Fleet]:
+def distant_fleet(directory: Path) -> Iterator[Fleet]:
     """Start nodes that listen on other ports than they advertise, with a relay in between."""
     fleet = Fleet(directory)
     ports: dict[int, int] = {}

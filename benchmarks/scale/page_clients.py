@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import gzip
 import json
+import math
 import random
 import time
 from collections import Counter
@@ -11,6 +13,7 @@ from typing import Any
 
 import aiohttp
 
+AS_BROWSER = {"Accept-Encoding": "gzip, deflate, br, zstd"}
 PULSE_SECONDS = 2.0
 PAGE_SECONDS = 9.0
 OLD_DELAY_SECONDS = 0.3
@@ -24,19 +27,28 @@ class Browser:
         self.session = session
         self._counts = counts
 
-    async def get(self, path: str, headers: Mapping[str, str] | None = None) -> None:
-        """Read a response and count it by status. After a 503, wait for `Retry-After`."""
+    async def get(self, path: str, headers: Mapping[str, str] | None = None) -> bytes | None:
+        """Read a response and count it by status. After a 503, wait for `Retry-After`.
+
+        Returns the body, still compressed, if it is JSON with the status 200.
+        """
         try:
             async with self.session.get(path, headers=headers, allow_redirects=False) as response:
-                await response.read()
+                body = await response.read()
         except aiohttp.ClientError:
             self._counts["error"] += 1
             await asyncio.sleep(1)
-            return
+            return None
         if path != "/pulse":
             self._counts[str(response.status)] += 1
         if response.status == 503:
             await asyncio.sleep(int(response.headers.get("Retry-After", 1)))
+        is_json = response.status == 200 and response.content_type == "application/json"
+        return body if is_json else None
+
+
+def decompressed(body: bytes) -> bytes:
+    return gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
 
 
 Behavior = Callable[[Browser], Coroutine[Any, Any, None]]
@@ -47,8 +59,8 @@ def browse(url: str, users: Mapping[str, Behavior], seconds: float) -> Counter[s
     counts: Counter[str] = Counter()
 
     async def act(cookie: str, behavior: Behavior) -> None:
-        options: dict[str, Any] = {"headers": {"Cookie": cookie}, "auto_decompress": False}
-        async with aiohttp.ClientSession(url, **options) as session:
+        headers = {"Cookie": cookie, **AS_BROWSER}
+        async with aiohttp.ClientSession(url, headers=headers, auto_decompress=False) as session:
             await behavior(Browser(session, counts))
 
     async def act_all() -> None:
@@ -61,8 +73,11 @@ def browse(url: str, users: Mapping[str, Behavior], seconds: float) -> Counter[s
     return counts
 
 
-def reader(seed: str, job_names: Sequence[str]) -> Behavior:
-    """Return a client that sends its next request as soon as it has a response."""
+def reader(seed: str, job_names: Sequence[str], until: float = math.inf) -> Behavior:
+    """Return a client that sends its next request as soon as it has a response.
+
+    It sends none after the monotonic time `until`.
+    """
     rng = random.Random(seed)
     weights = {
         "/": 4,
@@ -77,7 +92,7 @@ def reader(seed: str, job_names: Sequence[str]) -> Behavior:
     }
 
     async def read(browser: Browser) -> None:
-        while True:
+        while time.monotonic() < until:
             (path,) = rng.choices(list(weights), list(weights.values()))
             await browser.get(path.format(job=rng.choice(job_names)))
 
@@ -94,6 +109,8 @@ class _Tab:
         self._browser = browser
         self._is_wanted = asyncio.Event()
         self._headers: dict[str, str] = {}
+        self._hashes: list[str] = []
+        """Of the parts of the page that the tab has."""
         self._delay_seconds = 0.0
         self._refreshed_at = self._answered_at = time.monotonic()
 
@@ -120,8 +137,18 @@ class _Tab:
             await asyncio.sleep(self._delay_seconds)
             self._is_wanted.clear()
             self._refreshed_at = time.monotonic()
-            await self._browser.get("/", {"X-Croncord-Live": "1", **self._headers})
+            headers = {"X-Croncord-Live": "1", "X-Croncord-Parts": "".join(self._hashes) or "-"}
+            if body := await self._browser.get("/", headers | self._headers):
+                self._update(json.loads(decompressed(body))["parts"])
             self._answered_at = time.monotonic()
+
+    def _update(self, parts: list[Any]) -> None:
+        """Take a response, in which a pair of numbers stands for a range of the known parts."""
+        self._hashes = [
+            each
+            for part in parts
+            for each in (self._hashes[slice(*part)] if isinstance(part, list) else [part["hash"]])
+        ]
 
     async def _pulse(self) -> None:
         while True:

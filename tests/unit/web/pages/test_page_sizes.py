@@ -1,4 +1,4 @@
-"""Pages of lists stay small however much there is: `benchmarks/web/pages.py` has the large figures."""
+"""Pages of lists stay small however much there is."""
 
 import pytest
 

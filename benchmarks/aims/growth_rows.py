@@ -1,0 +1,184 @@
+"""Costs that must not grow with the size of something: each is compared with a smaller case."""
+
+import contextlib
+import statistics
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+
+from comparing import (
+    Row,
+    Setup,
+    UnrelatedRuns,
+    core_percent,
+    family_cpu_ms,
+    in_turns,
+    wait_for_rest,
+)
+from decisions import Leader, state_of_nodes
+from harness import AS_ADMIN, Client, FleetNode, each_at_once, fleet, wait_for
+from page_clients import AS_BROWSER
+
+from tests.support.servers.git_servers import Repository
+
+WORKFLOWS, STEPS = 30, 8
+GROUP_SIZES = (60, 900)
+OTHER_FILES = 5000
+WAIT_COUNTS = (10, 100, 1000)
+WAIT_SECONDS = 15
+"""Three periods of the check for files."""
+GIT_FILES, JOBS_PER_FILE = 90, 10
+RUNS_SECONDS_MAX = 600
+
+
+def workflows(_setup: Setup) -> Iterator[Row]:
+    """Load `/workflows` after an unrelated run, at a node with 1 run of each workflow and one with 10."""
+    with fleet(1) as young, fleet(1) as old:
+        nodes = {
+            "young": _run_workflows(young.leader(), 1),
+            "old": _run_workflows(old.leader(), 10),
+        }
+        used = in_turns({age: partial(_pages(it), "/workflows") for age, it in nodes.items()}, 9)
+    what = f"/workflows with {WORKFLOWS} of {STEPS} steps after 10 runs, to 1 run"
+    yield Row(what, used["old"], used["young"], "ms", 2.7)
+
+
+def _run_workflows(node: FleetNode, count: int) -> FleetNode:
+    jobs = [
+        {"name": f"flow{flow}-{step}", "script": "true"}
+        | ({"after": [f"flow{flow}-{step - 1}"]} if step else {})
+        for flow in range(WORKFLOWS)
+        for step in range(STEPS)
+    ]
+    node.post("/api/v1/jobs:apply", {"jobs": jobs})
+    for _ in range(count):
+        _start(node, [f"flow{flow}-0" for flow in range(WORKFLOWS)])
+        _wait_for_runs(node)
+    last = node.get(f"/api/v1/runs?job=flow0-{STEPS - 1}&state=succeeded")["items"]
+    assert len(last) == count, f"the last step succeeded {len(last)} of {count} times"
+    return node
+
+
+def _start(node: FleetNode, jobs: list[str]) -> None:
+    each_at_once(
+        node, 4, jobs, lambda client, job: client.raw("POST", f"/api/v1/jobs/{job}/run", {})
+    )
+
+
+def _wait_for_runs(node: FleetNode) -> None:
+    wait_for(lambda: not node.get("/api/v1/cluster")["open_runs"], RUNS_SECONDS_MAX, "the runs")
+
+
+def _pages(node: FleetNode) -> Callable[[str], float]:
+    """Return a function that measures a page after an unrelated run."""
+    wait_for_rest(node.process.pid)
+    browser = Client(node, AS_ADMIN | AS_BROWSER)
+    return partial(UnrelatedRuns(node, node.process.pid).request_ms, browser)
+
+
+def item_page(_setup: Setup) -> Iterator[Row]:
+    """Load the run pages of different items of a small and a large fan-out."""
+    with fleet(1) as nodes:
+        node, paths = nodes.leader(), {}
+        for size in GROUP_SIZES:
+            name, items = f"items-{size}", [f"item-{number}" for number in range(size)]
+            node.post(
+                "/api/v1/jobs", {"name": name, "script": "true", "for_each": {"items": items}}
+            )
+            _start(node, [name])
+            _wait_for_runs(node)
+            runs = node.get(f"/api/v1/runs?job={name}&state=succeeded&limit=1000")["items"]
+            assert len(runs) == size, f"{len(runs)} of {size} items succeeded"
+            paths[name] = iter([f"/runs/{run['id']}" for run in runs[:: size // 10]])
+        page_ms = _pages(node)
+
+        def next_ms(name: str) -> float:
+            return page_ms(next(paths[name]))
+
+        small, large = in_turns({name: partial(next_ms, name) for name in paths}, 9).values()
+    what = f"One item's page in a group of {GROUP_SIZES[1]}, to a group of {GROUP_SIZES[0]}"
+    yield Row(what, large, small, "ms", 2.5)
+
+
+def file_waits(_setup: Setup) -> Iterator[Row]:
+    """Watch nodes whose jobs all wait for files in one directory, with their scanner processes."""
+    with contextlib.ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="croncord-bench-")))
+        for number in range(OTHER_FILES):
+            (directory / f"other-{number}.csv").touch()
+        nodes = [stack.enter_context(fleet(1)).leader() for _ in WAIT_COUNTS]
+        for node, count in zip(nodes, WAIT_COUNTS, strict=True):
+            jobs = {f"shop{it}": [{"file": f"{directory}/shop{it}-*.csv"}] for it in range(count)}
+            specs = [{"name": it, "script": "true", "wait_for": wait} for it, wait in jobs.items()]
+            node.post("/api/v1/jobs:apply", {"jobs": specs})
+            _start(node, list(jobs))
+        time.sleep(6)
+        shares = core_percent([node.process.pid for node in nodes], WAIT_SECONDS)
+        waiting = tuple(node.get("/api/v1/cluster")["open_runs"] for node in nodes)
+        assert waiting == WAIT_COUNTS, f"{waiting} runs were waiting"
+    for few, many in ((0, 1), (1, 2)):
+        what = f"{WAIT_COUNTS[many]:,} file waits in one directory, to {WAIT_COUNTS[few]}"
+        yield Row(what, shares[many], shares[few], "% core", 2.2)
+
+
+def every_node(_setup: Setup) -> Iterator[Row]:
+    """Plan and apply the runs of an every-node job in this process, without real workers."""
+
+    def run_ms(leader: Leader, rounds: int) -> float:
+        began = time.process_time()
+        for _ in range(rounds):
+            leader.round()
+            leader.now += timedelta(seconds=59)
+        return 1000 * (time.process_time() - began) / rounds / len(leader.state.nodes)
+
+    measures = {
+        str(it): partial(run_ms, Leader(state_of_nodes(it)), 1000 // it) for it in (20, 1000)
+    }
+    few, many = in_turns(measures, 5).values()
+    what = "One run of an every-node job at 1,000 nodes, to 20 nodes"
+    yield Row(what, many, few, "ms", 1.5, "planning and applying only, with simulated nodes")
+
+
+def commits(_setup: Setup) -> Iterator[Row]:
+    """Sync a source with 900 jobs, then single commits. The time includes child processes."""
+    first, outside, one_job = map(statistics.median, zip(*(_sync() for _ in range(3)), strict=True))
+    control = f"to the first sync of {GIT_FILES * JOBS_PER_FILE} jobs"
+    yield Row(f"A commit outside the source's path, {control}", outside, first, "ms", 0.1)
+    yield Row(f"A commit that changes one job, {control}", one_job, first, "ms", 0.15)
+
+
+def _sync() -> tuple[float, float, float]:
+    with fleet(1) as nodes:
+        node, path = nodes.leader(), "/api/v1/sources/shop"
+        repository = Repository(nodes.directory / "repository")
+        source = {"repository": repository.url, "path": "jobs"}
+
+        def sync_ms(files: dict[str, str], begin: Callable[[], object]) -> float:
+            commit = repository.commit(files)
+            before = family_cpu_ms(node.process.pid)
+            begin()
+            wait_for_rest(node.process.pid)
+            used = family_cpu_ms(node.process.pid) - before
+            status = node.get(path)
+            assert (status["state"], status["commit"]) == ("synced", commit), status["message"]
+            return used
+
+        files = {f"jobs/{number}.toml": _job_file(number) for number in range(GIT_FILES)}
+        edited = {"jobs/0.toml": _job_file(0).replace("echo", "echo edited", 1)}
+        sync = partial(node.post, f"{path}/sync")
+
+        def add_source() -> None:
+            node.change("PUT", path, source | {"every_seconds": 86_400})
+            wait_for(lambda: node.get(path)["state"] != "pending", what="the first sync")
+
+        return sync_ms(files, add_source), sync_ms({"README": "new"}, sync), sync_ms(edited, sync)
+
+
+def _job_file(number: int) -> str:
+    return "".join(
+        f'[[jobs]]\nname = "job-{number}-{it}"\nschedule = "{it} 3 29 2 *"\nscript = "echo {it}"\n'
+        for it in range(JOBS_PER_FILE)
+    )
