@@ -39,7 +39,10 @@ FIRST_REPORTS_SECONDS = 0.25
 POSTPONE_SECONDS = 5.0
 """Maximum time that a job is left out of plans after scheduling it has failed."""
 SLOW_COMMIT_SECONDS = 0.1
-"""If all recent commits took this long, the leader claims due runs together with their assignment."""
+"""If all recent commits took this long, the leader claims urgent runs together with their assignment."""
+OWN_CLAIM_COMMITS = 4
+"""A run is urgent if it is due within this many commit times. From an assignment until its node
+learns that its own claim is committed, seven messages travel one after the other; a commit has two."""
 
 _BATCH_FIELDS = {DecideTicks: "jobs", AssignRuns: "assignments", ConcludeRuns: "conclusions"}
 """Commands that carry independent decisions, and the field that holds them."""
@@ -145,8 +148,10 @@ class Dispatcher:
         """Propose a command; if commits are slow, add its claims to the same Raft round."""
         began = self._clock.monotonic()
         claims: Sequence[Command] = ()
-        if min(self._commit_seconds) >= SLOW_COMMIT_SECONDS:
-            claims = early_claims(self._replica.state, command, self._facts_for_claims(status))
+        if (commit_seconds := min(self._commit_seconds)) >= SLOW_COMMIT_SECONDS:
+            seconds = min(OWN_CLAIM_COMMITS * commit_seconds, self._limits.horizon_seconds)
+            facts = self._facts_for_claims(status)
+            claims = early_claims(self._replica.state, command, facts, timedelta(seconds=seconds))
         if claims:
             is_accepted, *_ = await asyncio.gather(*map(self._propose, (command, *claims)))
         else:

@@ -168,16 +168,18 @@ def _mark_nodes(
         yield MarkNodes(at=facts.now, by=facts.by, term=facts.term, up=up, down=down)
 
 
-def early_claims(state: ClusterState, command: Command, facts: PlannerInput) -> list[ClaimRuns]:
-    """Return claims for the due runs that a command assigns to nodes that just responded.
+def early_claims(
+    state: ClusterState, command: Command, facts: PlannerInput, ahead: timedelta
+) -> list[ClaimRuns]:
+    """Return claims for the runs that a command assigns to nodes that just responded.
 
-    A node's own claim takes two more round trips to the leader. Between distant nodes, a job that
-    runs every second cannot afford them.
+    This covers the runs that are due within `ahead`. A node's own claim takes two more round trips
+    to the leader. Between distant nodes, a job that runs every second cannot afford them.
     """
+    if not state.has(Rule.CLAIM_DUE_RUNS):
+        return []
     claims: dict[str, list[Claim]] = defaultdict(list)
-    for job, run_id, node in (
-        _due_assignments(state, command) if state.has(Rule.CLAIM_DUE_RUNS) else ()
-    ):
+    for job, run_id, node in _due_assignments(state, command, until=command.at + ahead):
         if node in facts.answering and not _may_still_run(state, job, node):
             claims[node].append(Claim(run_id=run_id, attempt=1))
     return [
@@ -186,18 +188,20 @@ def early_claims(state: ClusterState, command: Command, facts: PlannerInput) -> 
     ]
 
 
-def _due_assignments(state: ClusterState, command: Command) -> Iterator[tuple[Job, str, str]]:
-    """Yield the job, run id and node of each first attempt of a scheduled run that is due."""
+def _due_assignments(
+    state: ClusterState, command: Command, *, until: datetime
+) -> Iterator[tuple[Job, str, str]]:
+    """Yield the job, run id and node of each first attempt of a scheduled run that is due by then."""
     if isinstance(command, DecideTicks):
         for batch in command.jobs:
             job = state.jobs.get(batch.job_id)
             for decision in batch.decisions:
-                if job and decision.node and decision.due_at <= command.at:
+                if job and decision.node and decision.due_at <= until:
                     yield job, decision.run_id, decision.node
     elif isinstance(command, AssignRuns):
         for assignment in command.assignments:
             run = state.open_runs.get(assignment.run_id)
-            if run is None or not run.is_queued or run.attempt > 1 or run.due_at > command.at:
+            if run is None or not run.is_queued or run.attempt > 1 or run.due_at > until:
                 continue
             # Never a run with `wait_for`, whose node must check its files first.
             if is_scheduled(run) and (job := state.jobs.get(run.job_id)):

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import statistics
 
 import pytest
 
@@ -60,7 +61,26 @@ def test_distant_nodes_skip_nothing_and_do_not_fall_behind():
     world, runs = every_second(0.01, delay_seconds=(0.1, 0.12), loss=0.01)
     assert {run.state for run in runs} == {"succeeded"}
     assert max(lateness(world)) < 2
-    assert min(lateness(world)[-10:]) < 0.8
+    assert statistics.median(lateness(world)) < 0.35
+
+
+def test_distant_nodes_start_on_time_once_they_have_caught_up():
+    world, runs = every_second(0.01, delay_seconds=(0.1, 0.101))
+    assert {run.state for run in runs} == {"succeeded"}
+    assert max(lateness(world)[15:]) < 0.1
+    assert world.account.problems == []
+
+
+@pytest.mark.parametrize("after_seconds", [0.25, 0.5])
+def test_a_distant_node_that_restarts_starts_no_run_twice(after_seconds):
+    async def disturb(world):
+        await asyncio.sleep(after_seconds)
+        await restart_executor(world)
+
+    world, runs = every_second(0.01, disturb, delay_seconds=(0.1, 0.101))
+    assert {run.state for run in runs} == {"succeeded"}
+    assert len({it.key for it in world.witnesses}) == len(world.witnesses)
+    assert world.account.problems == []
 
 
 @pytest.mark.parametrize("disturb", [stall_leader, restart_executor])

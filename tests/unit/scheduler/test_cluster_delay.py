@@ -1,5 +1,7 @@
 """The cluster's own delay defers a scheduled run, and is never recorded as the job's overlap."""
 
+from datetime import timedelta
+
 import msgspec
 import pytest
 
@@ -149,14 +151,15 @@ def test_below_feature_level_4_any_active_run_is_an_overlap():
 
 
 @pytest.mark.parametrize(
-    ("now", "answering", "claimed"), [(10, "n1 n2", 1), (9.5, "n1 n2", 0), (10, "n1", 0)]
+    ("now", "answering", "claimed"),
+    [(10, "n1 n2", 1), (9.5, "n1 n2", 1), (9.4, "n1 n2", 0), (10, "n1", 0)],
 )
-def test_the_leader_claims_only_due_runs_and_only_for_nodes_that_answer(now, answering, claimed):
+def test_the_leader_claims_only_urgent_runs_and_only_for_nodes_that_answer(now, answering, claimed):
     cluster = Cluster("n1", "n2")
     cluster.add_job(schedule="*/10 * * * * *")
     cluster.now = at(now)
     (command,) = cluster.plan().commands
     facts = msgspec.structs.replace(cluster.facts(), answering=frozenset(answering.split()))
-    for each in (command, *early_claims(cluster.state, command, facts)):
+    for each in (command, *early_claims(cluster.state, command, facts, timedelta(seconds=0.5))):
         cluster.do(each)
     assert sum(run.state is RunState.RUNNING for run in cluster.open_runs()) == claimed

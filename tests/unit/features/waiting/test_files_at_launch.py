@@ -186,9 +186,9 @@ async def test_the_leader_does_not_claim_a_run_that_needs_a_check(site):
     assignments = (Assignment(run_id=run.id, attempt=1, node="n1"),)
     command = AssignRuns(at=facts.now, term=facts.term, assignments=assignments)
     facts = replace(facts, answering=frozenset({"n1"}))
-    assert early_claims(site.backend.state, command, facts) == []
+    assert early_claims(site.backend.state, command, facts, timedelta(seconds=1)) == []
     site.backend.state.put_run(replace(run, wait=None))
-    assert early_claims(site.backend.state, command, facts) != []
+    assert early_claims(site.backend.state, command, facts, timedelta()) != []
 
 
 async def start_first_item(site, **fields):
