@@ -63,6 +63,28 @@ async def test_a_page_shows_what_happens_while_it_is_open(desk_window, backend):
     await expect(page.locator(".tile .badge")).to_have_text("Paused")
 
 
+async def test_an_update_has_only_what_changed_and_keeps_the_list_usable(desk_window, backend):
+    page = desk_window.page
+    async with page.expect_response(lambda it: "x-croncord-parts" in it.request.headers) as first:
+        await desk_window.go("/jobs")
+    whole = await (await first.value).text()
+    row = page.get_by_role("row").filter(has=page.get_by_role("link", name="resting", exact=True))
+    box = row.get_by_role("checkbox")
+    await box.check()
+    responses = []
+    page.on("response", lambda it: it.url.endswith("/jobs") and responses.append(it))
+    await backend.services.jobs.resume(ADMIN, "resting")
+    await expect(row.locator(".badge")).to_have_text("Not run yet")
+    assert len(await responses[-1].text()) < len(whole) / 4
+    await expect(box).to_be_checked()
+    await expect(box).to_be_focused()
+    times = await page.locator("time[data-relative]").all_inner_texts()
+    assert times
+    assert all(times)
+    await row.get_by_role("button", name="Pause").click()  # with the update's CSRF token
+    await expect(row.locator(".badge")).to_have_text("Paused")
+
+
 async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, backend):
     page, indexes = desk_window.page, []
 
