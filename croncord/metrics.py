@@ -8,6 +8,7 @@ reorders labels.
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final, Literal
 
 Kind = Literal["counter", "gauge", "histogram"]
@@ -21,6 +22,13 @@ class Sample:
     value: float
     labels: Labels
     suffix: str = ""
+
+    @cached_property
+    def text(self) -> str:
+        """Its line in the text format, without the family name."""
+        inner = ",".join(f'{name}="{_escaped(text)}"' for name, text in self.labels.items())
+        labels = f"{{{inner}}}" if inner else ""
+        return f"{self.suffix}{labels} {_number(self.value)}"
 
 
 @dataclass(frozen=True)
@@ -90,10 +98,7 @@ def exposition(families: Iterable[Family]) -> Iterator[str]:
         about = family.about.replace("\\", r"\\").replace("\n", r"\n")
         yield f"# HELP {family.name} {about}"
         yield f"# TYPE {family.name} {family.kind}"
-        for sample in family.samples:
-            inner = ",".join(f'{name}="{_escaped(text)}"' for name, text in sample.labels.items())
-            labels = f"{{{inner}}}" if inner else ""
-            yield f"{family.name}{sample.suffix}{labels} {_number(sample.value)}"
+        yield from [family.name + sample.text for sample in family.samples]
 
 
 def _number(value: float) -> str:

@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.domain.runs.status_style import WORST_FIRST
 from croncord.features.timeline.operations import Interval, TimelineRow, TimelineRun
@@ -72,6 +74,12 @@ def track(window: Window, row: TimelineRow, linked: set[str]) -> Track:
         bars += [Bar(state, _path(window, [run]), run) for run in runs if run.id in linked]
         worst = runs[-1] if runs else worst
     return Track(row, bars, _path(window, row.planned), _path(window, row.blocked), worst)
+
+
+def track_stamp(window: Window, row: TimelineRow, linked: set[str]) -> object:
+    """Return a value that changes with `track`, but not while the last bar grows by less than a step."""
+    last = [(run.id, run.state, run.start, position(window, run.end)) for run in row.runs[-1:]]
+    return replace(row, runs=row.runs[:-1]), last, [run.id in linked for run in row.runs]
 
 
 def _path(window: Window, intervals: Iterable[Interval]) -> str:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Final
 
-from croncord.clock.pacing import paced
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.model import Job
 from croncord.domain.runs.record import milliseconds
 from croncord.features.timeline.operations import TimelineQuery
@@ -18,6 +18,8 @@ _CURSOR: Final = re.compile(r"([0-9]{1,13})~(.+)")
 _RUNNING, _PLANNED, _RAN, _IDLE = range(4)
 _FAR_FUTURE_MS: Final = 10**13
 _SCANNED_MAX: Final = 4000
+_SCANNED_PER_ROW: Final = 3
+_JOBS_AT_ONCE: Final = 50
 
 
 def split_cursor(cursor: str, now: datetime) -> tuple[datetime, str]:
@@ -44,9 +46,11 @@ async def page_of(
     paging = partial(page, descending=False, limit=query.limit, cursor=position)
     if query.sort == "name":
         return paging([(job.name.casefold(), job.id, job) async for job in paced(jobs)])
-    entries, others = [], []
-    async for job in paced(jobs):
-        if results.is_running(job.id):
+    entries, others, running = [], [], results.running_jobs()
+    for index, job in enumerate(jobs):
+        if not index % _JOBS_AT_ONCE:
+            await checkpoint()
+        if job.id in running:
             entries.append(_entry(_RUNNING, 0, job))
         elif query.sort == "next_run" and (first := await plan.first(job)):
             entries.append(_entry(_PLANNED, milliseconds(first), job))
@@ -55,12 +59,18 @@ async def page_of(
     shown, following = paging(entries)
     if following or not others:
         return shown, following
-    # One scan usually fills the page, and costs far less than a lookup for each job.
-    newest, has_more = await results.last_among_newest(min(len(others), _SCANNED_MAX))
-    entries += [_past_entry(job, newest[job.id]) async for job in paced(others) if job.id in newest]
-    shown, following = paging(entries)
-    if following:
-        return shown, following
+    # A scan usually fills the page, and costs far less than a lookup for each job.
+    most = min(len(others), _SCANNED_MAX)
+    for limit in sorted({min(_SCANNED_PER_ROW * query.limit, most), most}):
+        newest, has_more = await results.last_among_newest(limit)
+        ran = (job for job in others if job.id in newest)
+        scanned = [_past_entry(job, newest[job.id]) async for job in paced(ran)]
+        shown, following = paging(entries + scanned)
+        if following:
+            return shown, following
+        if not has_more:
+            break
+    entries += scanned
     async for job in paced(others):
         if job.id not in newest:
             entries.append(_past_entry(job, await results.last(job.id) if has_more else None))

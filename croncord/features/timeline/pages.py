@@ -1,19 +1,21 @@
 """The schedule page: a timeline with one row per job."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, get_args
 
 from aiohttp import web
+from markupsafe import Markup
 from msgspec.structs import asdict
 from multidict import MultiDict
 
 from croncord.clock.pacing import paced
 from croncord.errors import FieldError, Invalid
 from croncord.features.timeline import chart
-from croncord.features.timeline.operations import Sort, TimelineQuery
+from croncord.features.timeline.operations import Sort, TimelineQuery, TimelineRow
 from croncord.features.timeline.service import JobTimelineService
-from croncord.features.timeline.window import Window
+from croncord.features.timeline.window import BAR_BYTES, Window
 from croncord.schedule import zone_info
 from croncord.schedule.relative import past_instant
 from croncord.service.filters import values_of
@@ -89,20 +91,45 @@ class SchedulePage:
             cursor=query.get("cursor", ""),
         )
         page = await services.get(JobTimelineService).rows(auth.caller(request), wanted)
-        linked, pinned = chart.linked_runs(page.items), MultiDict(query)
+        pinned, axis = MultiDict(query), chart.axis(window, zone, span.hours_per_label)
         pinned["since"] = _url_time(start)
-        return {
-            "span": span,
+        scale = {
             "since": _url_time(start),
             "until": _url_time(window.end),
+            "zone": zone,
+            "grid": "".join(f"M{x} -16v32" for x, _ in axis),
+            "now_x": chart.position(window, now) if start <= now < window.end else None,
+        }
+        return scale | {
+            "span": span,
             "due": due and _url_time(due),
             "earlier": address("/schedule", filters, since=_url_time(start - length)),
-            "tracks": [chart.track(window, row, linked) async for row in paced(page.items)],
-            "axis": chart.axis(window, zone, span.hours_per_label),
-            "now_x": chart.position(window, now) if start <= now < window.end else None,
+            "rows": await self._rows(request, page.items, window, scale),
+            "axis": axis,
             "cluster_paused": page.cluster_paused,
             "pages": shown("/schedule", pinned, asdict(page), wanted.limit),
         }
+
+    async def _rows(
+        self,
+        request: web.Request,
+        rows: Sequence[TimelineRow],
+        window: Window,
+        scale: dict[str, Any],
+    ) -> list[Markup]:
+        """Render the table rows, each only if its drawing has changed."""
+        cache, linked, texts = self._frame.services.cache, chart.linked_runs(rows), []
+        async for row in paced(rows):
+            key = (window.cache_key("row", row.id), scale["zone"])
+            stamp = (scale, chart.track_stamp(window, row, linked))
+            text: Markup | None = cache.find(key, stamp)
+            if text is None:
+                context = {**scale, "it": chart.track(window, row, linked)}
+                text = Markup(await self._frame.render(request, "schedule_row.html", context))  # noqa: S704 - rendered with autoescape
+                size = len(text) + BAR_BYTES * (len(row.runs) + len(row.planned))
+                cache.put(key, stamp, text, size)
+            texts.append(text)
+        return texts
 
 
 def _url_time(at: datetime) -> str:

@@ -11,8 +11,9 @@ from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.features.timeline.operations import Interval
-from croncord.features.timeline.window import RUNS_MAX, Window
+from croncord.features.timeline.window import BAR_BYTES, RUNS_MAX, Window
 from croncord.schedule import zone_info
+from croncord.service.cache import Cache
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
 
@@ -20,17 +21,29 @@ from croncord.state.state import ClusterState
 class Plan:
     """Plans from `now` to the end of the window. Jobs with equal schedules share the work."""
 
-    def __init__(self, state: ClusterState, window: Window, now: datetime) -> None:
+    def __init__(self, state: ClusterState, cache: Cache, window: Window, now: datetime) -> None:
         self._state = state
+        self._cache = cache
         self._window = window
         self._start = max(window.start, now)
         self._blocked: dict[tuple[str, ...], list[Interval]] = {(): []}
         self._first: dict[Hashable, datetime | None] = {}
+        self._ticks_from: dict[tuple[Hashable, datetime], list[datetime]] = {}
+        self._bands: dict[tuple[Hashable, datetime], list[Interval]] = {}
 
     async def first(self, job: Job) -> datetime | None:
         """Return the time of the job's first planned run."""
         if job.spec.paused or self._state.paused or self._start >= self._window.end:
             return None
+        if job.spec.schedule == ("@manual",):
+            return None
+        if due := _next_due_from(job, self._start):
+            if due >= self._window.end:
+                return None
+            blocked = await self.blocked(job) if job.spec.calendars else None
+            if not (blocked and any(it.start <= due < it.end for it in blocked)):
+                return due
+        await checkpoint()
         key = Timetable(job, self._state.calendars).key
         if key not in self._first:
             self._first[key] = next(self._ticks(job, self._start, await self.blocked(job)), None)
@@ -44,10 +57,31 @@ class Plan:
         tick = await self.first(job)
         if tick is None:
             return []
-        blocked = await self.blocked(job)
-        ticks = [it async for it in paced(islice(self._ticks(job, tick, blocked), RUNS_MAX + 1))]
-        if len(ticks) <= RUNS_MAX:
-            return [Interval(start=it, end=it + duration) for it in ticks]
+        times = Timetable(job, self._state.calendars).key
+        key = self._window.cache_key("plan", job.id)
+        stamp = (times, self._window, tick, duration)
+        planned: list[Interval] | None = self._cache.find(key, stamp)
+        if planned is None:
+            planned = await self._intervals(job, times, tick, duration)
+            self._cache.put(key, stamp, planned, BAR_BYTES * len(planned))
+        return planned
+
+    async def _intervals(
+        self, job: Job, times: Hashable, first: datetime, duration: timedelta
+    ) -> list[Interval]:
+        shared, blocked = (times, first), await self.blocked(job)
+        if shared not in self._ticks_from:
+            ticks = islice(self._ticks(job, first, blocked), RUNS_MAX + 1)
+            self._ticks_from[shared] = [it async for it in paced(ticks)]
+        if len(self._ticks_from[shared]) <= RUNS_MAX:
+            return [Interval(start=it, end=it + duration) for it in self._ticks_from[shared]]
+        if shared not in self._bands:
+            self._bands[shared] = await self._band(job, first, blocked)
+        return self._bands[shared]
+
+    async def _band(
+        self, job: Job, tick: datetime | None, blocked: Sequence[Interval]
+    ) -> list[Interval]:
         band = []
         while tick is not None:
             await checkpoint()
@@ -79,6 +113,17 @@ class Plan:
                 yield from timetable.between(start, it.start)
             start = max(start, it.end)
         yield from timetable.between(start, self._window.end)
+
+
+def _next_due_from(job: Job, start: datetime) -> datetime | None:
+    """Return the job's `next_due` if that is known to be its first scheduled time from `start` on."""
+    due, spec, moved = job.next_due, job.spec, job.moved
+    if due is None or due < start or spec.start_at or spec.end_at:
+        return None
+    if job.updated_at >= start or (job.decided_until and job.decided_until >= start):
+        return None
+    is_shifted = (moved and moved.until >= start) or (job.set_back and job.set_back.until >= start)
+    return None if is_shifted else due
 
 
 def _edges(spec: CalendarSpec, window: Window) -> Iterator[datetime]:

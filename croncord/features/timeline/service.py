@@ -22,14 +22,14 @@ _RECENT_RUNS: Final = 30
 
 class JobTimelineService:
     def __init__(self, services: Services) -> None:
+        self._services = services
         self._state_client = services.state_client
-        self._history = services.ledger
 
     @implements(ops.LIST_TIMELINE)
     async def rows(self, caller: Caller, query: ops.TimelineQuery) -> ops.TimelinePage:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
-        now = self._state_client.now()
+        now, services, cache = self._state_client.now(), self._services, self._services.cache
         ordered_at, position = split_cursor(query.cursor, now)
         start = instant_in(query.since or ordered_at, "UTC", field="since").replace(microsecond=0)
         window = Window(start, start + timedelta(hours=query.hours))
@@ -37,16 +37,16 @@ class JobTimelineService:
         jobs = [job async for job in jobs_named_like(state, job_ids, query.q)]
         if query.due:
             due = instant_in(query.due, "UTC", field="due")
-            minute = Plan(state, Window(due, due + timedelta(minutes=1)), due)
+            minute = Plan(state, cache, Window(due, due + timedelta(minutes=1)), due)
             jobs = [job async for job in paced(jobs) if await minute.first(job)]
         shown, following = await page_of(
             jobs,
             query,
             position,
-            Plan(state, window, ordered_at),
-            Results(state, self._history, window, ordered_at),
+            Plan(state, cache, window, ordered_at),
+            Results(services, window, ordered_at),
         )
-        plan, results = Plan(state, window, now), Results(state, self._history, window, now)
+        plan, results = Plan(state, cache, window, now), Results(services, window, now)
         return ops.TimelinePage(
             items=[await self._row(job, plan, results) async for job in paced(shown)],
             next_cursor=join_cursor(ordered_at, following),
@@ -55,8 +55,7 @@ class JobTimelineService:
         )
 
     async def _row(self, job: Job, plan: Plan, results: Results) -> ops.TimelineRow:
-        durations = work_durations_ms(self._history.newest(job.id, _RECENT_RUNS))
-        usual = median(durations) / 1000 if durations else None
+        usual = self._usual_seconds(job.id)
         runs, is_condensed = await results.runs(job.id)
         return ops.TimelineRow(
             id=job.id,
@@ -70,3 +69,13 @@ class JobTimelineService:
             planned=await plan.runs(job, timedelta(seconds=usual or 0)),
             blocked=await plan.blocked(job),
         )
+
+    def _usual_seconds(self, job_id: str) -> float | None:
+        ledger = self._services.ledger
+
+        def compute() -> float | None:
+            durations = work_durations_ms(ledger.newest(job_id, _RECENT_RUNS))
+            return median(durations) / 1000 if durations else None
+
+        key = ("usual seconds", job_id)
+        return self._services.cache.get(key, ledger.revision(job_id), compute, size=0)

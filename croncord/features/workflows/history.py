@@ -21,7 +21,12 @@ from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
 from croncord.service.auth.visibility import sees_job_id, visibility_key
 from croncord.service.runs.history import list_order, run_page
-from croncord.service.runs.stamps import job_runs_stamp, runs_bytes, workflow_stamp
+from croncord.service.runs.stamps import (
+    has_records_since,
+    job_runs_stamp,
+    runs_bytes,
+    workflow_stamp,
+)
 from croncord.state.failures.reading import still_failing
 from croncord.text.timestamps import iso_utc
 
@@ -93,13 +98,7 @@ class WorkflowHistory:
         """Return a value that changes with those runs of the job that count, also as time passes."""
         state, ledger = self._services.replica.state, self._services.ledger
         stamp = job_runs_stamp(state, ledger, job.id)
-        newest = self._services.cache.get(
-            ("newest record", job.id),
-            ledger.revision(job.id),
-            lambda: [it.nominal_time for it in ledger.page(RunFilter(job_id=job.id), limit=1)],
-            size=0,
-        )
-        if newest and newest[0] >= self._until:
+        if has_records_since(self._services.cache, ledger, job.id, self._until):
             return stamp, self._until
         return stamp, sum(run.nominal_time < self._until for run in state.runs_of_job(job.id))
 

@@ -33,7 +33,7 @@ class MetricsService:
         self._cluster = cluster
         self._name = name
         self._tally = RunTally(state_client.replica)
-        self._jobs = JobMetrics(ledger)
+        self._jobs = JobMetrics(ledger, state_client.cache)
 
     async def families(self, caller: Caller) -> list[Family]:
         """Return all metrics, restricted to the jobs that the caller can see.

@@ -1,12 +1,14 @@
 """Stamps and sizes for cached values that are derived from run records."""
 
 from collections.abc import Hashable, Iterable, Sequence
+from datetime import datetime
 from typing import Final
 
 import msgspec
 
 from croncord.domain.runs.record import Run
-from croncord.protocol.ports import RunHistory
+from croncord.protocol.ports import RunFilter, RunHistory
+from croncord.service.cache import Cache
 from croncord.state.state import ClusterState
 
 _RUN_BYTES: Final = 1200
@@ -28,6 +30,17 @@ def workflow_stamp(state: ClusterState, ledger: RunHistory, flow_id: str) -> Has
         state.versions.digest,
         state.deleted_jobs.digest,
     )
+
+
+def has_records_since(cache: Cache, ledger: RunHistory, job_id: str, at: datetime) -> bool:
+    """Whether a record of the job is scheduled for that time or later. If not, time changes nothing."""
+    newest = cache.get(
+        ("newest record", job_id),
+        ledger.revision(job_id),
+        lambda: [run.nominal_time for run in ledger.page(RunFilter(job_id=job_id), limit=1)],
+        size=0,
+    )
+    return bool(newest) and newest[0] >= at
 
 
 def runs_bytes(runs: Sequence[Run]) -> int:

@@ -66,5 +66,5 @@ async def metrics(call: Call[Input]) -> web.Response:
     ]
     for measure in call.request.app.get(MEASURES, ()):
         families += measure()
-    body = ("\n".join([line async for line in paced(exposition(families))]) + "\n").encode()
-    return web.Response(body=body, headers={"Content-Type": _TYPE})
+    texts = ["\n".join(exposition([family])) + "\n" async for family in paced(families)]
+    return web.Response(body="".join(texts).encode(), headers={"Content-Type": _TYPE})

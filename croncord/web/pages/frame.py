@@ -199,7 +199,7 @@ class Frame:
         status: int = 200,
     ) -> web.Response:
         """Render a full page. The flash message of the last action is shown once."""
-        text = await self._render(request, template, context)
+        text = await self.render(request, template, context)
         response = web.Response(text=text, content_type="text/html", status=status)
         for name in (NOTE, UNDO):
             if name in request.cookies and not is_refresh(request):
@@ -209,10 +209,10 @@ class Frame:
     async def slot(self, request: web.Request, slot: Slot[S], subject: S) -> Markup:
         """Render what the features put into a slot."""
         parts = [await it[slot](self, request, subject) for it in self._fills if slot in it]
-        texts = [await self._render(request, *part) for part in parts if part]
+        texts = [await self.render(request, *part) for part in parts if part]
         return Markup("".join(texts))  # noqa: S704 - rendered with autoescape
 
-    async def _render(
+    async def render(
         self, request: web.Request, template: str, context: Mapping[str, Any] | None
     ) -> str:
         merged = {**self._common(request), **(context or {})}

@@ -6,12 +6,16 @@ from html import unescape
 
 import pytest
 
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.runs.lifecycle import Reason
+from croncord.features.timeline import plan
 from croncord.features.timeline.chart import axis
 from croncord.features.timeline.operations import TimelineQuery
+from croncord.features.timeline.plan import Plan
 from croncord.features.timeline.service import JobTimelineService
 from croncord.features.timeline.window import CELLS, Window
 from tests.support.backend.past_runs import record_run
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html
 
@@ -200,3 +204,50 @@ async def test_order_by_last_run_needs_lookups_only_beyond_the_newest_runs(backe
     assert "".join(it.name for it in found) == "hgfcdeba"
     monkeypatch.delattr("croncord.features.timeline.results.Results.last")
     assert [it.name for it in await rows(backend, PAST, limit=2)] == ["h", "g"]
+
+
+@pytest.mark.heavy
+async def test_the_next_run_is_that_of_the_timetable_and_rarely_computed(monkeypatch):
+    async with planner_backend() as backend:
+        await backend.put_calendar("off", {"dates": ["02-29"]})
+        await backend.put_calendar("quiet", {"times": ["12:00-13:30"]})
+        later = (backend.clock.now() + 3 * HOUR).isoformat()
+        for name, fields in {
+            "often": {"schedule": "*/10 * * * *"},
+            "yearly": {"schedule": "0 0 1 7 *"},
+            "blocked": {"schedule": "0 * * * *", "calendars": ["quiet"]},
+            "later": {"schedule": "0 * * * *", "start_at": later},
+            "loop": {"schedule": "@after-end 15m", "calendars": ["quiet"]},
+            "business": {
+                "schedule": "@business-days 18:00",
+                "business_days": {"calendars": ["off"]},
+            },
+            "manual": {},
+        }.items():
+            await backend.job(name, **fields)
+
+        async def first_runs(ago=timedelta()):
+            now = backend.clock.now()
+            week = Plan(
+                backend.state,
+                backend.services.cache,
+                Window(now - ago, now + 168 * HOUR),
+                now - ago,
+            )
+            return {job.name: await week.first(job) for job in backend.state.jobs.values()}
+
+        for dates in (["02-29"], [f"{backend.clock.now():%m-%d}"], ["02-29"]):
+            await backend.put_calendar("off", {"dates": dates})
+            await backend.wait(601)
+            found = [await first_runs(ago) for ago in (timedelta(), 5 * MINUTE, HOUR)]
+            with monkeypatch.context() as patch:
+                patch.setattr(plan, "_next_due_from", lambda *_: None)
+                assert found == [await first_runs(ago) for ago in (timedelta(), 5 * MINUTE, HOUR)]
+        computed, between = [], Timetable.between
+        monkeypatch.setattr(
+            Timetable,
+            "between",
+            lambda it, *more: computed.append(it.job.name) or between(it, *more),
+        )
+        await first_runs()
+        assert set(computed) == {"blocked", "later", "loop"}

@@ -58,19 +58,21 @@ async def test_a_success_and_its_failures_between_two_looks_are_not_overlooked(b
     assert (await figures(backend))["last_success_timestamp_seconds", "backup"] == ended_at
 
 
-async def test_the_ledger_is_asked_about_so_many_jobs_per_page(backend, monkeypatch):
-    monkeypatch.setattr(jobs, "LOOKUPS_MAX", 1)
+async def test_a_scrape_reads_only_the_jobs_that_have_changed(backend, monkeypatch):
     for name in ("one", "two"):
         await backend.job(name)
         await backend.ran(name, state="succeeded")
         for _ in range(5):
             await backend.ran(name, state="failed")
     backend.replica.state.results.clear()  # as after an upgrade
-    known = [
-        sum("last_success_timestamp_seconds" in name for name, _ in await figures(backend))
-        for _ in range(3)
-    ]
-    assert known == [1, 2, 2]
+    assert sum("last_success_timestamp_seconds" in name for name, _ in await figures(backend)) == 2
+    await backend.ran("two", state="failed")
+    asked, page = [], backend.ledger.page
+    monkeypatch.setattr(
+        backend.ledger, "page", lambda it, **more: asked.append(it) or page(it, **more)
+    )
+    assert (await figures(backend))["consecutive_failures", "two"] == 6
+    assert [it.job_id for it in asked] == [backend.replica.state.job_named("two").id]
 
 
 async def test_jobs_above_the_limit_are_counted_and_not_named(backend, monkeypatch):
