@@ -219,7 +219,7 @@ async def test_the_next_run_is_that_of_the_timetable_and_rarely_computed(monkeyp
             "later": {"schedule": "0 * * * *", "start_at": later},
             "loop": {"schedule": "@after-end 15m", "calendars": ["quiet"]},
             "business": {
-                "schedule": "@business-days 18:00",
+                "schedule": "0 18 * * * roll next",
                 "business_days": {"calendars": ["off"]},
             },
             "manual": {},
@@ -250,4 +250,4 @@ async def test_the_next_run_is_that_of_the_timetable_and_rarely_computed(monkeyp
             lambda it, *more: computed.append(it.job.name) or between(it, *more),
         )
         await first_runs()
-        assert set(computed) == {"blocked", "later", "loop"}
+        assert set(computed) == {"blocked", "later"}
