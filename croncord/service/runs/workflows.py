@@ -178,10 +178,16 @@ class WorkflowService:
         if len(job_ids) <= _HISTORIES_MAX:
             recent = await self._runs.recent(caller, job_ids)
             return {job_id: _usual_ms(rows) for job_id, rows in recent.items()}
-        return {
-            job_id: _usual_ms(map(summary_of, self._state_client.state.recent.get(job_id, ())))
-            async for job_id in paced(job_ids)
-        }
+        return {job_id: self._usual_of_last(job_id) async for job_id in paced(job_ids)}
+
+    def _usual_of_last(self, job_id: str) -> int | None:
+        recent = self._state_client.state.recent
+        return self._state_client.cache.get(
+            ("usual of last runs", job_id),
+            recent.stamp(job_id),
+            lambda: _usual_ms(map(summary_of, recent.get(job_id, ()))),
+            size=0,
+        )
 
     def _waits(self, state: ClusterState, caller: Caller, run: Run) -> str:
         now, leader = self._state_client.now(), self._state_client.leader()

@@ -1,0 +1,26 @@
+"""A rerun keeps the scheduled time of the original, so its pages also say when it was requested."""
+
+import re
+
+from tests.support.backend.planner import planner_backend
+from tests.support.web.page_client import check_html, open_pages
+
+
+def words(html):
+    return " ".join(re.sub("<[^>]+>", "", html).split())
+
+
+async def test_a_rerun_shows_when_it_was_requested():
+    async with planner_backend() as backend, open_pages(backend) as pages:
+        await backend.job()
+        original = await backend.ran(state="failed")
+        await backend.clock.advance(26 * 3600)
+        await pages.sign_in()
+        assert "erun" not in words(await pages.text(f"/runs/{original}"))
+        rerun = (await pages.post(f"/runs/{original}/rerun")).headers["Location"]
+        page, now = await pages.text(rerun), backend.clock.now()
+        check_html(page)
+        requested = f"requested {now:%a} {now.day} {now:%b %H:%M}"
+        assert f'Rerun of <a href="/runs/{original}">an earlier run</a>' in page
+        assert requested in words(page)
+        assert f"rerun {requested} UTC by the-admin" in words(await pages.text("/runs"))
