@@ -13,7 +13,6 @@ from croncord.client.http import Transport
 from croncord.client.resources import AsyncCluster, AsyncJobs, AsyncRuns, names
 from croncord.client.typed import I, T
 from croncord.errors import ConfigError
-from croncord.net.http_client import tls_context
 from croncord.operations import Operation
 
 
@@ -35,9 +34,7 @@ class AsyncClient:
         for name, value in (("url", urls), ("token", token)):
             if value == "":  # the default may be another cluster, or the admin token
                 raise ConfigError(f"{name} is empty", hint="Pass None to use the default.")
-        found = find_connection(urls, token, os.environ, os.fspath(ca) if ca else None)
-        # Without a context, the transport would modify the one that aiohttp shares with the program.
-        self._connection = replace(found, tls=found.tls or tls_context())
+        self._connection = find_connection(urls, token, os.environ, os.fspath(ca) if ca else None)
         self.jobs = AsyncJobs(self._connect)
         self.runs = AsyncRuns(self._connect)
         self.cluster = AsyncCluster(self._connect)

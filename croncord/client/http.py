@@ -7,37 +7,31 @@ more, and a node checks a request against the current state before it looks up t
 """
 
 import asyncio
+import os
 import re
 import ssl
 import time
-import uuid
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from types import TracebackType
 from typing import Any, NamedTuple, Self
 
-import aiohttp
 from yarl import URL
 
-from croncord import __version__
 from croncord.client.connection import Connection, is_this_machine
+from croncord.client.exchange import ResponseLost
 from croncord.client.problem import error_of, is_problem
+from croncord.client.sending import NotSent, send
 from croncord.client.typed import I, Listing, Reply, T, body_for, path_for, query_for
-from croncord.client.wire import Answer, Request, target
+from croncord.client.wire import Answer, Request
 from croncord.domain.fields import field_types
 from croncord.errors import CronCordError, NotFound, NotReady, OutcomeUnknown, Unreachable
-from croncord.net.http_client import ProxyError, client_session, proxy_refusal
-from croncord.net.proxies import bypass_hint
+from croncord.net.proxies import ProxyError, bypass_hint, proxy_refusal
 from croncord.operations import Operation
 from croncord.text.os_errors import os_error_text
 from croncord.tls import UNTRUSTED_CODES
-from croncord.tls.trust import client_context, with_common_rules
 
-CONNECT_SECONDS = 5
-TUNNEL_SECONDS = 20
-"""Limits all steps before a request is sent, including a proxy's response to CONNECT."""
 ANSWER_SECONDS = 30
 PATIENCE_SECONDS = 10.0
 """How long 503 responses are retried: enough for several elections."""
@@ -48,10 +42,6 @@ _HELP_LINK = re.compile(r'<(/[\w/#%.~-]+)>; rel="help"')
 _CHECK_PROXY = (
     "The CLI uses the proxy variables of your shell. List them with `env | grep -i _proxy`."
 )
-
-
-class ResponseLost(Exception):
-    """The connection was lost after the request was sent."""
 
 
 class _Failure(NamedTuple):
@@ -76,31 +66,15 @@ class Transport:
         self._connection = connection
         self._urls = list(connection.urls)
         self._patience_seconds = patience_seconds
-        self._session: aiohttp.ClientSession | None = None
         self._was_stale = False
         self.stale: tuple[str, str] | None = None
         """The node and the age in seconds, if a response was a stale read."""
 
     async def __aenter__(self) -> Self:
-        self._session = client_session(
-            find_proxy=self._connection.proxy_for,
-            tls=self._connection.tls or _system_trust(),
-            timeout=_timeout(ANSWER_SECONDS),
-            headers={"User-Agent": f"croncord/{__version__}"},
-            decompress=True,
-        )
-        # aiohttp would repeat a PUT or DELETE by itself, and hide that a response was lost.
-        self._session._retry_connection = False  # noqa: SLF001
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        if self._session is not None:
-            await self._session.close()
+    async def __aexit__(self, *_: object) -> None:
+        """Do nothing, because each request closes its own connection."""
 
     async def call(
         self,
@@ -126,7 +100,7 @@ class Transport:
         )
         if form is None and hasattr(operation.body, "idempotency_key"):
             # Every release recognizes the key in such a body.
-            fields = {"idempotency_key": uuid.uuid4().hex} | (request.body or {})
+            fields = {"idempotency_key": _new_key()} | (request.body or {})
             request = replace(request, body=fields, repeatable=True)
         answer = await self._call(_with_new_key(request), retry_unreachable_seconds)
         return Reply(answer.body if operation.output is bytes else answer.json(), operation.output)
@@ -170,43 +144,30 @@ class Transport:
         Also raises Unreachable if the connection is lost during reading, or is idle for
         `quiet_seconds`.
         """
-        response = await self._open_stream(_request(operation, given), headers or {}, quiet_seconds)
-        try:
-            yield response.content.iter_any()
-        except (aiohttp.ClientError, TimeoutError) as e:
-            reason = str(e) or "no more data was received"
-            raise Unreachable(
-                f"the connection to {response.url.origin()} was lost: {reason}"
-            ) from e
-        finally:
-            response.close()
-
-    async def _open_stream(
-        self, request: Request, headers: Mapping[str, str], quiet_seconds: float
-    ) -> aiohttp.ClientResponse:
+        request = _request(operation, given)
         failures: list[CronCordError] = []
-        data, own_headers = request.content()
         for url in tuple(self._urls):
+            is_open = False
             try:
-                response = await self._http.request(
-                    request.method,
-                    target(url, request.path, request.query),
-                    data=data,
-                    headers={**self._headers(url), **own_headers, **headers},
-                    timeout=_timeout(quiet_seconds),
-                    allow_redirects=False,
-                )
-                if response.status == 200:
-                    self._prefer(url)
-                    return response
-                answer = Answer(url, response.status, response.headers, await response.read())
-                problem = self._error_of(request, answer)
-            except (aiohttp.ClientError, TimeoutError, OSError) as e:
+                async with send(
+                    self._connection, url, request, quiet_seconds=quiet_seconds, headers=headers
+                ) as response:
+                    if is_open := response.status == 200:
+                        self._prefer(url)
+                        yield response.pieces
+                        return
+                    answer = Answer(url, response.status, response.headers, await response.read())
+            except NotSent as e:
+                failures.append(self._unreachable(url, e.cause))
+            except ResponseLost as e:
+                if is_open:
+                    raise Unreachable(f"the connection to {url.origin()} was lost: {e}") from e
                 failures.append(self._unreachable(url, e))
-                continue
-            if response.status != NotReady.status and not isinstance(problem, Unreachable):
-                raise problem
-            failures.append(problem)
+            else:
+                problem = self._error_of(request, answer)
+                if answer.status != NotReady.status and not isinstance(problem, Unreachable):
+                    raise problem
+                failures.append(problem)
         raise _summary(failures)
 
     async def _call(self, request: Request, retry_unreachable_seconds: float = 0) -> Answer:
@@ -241,8 +202,8 @@ class Transport:
                 else _unknown(url)
             )
             return _Failure(lost, may_be_applied=True, is_temporary=request.repeatable)
-        except (aiohttp.ClientError, TimeoutError, OSError) as e:
-            return _Failure(self._unreachable(url, e))
+        except NotSent as e:
+            return _Failure(self._unreachable(url, e.cause))
         if answer.status < 300:
             self._prefer(url)
             self._remember_staleness(answer)
@@ -258,21 +219,9 @@ class Transport:
         return _Failure(error, is_temporary=is_behind or answer.status == NotReady.status)
 
     async def _once(self, url: URL, request: Request) -> Answer:
-        data, headers = request.content()
-        try:
-            async with self._http.request(
-                request.method,
-                target(url, request.path, request.query),
-                data=data,
-                headers={**self._headers(url), **headers},
-                timeout=_timeout(ANSWER_SECONDS + request.wait_seconds),
-                allow_redirects=False,
-            ) as response:
-                return Answer(url, response.status, response.headers, await response.read())
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, ProxyError):
-            raise  # nothing was sent
-        except (aiohttp.ClientError, TimeoutError, ConnectionError) as e:
-            raise ResponseLost from e
+        seconds = ANSWER_SECONDS + request.wait_seconds
+        async with send(self._connection, url, request, quiet_seconds=seconds) as response:
+            return Answer(url, response.status, response.headers, await response.read())
 
     def _error_of(self, request: Request, answer: Answer) -> CronCordError:
         """Return the error of a response. Without TLS, a proxy may have sent it instead of the node."""
@@ -291,10 +240,10 @@ class Transport:
     def _unreachable(self, url: URL, error: Exception) -> Unreachable:
         if isinstance(error, ProxyError):
             return Unreachable(str(error), hint=_CHECK_PROXY)
-        if isinstance(error, aiohttp.ClientConnectorCertificateError):
-            return _untrusted(url, error.certificate_error)
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return _untrusted(url, error)
         message = f"{url}: {os_error_text(error)}"
-        if isinstance(error, aiohttp.ClientSSLError):
+        if isinstance(error, ssl.SSLError):
             hint = "If the node does not use HTTPS, use http:// in the URL."
             return Unreachable(message, hint=hint)
         if proxy := self._connection.proxy_for(url):
@@ -310,15 +259,6 @@ class Transport:
     def is_local_node(self) -> bool:
         """Whether the node that responded last is on this host."""
         return is_this_machine(self._urls[0])
-
-    @property
-    def _http(self) -> aiohttp.ClientSession:
-        assert self._session is not None, "use the client as a context manager"
-        return self._session
-
-    def _headers(self, url: URL) -> dict[str, str]:
-        token = self._connection.token_for(url)
-        return {"Authorization": f"Bearer {token}"} if token else {}
 
     def _prefer(self, url: URL) -> None:
         self._urls.remove(url)
@@ -346,22 +286,12 @@ def _request(operation: Operation[I, Any], given: I, body: Any = None) -> Reques
     )
 
 
+def _new_key() -> str:
+    return os.urandom(16).hex()
+
+
 def _with_new_key(request: Request) -> Request:
-    return (
-        request if request.method == "GET" else replace(request, idempotency_key=uuid.uuid4().hex)
-    )
-
-
-def _system_trust() -> ssl.SSLContext:
-    """Reuse the CAs that aiohttp loaded on import: loading them again would delay every command."""
-    loaded = getattr(aiohttp.connector, "_SSL_CONTEXT_VERIFIED", None)
-    return with_common_rules(loaded) if loaded else client_context()
-
-
-def _timeout(read_seconds: float) -> aiohttp.ClientTimeout:
-    return aiohttp.ClientTimeout(
-        total=None, connect=TUNNEL_SECONDS, sock_connect=CONNECT_SECONDS, sock_read=read_seconds
-    )
+    return request if request.method == "GET" else replace(request, idempotency_key=_new_key())
 
 
 def _untrusted(url: URL, error: Exception) -> Unreachable:

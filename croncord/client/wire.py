@@ -1,18 +1,17 @@
 """HTTP request and response types, and URL building."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
-from io import BytesIO
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 from urllib.parse import urlencode
 
-import aiohttp
 import msgspec
 from yarl import URL
 
+from croncord.client.bodies import Body, form_body
 from croncord.errors import ConfigError
-from croncord.text.os_errors import os_error_text
 
 Query = Mapping[str, str | int | Sequence[str] | None]
 """Query parameters. None and empty strings are not sent."""
@@ -39,34 +38,23 @@ class Request:
     repeatable: bool = False
     """Whether the request is idempotent."""
 
-    def content(self) -> tuple[IO[bytes] | aiohttp.FormData | None, dict[str, str]]:
-        """Return the body and its headers. Raises ConfigError for an unreadable file."""
+    def headers(self) -> dict[str, str]:
         headers = {"Idempotency-Key": self.idempotency_key} if self.idempotency_key else {}
         if self.if_match == 0:
             headers["If-None-Match"] = "*"
         elif self.if_match is not None:
             headers["If-Match"] = f'"{self.if_match}"'
+        return headers
+
+    def content(self, files: ExitStack) -> Body | None:
+        """Return the body. Raises ConfigError for an unreadable file."""
         if self.form is not None:
-            form = aiohttp.FormData(quote_fields=False)
-            for name, value in self.form.items():
-                if isinstance(value, Path):
-                    form.add_field(name, _opened(value), filename=value.name)
-                else:
-                    form.add_field(name, value)
-            return form, headers
+            return form_body(self.form, files)
         if self.body is None:
-            return None, headers
+            return None
         if isinstance(self.body, bytes):
-            return BytesIO(self.body), headers  # aiohttp warns about large plain bytes
-        headers["Content-Type"] = "application/json"
-        return BytesIO(msgspec.json.encode(self.body)), headers
-
-
-def _opened(path: Path) -> IO[bytes]:
-    try:
-        return path.open("rb")
-    except OSError as error:
-        raise ConfigError(f"{path}: {os_error_text(error)}") from error
+            return Body("application/octet-stream", [self.body])
+        return Body("application/json", [msgspec.json.encode(self.body)])
 
 
 @dataclass(frozen=True)

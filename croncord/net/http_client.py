@@ -1,4 +1,4 @@
-"""The HTTP client for notifications, calendars, single sign-on, Vault and the CLI, and URL rules.
+"""The HTTP client for notifications, calendars, single sign-on and Vault, and URL rules.
 
 It uses the proxies of the environment and verifies certificates. It does not follow redirects or read
 ~/.netrc. Each call has a timeout, and its caller limits how much of the response is read. Errors never
@@ -8,8 +8,6 @@ contain the URL, whose path may be a secret. Traffic between nodes does not use 
 import os
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
-from functools import lru_cache
-from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
@@ -18,20 +16,22 @@ from aiohttp.abc import AbstractResolver
 from yarl import URL
 
 from croncord.errors import ConfigError
-from croncord.net.proxies import Proxy, bypass_hint, proxy_for
-from croncord.text.os_errors import os_error_text
-from croncord.tls import UNTRUSTED_CODES
-from croncord.tls.trust import client_context
+from croncord.net.connection_errors import connection_error_text
+from croncord.net.proxies import (
+    Proxy,
+    ProxyError,
+    bypass_hint,
+    proxy_for,
+    proxy_refusal,
+    unreachable_proxy,
+)
+from croncord.tls.trust import tls_context
 
 T = TypeVar("T")
 
 
 class CallError(Exception):
     """The request got no usable response. The message gives the cause."""
-
-
-class ProxyError(aiohttp.ClientError):
-    """The proxy is unreachable or refused the request, so the server did not receive it."""
 
 
 def url_error(url: str) -> str:
@@ -60,43 +60,9 @@ def redacted_url(url: str) -> str:
     return f"{parts.scheme}://{host}" + (f":{parts.port}" if parts.port else "") + "/…"
 
 
-def tls_context() -> ssl.SSLContext:
-    """Return the shared context for outgoing connections. Do not modify it.
-
-    It trusts the system's CAs, and is loaded again after their file has changed.
-    """
-    paths = ssl.get_default_verify_paths()
-    modified = paths.cafile and Path(paths.cafile).stat().st_mtime_ns
-    return _load_context((paths.cafile, paths.capath, modified))
-
-
-@lru_cache(maxsize=1)
-def _load_context(_cache_key: object) -> ssl.SSLContext:
-    return client_context()
-
-
-def tls_error_text(host: str, error: ssl.SSLError, ca_setting: str = "") -> str:
-    """Return why a TLS connection to the host failed and, for an unknown CA, how to add it."""
-    if not isinstance(error, ssl.SSLCertVerificationError):
-        return f"{host} cannot be reached: {os_error_text(error)}"
-    cause = error.verify_message.rstrip(".")
-    if error.verify_code not in UNTRUSTED_CODES:
-        return f"the TLS certificate of {host} is not valid: {cause}"
-    ca_file = os.environ.get("SSL_CERT_FILE")
-    if ca_setting:
-        advice = f"set {ca_setting} to a file with its CA certificate"
-    elif ca_file and not os.access(ca_file, os.R_OK):
-        advice = f"SSL_CERT_FILE is set to {ca_file}, which cannot be read"
-    elif ca_file:
-        advice = f"add its CA certificate to {ca_file} (SSL_CERT_FILE)"
-    else:
-        advice = "add its CA certificate to the system's trust store, or set SSL_CERT_FILE"
-    return f"the TLS certificate of {host} is not trusted ({cause}); {advice}"
-
-
-def client_session(
+def _session(
     *,
-    find_proxy: Callable[[URL], Proxy | None],
+    proxy: Proxy | None,
     tls: ssl.SSLContext,
     timeout: aiohttp.ClientTimeout,
     headers: Mapping[str, str],
@@ -108,7 +74,6 @@ def client_session(
     async def route(
         request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
-        proxy = find_proxy(request.url)
         return await (send(request) if proxy is None else _send_through(proxy, request, send))
 
     return aiohttp.ClientSession(
@@ -124,12 +89,11 @@ def client_session(
 async def _send_through(
     proxy: Proxy, request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
-    credentials = {"Proxy-Authorization": proxy.authorization} if proxy.authorization else {}
     if request.is_ssl():
-        request.update_proxy(proxy.url, None, credentials)  # sent with CONNECT, not in the tunnel
+        request.update_proxy(proxy.url, None, proxy.credentials)  # only sent with CONNECT
     else:
         request.update_proxy(proxy.url, None, None)
-        request.headers.update(credentials)
+        request.headers.update(proxy.credentials)
     try:
         response = await send(request)
     except aiohttp.ClientHttpProxyError as error:
@@ -137,26 +101,11 @@ async def _send_through(
     except aiohttp.ClientConnectorError as error:
         if (error.host, error.port) != (proxy.url.raw_host, proxy.url.port):
             raise
-        message = f"{_connection_error_text(str(proxy), error)}; {bypass_hint(request.url)}"
-        raise ProxyError(message) from None
+        raise unreachable_proxy(proxy, request.url, error) from None
     if response.status == 407:
         response.close()
         raise ProxyError(proxy_refusal(proxy, request.url, response.status))
     return response
-
-
-def proxy_refusal(proxy: Proxy, url: URL, status: int) -> str:
-    """Return the error for a request that the proxy answered instead of forwarding it."""
-    if status in (401, 407):
-        advice = f"check the user name and password in {proxy.variable}"
-    elif status < 500:
-        advice = "allow that host and port in the proxy"
-    else:
-        advice = "check that the proxy can reach that host"
-    return (
-        f"{proxy} responded with HTTP {status} to the request for {url.host_subcomponent}:{url.port}; "
-        f"{advice} or, {bypass_hint(url)}"
-    )
 
 
 def proxy_note(url: str) -> str:
@@ -198,8 +147,8 @@ async def call(
         proxy = proxy_for(target, os.environ)
         route = _route_text(target, proxy)
         async with (
-            client_session(
-                find_proxy=lambda _url: proxy,
+            _session(
+                proxy=proxy,
                 tls=tls or tls_context(),
                 resolver=resolver,
                 timeout=aiohttp.ClientTimeout(total=seconds),
@@ -216,9 +165,9 @@ async def call(
     except aiohttp.ClientPayloadError:
         raise CallError(f"the response of {host} is incomplete or cannot be decompressed") from None
     except aiohttp.ClientConnectorCertificateError as error:
-        raise CallError(_connection_error_text(host, error, ca_setting)) from None
+        raise CallError(connection_error_text(host, error, ca_setting)) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise CallError(_connection_error_text(host, error) + route) from None
+        raise CallError(connection_error_text(host, error) + route) from None
 
 
 async def read_body(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
@@ -230,13 +179,3 @@ async def read_body(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
             limit = f"{bytes_max / 2**20:g} MiB"
             raise CallError(f"the response of {response.url.host} is larger than {limit}")
     return bytes(body)
-
-
-def _connection_error_text(host: str, error: Exception, ca_setting: str = "") -> str:
-    """Describe the error from OpenSSL or OS messages only. aiohttp's may contain the URL."""
-    cause = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
-    if isinstance(cause, ssl.SSLError):
-        return tls_error_text(host, cause, ca_setting)
-    if getattr(cause, "errno", None):
-        return f"{host} cannot be reached: {os_error_text(cause)}"
-    return f"{host} cannot be reached: {getattr(cause, 'strerror', None) or type(error).__name__}"

@@ -12,6 +12,7 @@ from yarl import URL
 
 from croncord.errors import ConfigError
 from croncord.net.addresses import is_loopback
+from croncord.net.connection_errors import connection_error_text
 
 PROXY_VARIABLES: Final = (
     "https_proxy",
@@ -36,8 +37,35 @@ class Proxy:
     authorization: str = field(default="", repr=False)
     """The value of the Proxy-Authorization header; empty without credentials."""
 
+    @property
+    def credentials(self) -> dict[str, str]:
+        """The headers that only the proxy may receive."""
+        return {"Proxy-Authorization": self.authorization} if self.authorization else {}
+
     def __str__(self) -> str:
         return f"the proxy {self.url} ({self.variable})"
+
+
+class ProxyError(Exception):
+    """The proxy is unreachable or refused the request, so the server did not receive it."""
+
+
+def proxy_refusal(proxy: Proxy, url: URL, status: int) -> str:
+    """Return the error for a request that the proxy answered instead of forwarding it."""
+    if status in (401, 407):
+        advice = f"check the user name and password in {proxy.variable}"
+    elif status < 500:
+        advice = "allow that host and port in the proxy"
+    else:
+        advice = "check that the proxy can reach that host"
+    return (
+        f"{proxy} responded with HTTP {status} to the request for {url.host_subcomponent}:{url.port}; "
+        f"{advice} or, {bypass_hint(url)}"
+    )
+
+
+def unreachable_proxy(proxy: Proxy, url: URL, error: Exception) -> ProxyError:
+    return ProxyError(f"{connection_error_text(str(proxy), error)}; {bypass_hint(url)}")
 
 
 def bypass_hint(url: URL) -> str:

@@ -20,6 +20,8 @@ def os_error_text(error: Exception) -> str:
     if isinstance(system, OSError) and system.errno:
         # Name resolution errors have their own, negative codes.
         return os.strerror(system.errno) if system.errno > 0 else str(system.strerror)
+    if isinstance(error, ConnectionError):
+        return str(error) or "the other side closed the connection"
     return str(error) or "timed out"
 
 

@@ -1,6 +1,7 @@
 """Certificate verification for outgoing connections, with the same rules on every Python version."""
 
 import ssl
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -30,3 +31,18 @@ def with_common_rules(context: ssl.SSLContext) -> ssl.SSLContext:
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
+
+
+def tls_context() -> ssl.SSLContext:
+    """Return the shared context for outgoing connections. Do not modify it.
+
+    It trusts the system's CAs, and is loaded again after their file has changed.
+    """
+    paths = ssl.get_default_verify_paths()
+    modified = paths.cafile and Path(paths.cafile).stat().st_mtime_ns
+    return _load_context((paths.cafile, paths.capath, modified))
+
+
+@lru_cache(maxsize=1)
+def _load_context(_cache_key: object) -> ssl.SSLContext:
+    return client_context()

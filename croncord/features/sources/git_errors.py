@@ -4,8 +4,7 @@ import re
 from typing import Final
 
 from croncord.features.sources.git_remote import Address
-from croncord.net.http_client import proxy_refusal
-from croncord.net.proxies import Proxy, bypass_hint
+from croncord.net.proxies import Proxy, bypass_hint, proxy_refusal
 
 _CAUSES: Final = (
     (

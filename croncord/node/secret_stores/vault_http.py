@@ -20,10 +20,10 @@ from yarl import URL
 from croncord.config.settings import Settings
 from croncord.errors import StoreError
 from croncord.net.addresses import is_secure_url
-from croncord.net.http_client import CallError, call, read_body, tls_context
+from croncord.net.http_client import CallError, call, read_body
 from croncord.node.secret_stores.shared_calls import SharedCalls
 from croncord.text.os_errors import os_error_text
-from croncord.tls.trust import client_context
+from croncord.tls.trust import client_context, tls_context
 
 RESPONSE_BYTES_MAX: Final = 2 * 2**20
 CONNECTION_HINT: Final = "Check the server and the node's vault_address setting."

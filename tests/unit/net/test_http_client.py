@@ -18,9 +18,9 @@ from croncord.client.http import Transport
 from croncord.errors import Unreachable
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.webhook import DeliveryError
-from croncord.net.http_client import CallError, call, read_body, tls_context
+from croncord.net.http_client import CallError, call, read_body
 from croncord.operations import Input, Operation
-from croncord.tls.trust import with_common_rules
+from croncord.tls.trust import tls_context, with_common_rules
 from tests.support.certificates import OUTSIDER, expired, plain_authority, write_files
 from tests.support.servers.notification_sinks import http_sink
 
@@ -98,7 +98,7 @@ async def test_an_https_proxy_is_named_in_its_certificate_error(tmp_path, monkey
 
 
 async def test_a_proxy_that_never_responds_is_named(monkeypatch):
-    monkeypatch.setattr("croncord.client.http.TUNNEL_SECONDS", 0.05)
+    monkeypatch.setattr("croncord.client.sending.TUNNEL_SECONDS", 0.05)
     connections, url = [], "https://hooks.example.test"
     proxy = await asyncio.start_server(lambda _, it: connections.append(it), "127.0.0.1", 0)
     monkeypatch.setenv("https_proxy", f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
@@ -159,10 +159,3 @@ async def test_a_notification_command_gets_proxy_and_ca_but_cannot_show_the_pass
     with pytest.raises(DeliveryError) as raised:
         await run_command({"page": str(program)}, "page", body, node="n1")
     assert str(raised.value) == "page: exit code 1: http://cron:***@proxy:3128 /etc/ca.pem"
-
-
-async def test_the_cli_does_not_load_the_system_cas_a_second_time(tmp_path, monkeypatch):
-    monkeypatch.delattr(ssl.SSLContext, "load_default_certs")
-    environment = {"CRONCORD_DATA_DIR": str(tmp_path)}
-    async with Transport(find_connection("https://n1.test", "t", environment)):
-        pass

@@ -13,8 +13,9 @@ import aiosmtplib
 from aiosmtplib import SMTPStatus
 
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, Smtp
-from croncord.net.http_client import tls_context, tls_error_text
+from croncord.net.connection_errors import tls_error_text
 from croncord.text.os_errors import os_error_text
+from croncord.tls.trust import tls_context
 
 T = TypeVar("T")
 
