@@ -1,5 +1,7 @@
 """Entry point of the `croncord` command: client subcommands and node subcommands."""
 
+import atexit
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -11,7 +13,7 @@ from croncord.cli.main import NOUNS as CORE_NOUNS
 from croncord.cli.main import run_command
 from croncord.errors import ConfigError
 from croncord.features import feature_modules
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 RUNS_NODES = find_spec("fcntl") is not None
 """False on Windows, which has no `fcntl`. Only the client subcommands work there."""
@@ -28,14 +30,14 @@ NODE_NOUNS = {
 
 def _all_nouns() -> dict[str, Noun]:
     nouns = {**(NODE_NOUNS if RUNS_NODES else {}), **CORE_NOUNS}
-    extensions: list[tuple[str, str]] = []
+    extensions: list[tuple[str, Extension]] = []
     for feature in feature_modules():
         nouns |= getattr(feature, "NOUNS", {})
         extensions += getattr(feature, "VERBS", {}).items()
     if RUNS_NODES:
-        extensions.append(("cluster", "croncord.daemon.recovery.recover"))
-    for name, module in extensions:
-        nouns[name] = nouns[name]._replace(extensions=(*nouns[name].extensions, module))
+        extensions.append(("cluster", Extension("croncord.daemon.recovery.recover", "recover")))
+    for name, extension in extensions:
+        nouns[name] = nouns[name]._replace(extensions=(*nouns[name].extensions, extension))
     return nouns
 
 
@@ -44,13 +46,21 @@ NOUNS = _all_nouns()
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command (by default from `sys.argv`) and return its exit status."""
+    given = sys.argv[1:] if arguments is None else arguments
+    if arguments is None and not {*given} & {"serve", "demo"}:
+        _collect_garbage_rarely()
     if "_ARGCOMPLETE" in os.environ:
         complete(NOUNS)
-    given = sys.argv[1:] if arguments is None else arguments
     if not RUNS_NODES and {*given[:1]} & {*NODE_NOUNS}:
         hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 cluster status"
         return report(ConfigError("nodes run on Linux only", hint=hint))
     return run_command(given, NOUNS)
+
+
+def _collect_garbage_rarely() -> None:
+    """Nearly all objects of a short command come from its imports, and live until it exits."""
+    gc.set_threshold(100_000)
+    atexit.register(gc.freeze)
 
 
 if __name__ == "__main__":

@@ -6,12 +6,12 @@ Every command imports this module, and the shell runs one for each Tab, so slow 
 import argparse
 import contextlib
 import os
+from itertools import zip_longest
 from typing import Any, Final
 
 from croncord.cli.main import Nouns, whole_parser
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs
-from croncord.client.connection import find_connection
 from croncord.errors import CronCordError
 from croncord.text.printable import printable
 
@@ -50,9 +50,18 @@ def complete(nouns: Nouns) -> None:
     """Send the shell the completions of its command line, and exit."""
     from argcomplete import autocomplete  # noqa: PLC0415
 
-    parser = whole_parser(nouns, only=os.environ.get("COMP_LINE", "").split())
+    line = os.environ.get("COMP_LINE", "")[: int(os.environ["COMP_POINT"])]
+    parser = whole_parser(nouns, only=_verb_prefixes(line.split()))
     _add_completers(parser)
     autocomplete(parser, always_complete_options=False)
+
+
+def _verb_prefixes(words: list[str]) -> dict[str, str]:
+    """Map each word, since any may be the noun, to the start of its verb; empty if unsure."""
+    return {
+        word: following if following.isalpha() and words.count(word) == 1 else ""
+        for word, following in zip_longest(words, words[1:], fillvalue="")
+    }
 
 
 def _add_completers(parser: argparse.ArgumentParser) -> None:
@@ -68,6 +77,7 @@ def _job_names(prefix: str, parsed_args: argparse.Namespace, **_: object) -> dic
     """Return names with descriptions; none on errors, which would garble the prompt."""
     import asyncio  # noqa: PLC0415
 
+    from croncord.client.connection import find_connection  # noqa: PLC0415
     from croncord.client.http import Transport  # noqa: PLC0415
     from croncord.operations.jobs import LIST_JOBS, JobsQuery  # noqa: PLC0415
 

@@ -3,11 +3,13 @@
 import itertools
 import unicodedata
 from datetime import UTC, datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from croncord.operations.job_definition import JobDefinition
 from croncord.text.format import plural as plural  # noqa: PLC0414 - commands use `fmt.plural`
 from croncord.text.printable import printable as printable  # noqa: PLC0414  # part of this module's interface
+
+if TYPE_CHECKING:
+    from croncord.operations.job_definition import JobDefinition
 
 _STEPS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
 _COARSE = 3
@@ -92,7 +94,7 @@ def _nested(value: Any) -> Any:
 _CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}
 
 
-def upstream(job: JobDefinition) -> str:
+def upstream(job: "JobDefinition") -> str:
     """Describe a job's dependencies: `extract succeeds or cleanup fails`; empty for none."""
     named = (f"{it.job} {_CONDITIONS[it.on]}" for it in job.after)
     return printable((" and " if job.after_mode == "all" else " or ").join(named))

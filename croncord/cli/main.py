@@ -1,7 +1,7 @@
 """Dispatch of `croncord NOUN VERB` to the module that implements the command.
 
-Only the requested noun's module is imported, to keep startup fast. The nouns that run a node belong
-to a higher layer, and `croncord.__main__` adds them.
+Only the modules of the requested command are imported, to keep startup fast. The nouns that run a
+node belong to a higher layer, and `croncord.__main__` adds them.
 """
 
 import argparse
@@ -9,7 +9,7 @@ import importlib
 import io
 import os
 import sys
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any
 
@@ -18,7 +18,7 @@ from croncord.cli.errors import BROKEN_PIPE, INTERRUPTED, report
 from croncord.cli.hints import noun_hint, verb_hint, verbs_of
 from croncord.cli.parser import Handler, Parser, Verbs, add_connection_options
 from croncord.errors import ConfigError, CronCordError
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 Nouns = Mapping[str, Noun]
 
@@ -26,7 +26,17 @@ DESCRIPTION = "A distributed, highly available cron scheduler. No database or br
 
 NOUNS: Nouns = {
     "job": Noun(
-        "croncord.cli.jobs.commands", "create, edit and run jobs: schedules, retries, timeouts"
+        "croncord.cli.jobs.commands",
+        "create, edit and run jobs: schedules, retries, timeouts",
+        extensions=(
+            Extension("croncord.cli.jobs.edit", "create add edit update"),
+            Extension("croncord.cli.jobs.lifecycle", "pause resume"),
+            Extension("croncord.cli.jobs.run", "run why"),
+            Extension("croncord.cli.jobs.trying", "try"),
+            Extension("croncord.cli.jobs.versions", "versions"),
+            Extension("croncord.cli.jobs.history", "history runs logs log kill"),
+            Extension("croncord.cli.jobs.apply", "export plan apply schema"),
+        ),
     ),
     "run": Noun(
         "croncord.cli.runs.commands", "inspect and control runs: logs, artifacts, workflows (DAGs)"
@@ -94,32 +104,36 @@ def root_parser(nouns: Nouns) -> Parser:
     return parser
 
 
-def noun_parser(noun: Noun) -> Parser:
-    """Return the parser of one noun and its subcommands."""
+def noun_parser(noun: Noun, prefix: str = "") -> Parser:
+    """Return the parser of one noun, with at least the subcommands that begin with `prefix`."""
     parser = Parser(prog="croncord")
-    add_command(parser.add_subparsers(dest="noun"), noun)
+    _add_command(parser.add_subparsers(dest="noun"), noun, prefix)
     return parser
 
 
-def whole_parser(nouns: Nouns, *, only: Container[str] | None = None) -> Parser:
-    """Return all commands, for completion and the man page. `only` names those to load in full."""
+def whole_parser(nouns: Nouns, *, only: Mapping[str, str] | None = None) -> Parser:
+    """Return all commands, for completion and the man page.
+
+    `only` maps the nouns to load to the prefix of the subcommands that they need.
+    """
     parser = Parser(prog="croncord", description=DESCRIPTION)
     parser.add_argument("--version", action="store_true", help="print the version")
     add_connection_options(parser)
     commands = parser.add_subparsers(title="commands", metavar="COMMAND")
     for name, noun in nouns.items():
         if only is None or name in only:
-            add_command(commands, noun)
+            _add_command(commands, noun, only[name] if only else "")
         else:
             commands.add_parser(name, help=noun.about)
     parser.drop_old_names()
     return parser
 
 
-def add_command(nouns: Verbs[Any], noun: Noun) -> None:
+def _add_command(nouns: Verbs[Any], noun: Noun, prefix: str) -> None:
     verbs = importlib.import_module(noun.module).add_parser(nouns)
-    for module in noun.extensions:
-        importlib.import_module(module).add_verbs(verbs)
+    for module, names in noun.extensions:
+        if not names or any(it.startswith(prefix) for it in names.split()):
+            importlib.import_module(module).add_verbs(verbs)
 
 
 def run_command(arguments: Sequence[str], nouns: Nouns) -> int:
@@ -170,10 +184,14 @@ def _parser_for(words: Sequence[str], nouns: Nouns, root: Parser) -> Parser:
     noun = words[0]
     if noun not in names:
         root.fail(f"unknown command {noun!r}", noun_hint(words, names, parser_of))
-    verbs = verbs_of(verbs_of(parser_of(noun))[noun])
-    if verbs and words[1:] and words[1] not in verbs and not words[1].startswith("-"):
-        root.fail(f"`croncord {noun}` has no command {words[1]!r}", verb_hint(words, parser_of))
-    return parser_of(noun)
+    verb = "".join(words[1:2])
+    if not words[1:] or verb.startswith("-"):
+        return parser_of(noun)
+    parser = noun_parser(nouns[names[noun]], verb)
+    verbs = verbs_of(verbs_of(parser)[noun])
+    if verbs and verb not in verbs:
+        root.fail(f"`croncord {noun}` has no command {verb!r}", verb_hint(words, parser_of))
+    return parser
 
 
 def _never_fail_to_print() -> None:

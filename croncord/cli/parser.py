@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 from croncord.cli.hints import choice_hint, current_names, leftover_hint, verbs_of
-from croncord.client.connection import DEFAULT_URL
+from croncord.net.addresses import DEFAULT_URL
 from croncord.text.parsing import parse_bytes, parse_list, parse_pair, parse_seconds
 
 Handler = Callable[[argparse.Namespace], int]

@@ -14,15 +14,13 @@ from pathlib import Path
 
 from yarl import URL
 
-from croncord.config.settings import default_data_dir, read_key_file
+from croncord.config.local_files import default_data_dir, read_key_file
 from croncord.domain.public_url import prefix_of_path
 from croncord.errors import ConfigError
-from croncord.net.addresses import HTTP_PORT, address_towards, is_loopback
+from croncord.net.addresses import DEFAULT_URL, address_towards, is_loopback
 from croncord.net.proxies import Proxy, proxy_for
 from croncord.text.os_errors import os_error_text
 from croncord.tls.trust import client_context
-
-DEFAULT_URL = f"http://127.0.0.1:{HTTP_PORT}"
 
 
 @dataclass(frozen=True)

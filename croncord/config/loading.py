@@ -8,8 +8,9 @@ from typing import Any
 import msgspec
 
 from croncord.config.file import read_config_file
+from croncord.config.local_files import default_data_dir
 from croncord.config.node_identity import StoredIdentity, no_stored_identity
-from croncord.config.settings import Settings, default_data_dir
+from croncord.config.settings import Settings
 from croncord.config.validation import check
 from croncord.domain.fields import field_types, wrong_fields
 from croncord.domain.spellings import standard_spelling

@@ -1,13 +1,12 @@
 """Node settings, their defaults, and the key files that they name."""
 
-import os
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
 from croncord.config.containers import named_capabilities, parse_allowed_volumes
+from croncord.config.local_files import read_key_file
 from croncord.config.security_policy import (
     PING_RATE_LIMIT,
     WEBHOOK_RATE_LIMIT,
@@ -17,7 +16,7 @@ from croncord.domain.auth.credentials import Role
 from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role
 from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.domain.node_model import LogLevel, NodeRole
-from croncord.errors import ConfigError, Invalid
+from croncord.errors import ConfigError
 from croncord.net.addresses import (
     HTTP_PORT,
     RAFT_PORT,
@@ -28,8 +27,7 @@ from croncord.net.addresses import (
     split_address,
     with_scheme,
 )
-from croncord.storage.file_modes import check_private, chown_hint
-from croncord.text.files import read_text
+from croncord.storage.file_modes import check_private
 from croncord.text.parsing import parse_pairs
 
 SECRET_CHARACTERS_MIN = 16
@@ -230,17 +228,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         return mine.raft if mine else self.raft
 
 
-def default_data_dir(environment: Mapping[str, str]) -> Path:
-    """Return the default data directory for the current user."""
-    if os.geteuid() == 0:
-        return Path("/var/lib/croncord")
-    home = environment.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
-    default = Path(home) / "croncord"
-    # With `--user croncord`, the container image of 0.3 and earlier kept the data there.
-    nested = default / ".local/state/croncord"
-    return nested if os.access(nested / "node.json", os.F_OK) else default
-
-
 def parse_peer(text: str) -> Peer:
     """Parse NAME=RAFT_ADDR,HTTP_URL."""
     name, address = split_pair(text, "peer")
@@ -260,21 +247,6 @@ def split_pair(text: str, setting: str) -> tuple[str, str]:
     if not equals or not key or not value:
         raise ConfigError(f"{setting}: {text!r} is not in KEY=VALUE format")
     return key, value
-
-
-def read_key_file(path: Path, setting: str) -> str:
-    """Return the stripped token or secret in a file. Raises ConfigError."""
-    try:
-        text = read_text(path).strip()
-    except Invalid as error:
-        hint = error.hint or chown_hint(path)
-        raise ConfigError(f"{setting}: {error.message}", hint=hint) from None
-    if not text.isascii():
-        raise ConfigError(
-            f"{setting}: {path} contains non-ASCII characters",
-            hint="Copy the token or secret again. It contains only ASCII letters, digits and punctuation.",
-        )
-    return text
 
 
 def read_token(path: Path, setting: str) -> str:

@@ -3,7 +3,8 @@
 import logging
 import os
 
-from croncord.config.settings import Settings, read_key_file, read_token
+from croncord.config.local_files import read_key_file
+from croncord.config.settings import Settings, read_token
 from croncord.errors import ConfigError
 from croncord.protocol.join import TOKEN_PREFIX
 

@@ -12,6 +12,7 @@ DNS_CACHE_SECONDS: Final = 1
 """How long a node's resolved addresses are reused. A restarted container has new ones."""
 HTTP_PORT: Final = 8470
 RAFT_PORT: Final = 8471
+DEFAULT_URL: Final = f"http://127.0.0.1:{HTTP_PORT}"
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 

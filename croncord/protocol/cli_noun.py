@@ -3,6 +3,14 @@
 from typing import NamedTuple
 
 
+class Extension(NamedTuple):
+    """A module whose `add_verbs` adds subcommands. It is imported only if one of them is needed."""
+
+    module: str
+    verbs: str = ""
+    """Their names, including hidden aliases, separated by spaces. Without any, it is always imported."""
+
+
 class Noun(NamedTuple):
     """A top-level command: the module with its `add_parser`, and its help text."""
 
@@ -10,5 +18,4 @@ class Noun(NamedTuple):
     about: str
     old_name: str = ""
     """A hidden alias; the module adds it with `add_old_name`."""
-    extensions: tuple[str, ...] = ()
-    """Modules whose `add_verbs` adds more subcommands."""
+    extensions: tuple[Extension, ...] = ()

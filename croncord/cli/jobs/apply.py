@@ -21,7 +21,7 @@ from croncord.jobfiles.export import write_jobs
 from croncord.operations import job_plans as plans
 
 
-def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     export = add_verb(
         verbs,
         "export",

@@ -1,4 +1,4 @@
-"""`croncord job`: manage jobs. Larger subcommands have their own modules."""
+"""`croncord job list` and `show`. `NOUNS` in `croncord.cli.main` names the other modules of `job`."""
 
 import argparse
 import shlex
@@ -9,11 +9,10 @@ import msgspec
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
-from croncord.cli.jobs import apply, edit, lifecycle, tags, versions
-from croncord.cli.jobs import run as job_run
+from croncord.cli.jobs import tags
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, remarks_of
 from croncord.cli.jobs.managed import source_cell, source_facts
-from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
+from croncord.cli.jobs.printing import print_diff
 from croncord.cli.output import (
     Column,
     echo,
@@ -24,24 +23,13 @@ from croncord.cli.output import (
     state_colour,
 )
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_old_name, add_verb, at_least_one
-from croncord.cli.runs.commands import add_run_filters, add_verb_kill, find_runs, print_runs
-from croncord.cli.runs.logs import add_verb_log
 from croncord.client.http import Transport
-from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.jobs.field_table import unusual
 from croncord.domain.runs.status_style import look
-from croncord.errors import ConfigError
 from croncord.operations import jobs as ops
 from croncord.operations.job_definition import JobNotify, JobParameter, JobTarget
 
 _BASIC: Final = "create list show edit run logs history kill pause resume delete restore"
-_ALIASES: Final = {
-    "add": "create",
-    "get": "show",
-    "ls": "list",
-    "runs": "history",
-    "update": "edit",
-}
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -107,41 +95,8 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     )
     show.add_argument("job", metavar="NAME", help="job name")
     show.add_argument("--script", action="store_true", help="print only the script")
-    create = add_verb(
-        verbs,
-        "create",
-        connected(create_job),
-        "create a job",
-        example=(
-            "croncord job create backup --schedule '0 3 * * *' --command 'pg_dump shop > /srv/shop.sql'\n"
-            "croncord job create sweep --schedule '30 2 * * *' --tz Europe/Berlin --script sweep.sh\n"
-            "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -\n"
-            "croncord job create report --image registry.example.com/report:1.4 --command 'report -v'"
-        ),
-    )
-    create.usage = "%(prog)s NAME (--command COMMAND | --script FILE | --image IMAGE) [OPTION...]"
-    create.add_argument("name", metavar="NAME", help="job name")
-    add_field_options(create, new=True)
-    edit.add_verb_edit(verbs)
-    lifecycle.add_verbs(verbs)
-    job_run.add_verb_run(verbs)
-    job_run.add_verb_try(verbs)
-    job_run.add_verb_why(verbs)
-    versions.add_versions_verb(verbs)
-    history = add_verb(
-        verbs,
-        "history",
-        connected(show_history),
-        "list the runs of a job, newest first",
-        example="croncord job history backup --state failed",
-    )
-    history.add_argument("job", metavar="NAME", help="job name")
-    add_run_filters(history)
-    add_verb_log(verbs, "job", "backup")
-    add_verb_kill(verbs, "job", "backup")
-    apply.add_verbs_export_and_apply(verbs)
-    for alias, name in _ALIASES.items():
-        add_old_name(verbs, alias, of=name)
+    add_old_name(verbs, "get", of="show")
+    add_old_name(verbs, "ls", of="list")
     return verbs
 
 
@@ -224,7 +179,7 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
         print_fields(_facts(job, datetime.now(UTC)))
         if job.managed_by and job.managed_by.diff:
             echo("\nDifferences between the repository (-) and the cluster (+):")
-            versions.print_diff(job.managed_by.diff)
+            print_diff(job.managed_by.diff)
         note_warnings(remarks.warnings)
 
 
@@ -323,21 +278,3 @@ def _describe_target(target: JobTarget) -> str:
     wanted = [fmt.cell(it) for it in (target.nodes, target.labels) if it]
     among = " with ".join(wanted) or "any"
     return f"every matching node: {among}" if target.every_node else f"{among}, {target.strategy}"
-
-
-async def create_job(client: Transport, args: argparse.Namespace) -> None:
-    fields = {"name": args.name, **fields_of(args)}
-    replace_code(fields, {}, args.command)
-    if "script" not in fields and not has_image(fields):
-        raise ConfigError(
-            "--command or --script is required",
-            hint="Add `--command 'COMMAND'` for a command line, or `--script FILE` for a script.",
-        )
-    job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
-    await edit.print_saved(client, job, "Created", as_json=args.json)
-
-
-async def show_history(client: Transport, args: argparse.Namespace) -> None:
-    """Print the runs of a job. A deleted job can be specified by ID."""
-    runs = await find_runs(client, args)
-    print_runs(runs, as_json=args.json, of_one_job=True)

@@ -1,11 +1,10 @@
-"""`croncord job edit`: change a job with options or in the user's editor."""
+"""`croncord job create` and `edit`: define a job with options or in the user's editor."""
 
 import argparse
 import os
 import shlex
 import subprocess
 import tempfile
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -20,22 +19,19 @@ from croncord.cli.jobs.changes import (
     describe_changes,
     list_changes,
 )
-from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
+from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
+from croncord.cli.jobs.printing import print_saved
 from croncord.cli.output import ask, can_ask, echo, note
-from croncord.cli.parser import Verbs, add_verb
+from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_compatible, write_fields
-from croncord.domain.jobs.validation import READ_ONLY, read_job
+from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.source_model import managed_message
 from croncord.errors import ConfigError, CronCordError, JobManaged
-from croncord.jobfiles import toml_writer
-from croncord.jobfiles.formats import parse
 from croncord.operations import jobs as ops
-from croncord.operations.job_plans import RUNS_TWICE
-from croncord.schedule import after_end_seconds
 from croncord.text.files import read_text
 
 
@@ -82,7 +78,23 @@ _HEADER = """\
 """
 
 
-def add_verb_edit(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
+    create = add_verb(
+        verbs,
+        "create",
+        connected(create_job),
+        "create a job",
+        example=(
+            "croncord job create backup --schedule '0 3 * * *' --command 'pg_dump shop > /srv/shop.sql'\n"
+            "croncord job create sweep --schedule '30 2 * * *' --tz Europe/Berlin --script sweep.sh\n"
+            "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -\n"
+            "croncord job create report --image registry.example.com/report:1.4 --command 'report -v'"
+        ),
+    )
+    create.usage = "%(prog)s NAME (--command COMMAND | --script FILE | --image IMAGE) [OPTION...]"
+    create.add_argument("name", metavar="NAME", help="job name")
+    add_field_options(create, new=True)
+    add_old_name(verbs, "add", of="create")
     edit = add_verb(
         verbs,
         "edit",
@@ -107,6 +119,19 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
     add_override_option(edit)
     add_field_options(edit, new=False)
     add_list_options(edit)
+    add_old_name(verbs, "update", of="edit")
+
+
+async def create_job(client: Transport, args: argparse.Namespace) -> None:
+    fields = {"name": args.name, **fields_of(args)}
+    replace_code(fields, {}, args.command)
+    if "script" not in fields and not has_image(fields):
+        raise ConfigError(
+            "--command or --script is required",
+            hint="Add `--command 'COMMAND'` for a command line, or `--script FILE` for a script.",
+        )
+    job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
+    await print_saved(client, job, "Created", as_json=args.json)
 
 
 async def edit_job(client: Transport, args: argparse.Namespace) -> int:
@@ -144,39 +169,14 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     return 0
 
 
-async def print_saved(
-    client: Transport, reply: Reply[ops.JobAnswer], done: str, *, as_json: bool
-) -> None:
-    """Print that a job was saved, when it runs next, and its warnings."""
-    job = reply.value
-    warnings = await warnings_of(client, job.id)
-    note_warnings(warnings)
-    if as_json:
-        print_with_warnings(reply, warnings)
-        return
-    if due := job.next_run:
-        then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
-    elif any(it.startswith(RUNS_TWICE) for it in warnings):
-        then = "It stays paused."
-    elif job.paused:
-        then = (
-            f"No scheduled runs start until you run `croncord job resume {shlex.quote(job.name)}`."
-        )
-    elif job.running and after_end_seconds(job.schedules):
-        then = "Its next run is scheduled when the active one ends."
-    elif job.target.on_boot:
-        then = "It runs when its host boots."
-    elif job.after:
-        then = f"It runs after {fmt.upstream(job)}."
-    else:
-        then = "It has no upcoming scheduled run."
-    echo(f"{done} {fmt.cell(job.name)}. {then}")
-
-
 async def _edit_in_editor(
     client: Transport, reply: Reply[ops.JobAnswer], override: str
 ) -> Reply[ops.JobAnswer] | None:
     """Open the editor until the job is accepted or the user quits. None if nothing changed."""
+    # These are slow to import, and only the editor needs them.
+    from croncord.domain.jobs.validation import READ_ONLY, read_job  # noqa: PLC0415
+    from croncord.jobfiles import toml_writer  # noqa: PLC0415
+
     job = reply.value
     if job.managed_by and not override:  # before the user has typed anything
         raise JobManaged(
@@ -217,6 +217,9 @@ async def _save(
 
 
 def _read(text: str) -> dict[str, Any]:
+    from croncord.domain.jobs.validation import read_job  # noqa: PLC0415
+    from croncord.jobfiles.formats import parse  # noqa: PLC0415
+
     try:
         fields = parse(text, "TOML")
     except ValueError as e:

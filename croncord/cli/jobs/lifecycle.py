@@ -7,7 +7,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk
 from croncord.cli.jobs.checks import warnings_of
-from croncord.cli.jobs.edit import print_saved
+from croncord.cli.jobs.printing import print_saved
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs, add_verb

@@ -1,22 +1,18 @@
-"""`croncord job run`, `try` and `why`: manual runs, test runs and run explanations."""
+"""`croncord job run` and `why`: start a job, and explain its scheduled runs."""
 
 import argparse
 import contextlib
-import sys
 import uuid
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected, print_reply
+from croncord.cli.calling import connected
 from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
 from croncord.cli.jobs.bulk_run import run_jobs
-from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
-from croncord.cli.jobs.files import read_jobs
-from croncord.cli.jobs.options import read_script, replace_code, set_field
+from croncord.cli.jobs.checks import note_warnings, print_with_warnings, warnings_of
 from croncord.cli.output import echo, note, print_json
-from croncord.cli.parser import Verbs, add_verb, moment, option_type, pair
+from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.runs.commands import failed_members, summary
 from croncord.cli.runs.logs import follow_run
 from croncord.cli.runs.start import start
@@ -29,17 +25,19 @@ from croncord.client.waiting import (
     with_start_decided,
     with_wait_begun,
 )
-from croncord.domain.fields import merge_patch, write_compatible
-from croncord.domain.jobs.field_text import parse_command
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.errors import ConfigError, CronCordError
-from croncord.jobfiles.formats import format_of
+from croncord.errors import CronCordError
 from croncord.operations import Json
 from croncord.operations import jobs as ops
 from croncord.operations.runs import RunView, RunWithOutcome
 
 
-def add_verb_why(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
+    _add_run(verbs)
+    _add_why(verbs)
+
+
+def _add_why(verbs: Verbs[Any]) -> None:
     why = add_verb(
         verbs,
         "why",
@@ -89,7 +87,7 @@ def _line(sentence: ops.Sentence) -> str:
     return f"{clock}  {text}" + (f"  [{fmt.printable(', '.join(notes))}]" if notes else "")
 
 
-def add_verb_run(verbs: Verbs[Any]) -> None:
+def _add_run(verbs: Verbs[Any]) -> None:
     run = add_verb(
         verbs,
         "run",
@@ -203,7 +201,7 @@ async def _follow_all_nodes(client: Transport, run: RunView) -> None:
             await follow_run(client, other.id, 1)
 
 
-def _result(run: RunView, *, is_followed: bool) -> str:
+def describe_run(run: RunView, *, is_followed: bool) -> str:
     """Summarize a run, with its error unless its logs have just shown it."""
     is_start = run.reason == Reason.START_FAILED
     error = run.detail if is_start else run.error
@@ -216,7 +214,7 @@ def _result_lines(run: RunWithOutcome, *, is_followed: bool) -> list[str]:
     """Describe a finished run; for several nodes, name each one on which it did not succeed."""
     outcome = run.outcome
     if run.shard_count == len(outcome.runs) == 1:
-        return [_result(run, is_followed=is_followed)]
+        return [describe_run(run, is_followed=is_followed)]
     if run.group:
         return [f"{fmt.cell(run.job)} {outcome.summary}.", *failed_members(run)]
     return [
@@ -227,85 +225,6 @@ def _result_lines(run: RunWithOutcome, *, is_followed: bool) -> list[str]:
             if it.state != RunState.SUCCEEDED
         ),
     ]
-
-
-def add_verb_try(verbs: Verbs[Any]) -> None:
-    trying = add_verb(
-        verbs,
-        "try",
-        connected(try_job),
-        "start a test run of a script, command line or job file without saving it, and stream the logs",
-        example=(
-            "croncord job try sweep.sh\n"
-            "croncord job try --command 'df -h'\n"
-            "croncord job try backup.sh --job backup   # use the settings of the job backup\n"
-            "croncord job try new-job.toml --json   # the logs go to standard error"
-        ),
-    )
-    code = trying.add_mutually_exclusive_group()
-    code.add_argument(
-        "file",
-        nargs="?",
-        metavar="FILE",
-        help="a script, or a .toml, .json or .yaml file with one job",
-    )
-    code.add_argument("--command", help="command line to run, as in `job create`")
-    code.add_argument(
-        "--args",
-        metavar="'ARG...'",
-        type=option_type(parse_command),
-        help="arguments for the image's ENTRYPOINT, as in `job create`",
-    )
-    trying.add_argument(
-        "--job", metavar="NAME", help="run the script with the settings of this job"
-    )
-    trying.add_argument(
-        "--image",
-        help="run the script in a container of this image; without a script, run the image",
-    )
-
-
-async def try_job(client: Transport, args: argparse.Namespace) -> int:
-    """Start a test run and stream its logs. Return 1 if it did not succeed."""
-    definition = ops.JobFields(body=await _test_definition(client, args))
-    run = (await client.call(ops.TRY_JOB, definition)).value
-    note(f"Test run {run.id}:")
-    with contextlib.redirect_stdout(sys.stderr if args.json else sys.stdout):
-        await follow_run(client, run.id, run.attempt)
-    reply = await wait_until_ended(client, run.id)
-    print_reply(args, reply, lambda run: note(_result(run, is_followed=True)))
-    return 0 if reply.value.state == RunState.SUCCEEDED else 1
-
-
-async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
-    """Return the job definition for a test run. Raises Invalid and ConfigError."""
-    if args.image == "":
-        raise ConfigError("--image is empty", hint="Name an image, or omit --image.")
-    if all(it is None for it in (args.file, args.command, args.args, args.image)):
-        raise ConfigError(
-            "FILE, --command or --image is required",
-            hint="To start a saved job as it is, use `croncord job run NAME`.",
-        )
-    if args.file is None or not format_of(args.file):
-        job = (await get_job(client, args.job)).json if args.job else {}
-        patch = {} if args.file is None else {"script": read_script(args.file)}
-        if args.image:
-            set_field(patch, "container.image", args.image)
-        if args.args is not None:
-            set_field(patch, "container.args", args.args)
-        replace_code(patch, job, args.command)
-        return dict(merge_patch(job, patch))
-    if args.job or args.image:
-        option = "--job" if args.job else "--image"
-        raise ConfigError(
-            f"{option} works only with a script, not with a job file", hint=f"Omit {option}."
-        )
-    jobs = read_jobs(Path(args.file)).jobs
-    if len(jobs) != 1:
-        raise ConfigError(
-            f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
-        )
-    return write_compatible(jobs[0])
 
 
 async def _start_message(client: Transport, run: RunView) -> str:

@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.changes import describe_changes
 from croncord.cli.jobs.checks import get_job
-from croncord.cli.jobs.edit import print_saved
+from croncord.cli.jobs.printing import print_diff, print_saved
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Transport
@@ -17,7 +17,7 @@ from croncord.errors import NotFound
 from croncord.operations import jobs as ops
 
 
-def add_versions_verb(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     versions = add_verb(
         verbs,
         "versions",
@@ -71,18 +71,6 @@ def _print_changes(version: ops.JobVersion, *, is_oldest: bool) -> None:
     if not version.diff:
         echo("This is the oldest stored version." if is_oldest else "Nothing was changed.")
     print_diff(version.diff)
-
-
-def print_diff(diff: list[ops.FieldChange]) -> None:
-    for change in diff:
-        echo()
-        echo(f"{change.field}:")
-        if change.lines is not None:
-            for line in change.lines:
-                echo(f"  {fmt.printable(line)}")
-        else:
-            echo(f"  - {fmt.cell(change.before)}")
-            echo(f"  + {fmt.cell(change.after)}")
 
 
 async def restore_version(client: Transport, args: argparse.Namespace, version: int) -> None:

@@ -9,7 +9,6 @@ from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import watch
 from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
-from croncord.text.error_line import last_line
 
 
 class _Row(NamedTuple):
@@ -112,6 +111,8 @@ def _lines(part: FlowPart) -> list[RunView | None]:
 
 
 def _step_details(part: FlowPart, run: RunView | None) -> str:
+    from croncord.text.error_line import last_line  # noqa: PLC0415  # slow to import
+
     if part.text and run is _lines(part)[0]:
         return part.text
     if run is None or (run.state == "succeeded" and not run.reason):

@@ -15,7 +15,8 @@ from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.config.file import read_config_file
 from croncord.config.loading import load_settings
-from croncord.config.settings import Settings, default_data_dir
+from croncord.config.local_files import default_data_dir
+from croncord.config.settings import Settings
 from croncord.daemon.auto_tls import certificate_hosts, has_ca
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of

@@ -15,7 +15,8 @@ from typing import Any, Final, get_args
 from croncord.cli.output import note
 from croncord.cli.parser import Nouns
 from croncord.clock import SystemClock
-from croncord.config.settings import Settings, read_key_file
+from croncord.config.local_files import read_key_file
+from croncord.config.settings import Settings
 from croncord.daemon.cluster_entry import ask_to_join, store_answer
 from croncord.daemon.data_dir import ClusterRecord
 from croncord.daemon.joining import cluster_id_at

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from croncord.cli.own_service import unit_properties
+from croncord.config.local_files import default_data_dir
 from croncord.config.node_identity import StoredIdentity
-from croncord.config.settings import default_data_dir
 from croncord.daemon.data_dir import place_of
 from croncord.errors import ConfigError
 from croncord.storage.file_modes import user_name

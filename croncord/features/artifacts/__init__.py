@@ -1,3 +1,5 @@
 """Listing and download of artifacts."""
 
-VERBS = {"run": "croncord.features.artifacts.cli"}
+from croncord.protocol.cli_noun import Extension
+
+VERBS = {"run": Extension("croncord.features.artifacts.cli", "artifacts files")}

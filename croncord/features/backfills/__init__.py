@@ -1,3 +1,5 @@
 """Backfills: runs for scheduled times in the past."""
 
-VERBS = {"job": "croncord.features.backfills.cli"}
+from croncord.protocol.cli_noun import Extension
+
+VERBS = {"job": Extension("croncord.features.backfills.cli", "backfill")}

@@ -1,3 +1,5 @@
 """Cluster backups."""
 
-VERBS = {"cluster": "croncord.features.backups.cli"}
+from croncord.protocol.cli_noun import Extension
+
+VERBS = {"cluster": Extension("croncord.features.backups.cli", "backup")}

@@ -1,6 +1,6 @@
 """Calendars that allow or block scheduled runs."""
 
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 NOUNS = {
     "calendar": Noun(
@@ -8,4 +8,4 @@ NOUNS = {
         "manage calendars that allow or block runs, such as holidays",
     )
 }
-VERBS = {"doctor": "croncord.features.calendars.doctor"}
+VERBS = {"doctor": Extension("croncord.features.calendars.doctor")}

@@ -1,3 +1,5 @@
 """Deleting jobs, and restoring or purging deleted ones."""
 
-VERBS = {"job": "croncord.features.deleted_jobs.cli"}
+from croncord.protocol.cli_noun import Extension
+
+VERBS = {"job": Extension("croncord.features.deleted_jobs.cli", "delete rm deleted restore purge")}

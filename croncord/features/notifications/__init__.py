@@ -1,10 +1,10 @@
 """Notification delivery, alert checks and the cluster heartbeat for external monitoring."""
 
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 NOUNS = {
     "notification": Noun(
         "croncord.features.notifications.cli", "manage alerts and notification channels"
     )
 }
-VERBS = {"doctor": "croncord.features.notifications.doctor"}
+VERBS = {"doctor": Extension("croncord.features.notifications.doctor")}

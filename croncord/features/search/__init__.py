@@ -1,3 +1,5 @@
 """Log search across runs."""
 
-VERBS = {"run": "croncord.features.search.cli"}
+from croncord.protocol.cli_noun import Extension
+
+VERBS = {"run": Extension("croncord.features.search.cli", "search")}

@@ -1,8 +1,8 @@
 """Git repositories as sources of jobs."""
 
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 NOUNS = {
     "source": Noun("croncord.features.sources.cli", "manage git repositories that define jobs")
 }
-VERBS = {"doctor": "croncord.features.sources.doctor"}
+VERBS = {"doctor": Extension("croncord.features.sources.doctor")}

@@ -1,3 +1,5 @@
 """Runs that wait for other jobs or for files: releasing them, and reading older results."""
 
-VERBS = {"run": "croncord.features.waiting.cli"}
+from croncord.protocol.cli_noun import Extension
+
+VERBS = {"run": Extension("croncord.features.waiting.cli", "release")}

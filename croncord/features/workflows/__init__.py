@@ -1,10 +1,10 @@
 """Workflows (DAGs) and their runs in the API, the web UI and the CLI."""
 
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 NOUNS = {
     "workflow": Noun(
         "croncord.features.workflows.cli_listing", "list workflows (DAGs) and their steps"
     )
 }
-VERBS = {"run": "croncord.features.workflows.cli"}
+VERBS = {"run": Extension("croncord.features.workflows.cli", "workflow flow continue rerun")}

@@ -11,7 +11,8 @@ from typing import Annotated, Final
 
 import msgspec
 
-from croncord.config.settings import SERVICE_ACCOUNT_TOKEN, Settings, read_key_file
+from croncord.config.local_files import read_key_file
+from croncord.config.settings import SERVICE_ACCOUNT_TOKEN, Settings
 from croncord.errors import ConfigError, StoreError
 from croncord.node.secret_stores.vault_http import VaultHttp, retried
 from croncord.node.secret_stores.vault_state import Rejection, VaultState

@@ -1,0 +1,54 @@
+"""Output that several job commands share: a saved job, and changed fields."""
+
+import shlex
+from datetime import UTC, datetime
+
+from croncord.cli import format as fmt
+from croncord.cli.jobs.checks import note_warnings, print_with_warnings, warnings_of
+from croncord.cli.output import echo
+from croncord.client.http import Transport
+from croncord.client.typed import Reply
+from croncord.operations import jobs as ops
+from croncord.operations.job_plans import RUNS_TWICE
+from croncord.text.schedule_syntax import after_end_seconds
+
+
+async def print_saved(
+    client: Transport, reply: Reply[ops.JobAnswer], done: str, *, as_json: bool
+) -> None:
+    """Print that a job was saved, when it runs next, and its warnings."""
+    job = reply.value
+    warnings = await warnings_of(client, job.id)
+    note_warnings(warnings)
+    if as_json:
+        print_with_warnings(reply, warnings)
+        return
+    if due := job.next_run:
+        then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
+    elif any(it.startswith(RUNS_TWICE) for it in warnings):
+        then = "It stays paused."
+    elif job.paused:
+        then = (
+            f"No scheduled runs start until you run `croncord job resume {shlex.quote(job.name)}`."
+        )
+    elif job.running and after_end_seconds(job.schedules):
+        then = "Its next run is scheduled when the active one ends."
+    elif job.target.on_boot:
+        then = "It runs when its host boots."
+    elif job.after:
+        then = f"It runs after {fmt.upstream(job)}."
+    else:
+        then = "It has no upcoming scheduled run."
+    echo(f"{done} {fmt.cell(job.name)}. {then}")
+
+
+def print_diff(diff: list[ops.FieldChange]) -> None:
+    for change in diff:
+        echo()
+        echo(f"{change.field}:")
+        if change.lines is not None:
+            for line in change.lines:
+                echo(f"  {fmt.printable(line)}")
+        else:
+            echo(f"  - {fmt.cell(change.before)}")
+            echo(f"  + {fmt.cell(change.after)}")
