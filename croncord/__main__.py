@@ -35,7 +35,12 @@ def _all_nouns() -> dict[str, Noun]:
         nouns |= getattr(feature, "NOUNS", {})
         extensions += getattr(feature, "VERBS", {}).items()
     if RUNS_NODES:
-        extensions.append(("cluster", Extension("croncord.daemon.recovery.recover", "recover")))
+        extensions.append(
+            (
+                "cluster",
+                Extension("croncord.daemon.recovery.recover", "init recover restore shrink"),
+            )
+        )
     for name, extension in extensions:
         nouns[name] = nouns[name]._replace(extensions=(*nouns[name].extensions, extension))
     return nouns

@@ -7,7 +7,6 @@ from croncord.cli.parser import SingleValue
 from croncord.client.http import Transport
 from croncord.errors import Invalid, NotFound
 from croncord.operations.jobs import GET_JOB, JobQuery
-from croncord.schedule.relative import expand_relative, past_instant
 from croncord.text.timestamps import iso_utc
 
 NAMES = ("since", "until")
@@ -16,6 +15,8 @@ EXAMPLES = "12h, 7d, 'yesterday 18:00', 'last night' or 2027-01-31"
 
 def past_time(text: str) -> str:
     """Validate a relative or ISO 8601 time and return it as text. The caller applies the zone."""
+    from croncord.schedule.relative import past_instant  # noqa: PLC0415  # slow to import
+
     try:
         past_instant(text, "UTC", datetime.now(UTC), field="")
     except Invalid as error:
@@ -49,6 +50,10 @@ def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True
 async def since_and_until(client: Transport, args: argparse.Namespace) -> dict[str, str | None]:
     """Return the given bounds as UTC query parameters."""
     given = {name: text for name in NAMES if (text := getattr(args, name))}
+    if not given:
+        return {}
+    from croncord.schedule.relative import expand_relative, past_instant  # noqa: PLC0415
+
     now = datetime.now(UTC)
     written = (expand_relative(text, "UTC", now, field=name) for name, text in given.items())
     are_local = any(datetime.fromisoformat(text).tzinfo is None for text in written)

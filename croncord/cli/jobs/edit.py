@@ -12,7 +12,6 @@ from croncord.cli import errors
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
-from croncord.cli.jobs.bulk_edit import edit_jobs
 from croncord.cli.jobs.changes import (
     add_list_options,
     apply_list_changes,
@@ -137,6 +136,8 @@ async def create_job(client: Transport, args: argparse.Namespace) -> None:
 async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     """Change a job. Variables and labels given as options are added, lists are replaced."""
     if is_bulk(args):
+        from croncord.cli.jobs.bulk_edit import edit_jobs  # noqa: PLC0415  # slow to import
+
         return await edit_jobs(client, args)
     fields, changes = fields_of(args), list_changes(args)
     if args.new_name is not None:
