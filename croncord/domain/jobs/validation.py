@@ -232,6 +232,8 @@ def look_alike_errors(name: str, field: str = "name") -> Iterator[FieldError]:
     if " ".join(name.split()) != name:
         yield FieldError(field, "must separate words with single regular spaces")
         return
+    if name.isascii():
+        return
     for before, character in zip(" " + name, name, strict=False):
         if _is_ignorable(character) and not (character in _JOINERS and _is_joined(before)):
             message = f"must not contain the character U+{ord(character):04X}, which is invisible"

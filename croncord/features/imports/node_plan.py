@@ -1,11 +1,13 @@
 """Plans and applies the changes of an import through the API or the web UI."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import composed
+from croncord.domain.model import JobSpec
 from croncord.errors import Conflict, TooLarge
 from croncord.features.imports.changes import Change, ChangeSet, nothing_imported
 from croncord.operations import Json
@@ -15,6 +17,12 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.service import Planned
+
+_DEFAULTS: Final = {
+    name: it
+    for name, it in write_fields(JobSpec(name="", script="")).items()
+    if name not in ("name", "script")
+}
 
 
 class NodePlan:
@@ -91,10 +99,9 @@ class NodePlan:
 
 
 def _definition(change: Change) -> Json:
+    """Omit defaults: they take long to validate, and `paused = false` would resume the job."""
     fields: Json = write_fields(change.spec)
-    if not fields["paused"]:
-        del fields["paused"]  # the default is no request to resume the job
-    return fields
+    return {name: it for name, it in fields.items() if (name, it) not in _DEFAULTS.items()}
 
 
 def _fields(change: Change) -> Json:

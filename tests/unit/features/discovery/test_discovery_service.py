@@ -1,6 +1,7 @@
 """The inventory, and the previews of adoptions and releases."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from croncord.features.discovery import operations as ops
 from croncord.features.discovery.messages import Entry, Inventory, returned_entries
 from croncord.features.discovery.ownership import HostEntries
 from croncord.features.imports.operations import ImportWish
+from croncord.service import patterns
 from croncord.state.cluster.settings import PauseCluster
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN, OPERATOR
@@ -85,6 +87,15 @@ async def test_looking_and_previewing_change_nothing(host):
     assert "failures are reported to ops" in preview.items[0].notes[-1]
     assert (host.backend.state.digest(), host.read()) == (digest, LINE)
     assert [it.name for it in host.root.iterdir()] == ["etc"]
+
+
+async def test_preview_validates_only_the_fields_that_an_entry_sets(host):
+    with mock.patch.object(patterns, "read_job_fields", wraps=patterns.read_job_fields) as read:
+        await host.adopt(dry_run=True)
+
+    [call] = read.call_args_list
+    assert {"name", "script", "schedule", "paused"} <= call.args[0].keys()
+    assert call.args[0].keys().isdisjoint({"container", "retries", "limits", "for_each"})
 
 
 async def test_only_admins_are_served(host):
