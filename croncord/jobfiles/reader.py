@@ -71,6 +71,14 @@ def with_former_name(fields: dict[str, Any], renamed_from: str) -> dict[str, Any
     return fields | {"renamed_from": renamed_from} if renamed_from else fields
 
 
+class FileSummary(NamedTuple):
+    """All that the reading of other files depends on in a file of valid jobs."""
+
+    names: tuple[str, ...]
+    scripts: tuple[str, ...]
+    size: int
+
+
 @dataclass(frozen=True)
 class JobFiles:
     """The contents of job files. If there are errors, jobs are missing: apply none of them."""
@@ -83,6 +91,8 @@ class JobFiles:
     """False if the only error is a missing path. In git, a directory ends with its last file."""
     strays: list[str] = field(default_factory=list)
     """The files that have errors and do not look like job files."""
+    summaries: dict[str, FileSummary] = field(default_factory=dict)
+    """Of the files that look like job files, including the known ones."""
 
     def desired(self) -> DesiredJobs:
         return DesiredJobs(
@@ -121,13 +131,22 @@ def read_files(
     *,
     size_max: int,
     skips_commented_out: bool,
+    known: Mapping[str, FileSummary] | None = None,
 ) -> JobFiles:
     """Read the jobs in `files`.
 
     `script_path` takes a job file and its `script_file`, and returns a path for `read`. Both raise
     FileError. `size_max` limits all jobs together, counting each use of a script or YAML alias.
+
+    Files in `known` are not read, so their definitions are missing. If there are errors then, read
+    again without `known` to get the right ones.
     """
-    return _Reader(read, script_path, size_max).read(files, skips_commented_out=skips_commented_out)
+    reader, known = _Reader(read, script_path, size_max), known or {}
+    for file in files:
+        if file in known:
+            reader.add_known(file, known[file])
+    unknown = [it for it in files if it not in known]
+    return reader.read(unknown, skips_commented_out=skips_commented_out)
 
 
 def read_each(
@@ -185,13 +204,20 @@ class _Reader:
         self._result = JobFiles()
         self._damaged: set[str] = set()
         """The files that cannot be parsed, but probably define jobs."""
+        self._scripts_of_file: set[str] = set()
+
+    def add_known(self, file: str, summary: FileSummary) -> None:
+        self._result.summaries[file] = summary
+        self._result.scripts.update(summary.scripts)
+        self._size += summary.size
+        self._by_name.update(dict.fromkeys(summary.names, _Entry(file, {}, Lines(1))))
 
     def read(self, files: Sequence[str], *, skips_commented_out: bool) -> JobFiles:
         doubtful: dict[str, list[_Entry] | FileError] = {}
         for file in files:
             size, content = self._parse(file, skips_commented_out=skips_commented_out)
             if isinstance(content, list) and any(it.looks_like_job for it in content):
-                if not all(map(self._add, content)):
+                if not self._add_job_file(file, content):
                     return self._result
             elif content and size > _DATA_FILE_BYTES:
                 self._add_file(file, content)
@@ -225,6 +251,17 @@ class _Reader:
         self._result = JobFiles()
         self._add(entry)
         return self._result.errors or self._result.definitions[0]
+
+    def _add_job_file(self, file: str, entries: Sequence[_Entry]) -> bool:
+        size_before, self._scripts_of_file = self._size, set()
+        if not all(map(self._add, entries)):
+            return False
+        self._result.summaries[file] = FileSummary(
+            names=tuple(composed(it.name) for it in entries),
+            scripts=tuple(sorted(self._scripts_of_file)),
+            size=self._size - size_before,
+        )
+        return True
 
     def _add_file(self, file: str, content: list[_Entry] | FileError) -> bool:
         """Record the errors of a file that has no job."""
@@ -305,6 +342,7 @@ class _Reader:
             path = self._script_path(file, script_file)
         except FileError as error:
             return error
+        self._scripts_of_file.add(path)
         if path not in self._scripts:
             self._result.scripts.add(path)
             try:

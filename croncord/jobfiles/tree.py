@@ -3,7 +3,7 @@
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property
 from typing import Final
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from croncord.errors import TooLarge
 from croncord.jobfiles.exclusion import is_excluded, pattern_for
 from croncord.jobfiles.formats import format_of
-from croncord.jobfiles.reader import FileError, JobFiles, file_error, read_files
+from croncord.jobfiles.reader import FileError, FileSummary, JobFiles, file_error, read_files
 from croncord.operations.job_plans import PlanError
 
 SIZE_MAX: Final = 64 * 2**20
@@ -32,12 +32,13 @@ def read_tree(
     link_target: Callable[[str], str | None] = lambda _link: None,
     exclude: Sequence[str] = (),
     source: str = "NAME",
+    known: Mapping[str, FileSummary] | None = None,
 ) -> JobFiles:
     """Read the job file `path`, or the job files in that directory and its subdirectories.
 
     `paths` are all files of the repository, relative to its root, and `links` are its symbolic
     links and submodules. `link_target` returns None for a submodule. `read` may raise FileError or
-    TooLarge to reject one file. `source` is a name for hints.
+    TooLarge to reject one file. `source` is a name for hints. For `known`, see `read_files`.
     """
     path = normalized(path)
     tree = _Tree({*paths, *links}, set(links), read, link_target)
@@ -46,7 +47,9 @@ def read_tree(
         return JobFiles(errors=[file_error(path, tree.missing(path))], has_path=is_in_link)
     files = job_files_in(tree.paths, path, tree.links, exclude)
     files = [it for it in files if it == path or format_of(it) or tree.may_be_directory(it)]
-    found = read_files(files, tree.read, _script_path, size_max=SIZE_MAX, skips_commented_out=True)
+    found = read_files(
+        files, tree.read, _script_path, size_max=SIZE_MAX, skips_commented_out=True, known=known
+    )
     if path not in files:
         _suggest_exclusion(found, source, exclude)
     return found

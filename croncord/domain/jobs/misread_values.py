@@ -56,8 +56,9 @@ def misread_errors(spec: JobSpec, old: JobSpec | None) -> list[FieldError]:
 
 
 def misread_warnings(spec: JobSpec, old: JobSpec | None) -> list[str]:
-    rejected = _new_mistakes(spec, old)
-    return [f"{it.field}: {it.message}." for it in _doubts(spec) if it not in rejected]
+    doubts = list(_doubts(spec))
+    rejected = _new_mistakes(spec, old) if doubts else []
+    return [f"{it.field}: {it.message}." for it in doubts if it not in rejected]
 
 
 def _new_mistakes(spec: JobSpec, old: JobSpec | None) -> list[_Doubt]:

@@ -48,7 +48,7 @@ class Timetable:
         new_id: str = "",
     ) -> Self:
         """Return the timetable after saving `spec` over `old`, or as a new job, at that time."""
-        if old is not None and timing(old.spec) == timing(spec):
+        if old is not None and (old.spec == spec or timing(old.spec) == timing(spec)):
             return cls(replace(old, spec=spec), calendars)
         return cls.rescheduled(spec, old, calendars, at, new_id)
 

@@ -2,7 +2,7 @@
 
 import hashlib
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -10,7 +10,7 @@ import msgspec
 from croncord.clock.parser_worker import report_progress
 from croncord.features.sources.commit_files import Commit, CommitFiles, DamagedObject, TreeEntry
 from croncord.jobfiles.lines import Lines
-from croncord.jobfiles.reader import Definition
+from croncord.jobfiles.reader import Definition, FileSummary
 from croncord.jobfiles.tree import read_tree
 from croncord.operations.job_plans import Location, PlanError
 
@@ -26,6 +26,8 @@ class ReadRequest(msgspec.Struct):
     source: str
     path: str
     exclude: tuple[str, ...]
+    known: dict[str, FileSummary]
+    """The job files that need no reading."""
 
 
 class CommitJob(msgspec.Struct):
@@ -35,6 +37,7 @@ class CommitJob(msgspec.Struct):
     location: Location
     encoded_lines: bytes
     """Decoded only for a job that has an error."""
+    digest: bytes
 
     @property
     def file(self) -> str:
@@ -54,6 +57,7 @@ class CommitJobs(msgspec.Struct):
     """See `content_digest`."""
     scripts: list[str] = []
     has_path: bool = True
+    summaries: dict[str, FileSummary] = {}
 
 
 def read_commit(data: bytes) -> bytes:
@@ -78,23 +82,37 @@ def read_commit(data: bytes) -> bytes:
                 link_target=files.link_target,
                 exclude=request.exclude,
                 source=request.source,
+                known=request.known,
             )
         except DamagedObject:
             return DAMAGED
-    jobs = [
-        CommitJob(it.spec, it.renamed_from, it.location, msgspec.msgpack.encode(it.lines))
-        for it in ([] if found.errors else found.definitions)
-    ]
-    content = content_digest(found.definitions, found.errors)
-    return msgspec.json.encode(
-        CommitJobs(jobs, found.errors, content, sorted(found.scripts), found.has_path)
-    )
+    if found.errors:
+        content = content_digest(map(_digest, found.definitions), found.errors)
+        result = CommitJobs([], found.errors, content, sorted(found.scripts), found.has_path)
+    else:
+        jobs = [_commit_job(it) for it in found.definitions]
+        result = valid_commit(jobs, sorted(found.scripts), found.summaries)
+    return msgspec.json.encode(result)
 
 
-def content_digest(definitions: Sequence[Definition], errors: Sequence[PlanError]) -> str:
+def valid_commit(
+    jobs: list[CommitJob], scripts: list[str], summaries: dict[str, FileSummary]
+) -> CommitJobs:
+    content = content_digest((it.digest for it in jobs), [])
+    return CommitJobs(jobs, [], content, scripts, summaries=summaries)
+
+
+def content_digest(job_digests: Iterable[bytes], errors: Sequence[PlanError]) -> str:
     """Identify what job files say. Comments, formats and the places of jobs do not count."""
-    digest = hashlib.sha256()
-    for it in sorted(definitions, key=lambda it: it.spec.name):
-        digest.update(msgspec.json.encode((it.spec, it.renamed_from), order="sorted"))
+    digest = hashlib.sha256(b"".join(sorted(job_digests)))
     digest.update(msgspec.json.encode([(it.file, it.job, it.field, it.message) for it in errors]))
     return digest.hexdigest()
+
+
+def _commit_job(it: Definition) -> CommitJob:
+    lines = msgspec.msgpack.encode(it.lines)
+    return CommitJob(it.spec, it.renamed_from, it.location, lines, _digest(it))
+
+
+def _digest(it: Definition) -> bytes:
+    return hashlib.sha256(msgspec.json.encode((it.spec, it.renamed_from), order="sorted")).digest()

@@ -15,10 +15,12 @@ from croncord.features.sources.commit_reader import (
     content_digest,
     read_commit,
 )
+from croncord.features.sources.known_files import KnownFiles
 from croncord.features.sources.replanning import CommitMemory
-from croncord.jobfiles.reader import FileError, file_error, located, with_former_name
+from croncord.jobfiles.reader import FileError, FileSummary, file_error, located, with_former_name
 from croncord.jobfiles.tree import no_jobs_error
 from croncord.operations.job_plans import DesiredJobs, Plan, PlanError
+from croncord.service.cache import Cache
 from croncord.service.large_inputs import (
     UNCHECKED_JSON_BYTES,
     LargeInputs,
@@ -45,7 +47,10 @@ class PlannedCommit(NamedTuple):
 class CommitPlanner:
     """Its methods raise NotReady if the node is too busy."""
 
-    def __init__(self, plans: PlanService, inputs: LargeInputs, memory: CommitMemory) -> None:
+    def __init__(
+        self, plans: PlanService, inputs: LargeInputs, memory: CommitMemory, cache: Cache
+    ) -> None:
+        self._cache = cache
         self._plans = plans
         self._inputs = inputs
         self._memory = memory
@@ -65,7 +70,14 @@ class CommitPlanner:
             return (await self._read(source, files)).content
 
     async def _read(self, source: Source, files: CommitFiles) -> CommitJobs:
-        found = await _read(source, files)
+        known = KnownFiles(self._cache, source.id, files)
+        found = await _read(source, files, known.unchanged)
+        if not found.errors:
+            found = known.complete(found)
+        elif known.unchanged:
+            found = await _read(source, files, {})
+        if not found.errors:
+            known.keep(found)
         await self._memory.remember_files(source, files, found.scripts, found.content)
         return found
 
@@ -80,7 +92,9 @@ class CommitPlanner:
         if found.errors and found.has_path:
             return empty_plan(found.errors)
         try:
-            planned = await self._plans.prepare_source(source, files.commit.id, desired, options)
+            planned = await self._plans.prepare_source(
+                source, files.commit.id, desired, options, is_validated=True
+            )
         except TooLarge as error:
             return rejected_plan(source, error)
         if not (desired.jobs or planned.records or source.is_at(files.commit.id)):
@@ -101,7 +115,7 @@ def rejected_plan(source: Source, error: CronCordError) -> SourcePlan:
     return empty_plan([PlanError.of(error, job="", file=source.spec.path or ".", line=0, field="")])
 
 
-async def _read(source: Source, files: CommitFiles) -> CommitJobs:
+async def _read(source: Source, files: CommitFiles, known: dict[str, FileSummary]) -> CommitJobs:
     path, exclude = source.spec.path, source.spec.exclude
     request = ReadRequest(
         files.commit,
@@ -111,6 +125,7 @@ async def _read(source: Source, files: CommitFiles) -> CommitJobs:
         source.name,
         path,
         exclude,
+        known,
     )
     try:
         output = await parse_limited(

@@ -64,7 +64,9 @@ class SourceSync:
         self._services = services
         self._client = services.state_client
         self._memory = CommitMemory(services.state_client)
-        self._planner = CommitPlanner(services.plans, services.large_inputs, self._memory)
+        self._planner = CommitPlanner(
+            services.plans, services.large_inputs, self._memory, services.cache
+        )
         self._slots = Slots("syncs", SOURCES_MAX)
 
     def use_cache(self, directory: Path) -> None:

@@ -76,6 +76,8 @@ class JobWarnings:
         self._now = now
         self._node_reports = node_reports
         self._starts: dict[str, frozenset[str]] = {}
+        self._admission: tuple[int, Admission] | None = None
+        """With the digest of the nodes, which can change between two jobs."""
 
     async def of(
         self, spec: JobSpec, old: Job | None, invalid_fields: Collection[str] = ()
@@ -150,7 +152,10 @@ class JobWarnings:
                 "misfire policy decides whether it runs."
             )
             return [text]
-        if await self.allowed_times(spec, old, 1):
+        is_due_later = (
+            due and due > self._now and not after_end_delay(spec) and timetable.allows(due)
+        )
+        if is_due_later or await self.allowed_times(spec, old, 1):
             return []
         if timetable.first_after(self._now):
             return ["The job's calendars block all of its upcoming scheduled runs."]
@@ -177,10 +182,12 @@ class JobWarnings:
             )
 
     def about_nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
-        admission = Admission.from_reports(self._state, self._node_reports)
+        digest = self._state.nodes.digest
+        if self._admission is None or self._admission[0] != digest:
+            self._admission = digest, Admission.from_reports(self._state, self._node_reports)
         spec = without_hidden_secrets(self._state, self._caller, spec, old)
         needs = requirements(self._state, spec, old)
-        return node_warnings(admission, needs)
+        return node_warnings(self._admission[1], needs)
 
     def _secrets(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         for name in spec.secrets:

@@ -35,7 +35,8 @@ class StepCheck:
         """Return the steps that need a command, in the order of saving."""
         needed = []
         async for step in paced(self._in_saving_order()):
-            self._draft.find(step.job_id)  # warnings look up upstream jobs in the draft
+            if step.change != "unchanged" or (step.old and step.old.spec.upstream_jobs):
+                self._draft.find(step.job_id)  # warnings look up upstream jobs in the draft
             self._check_upstream_names(step)
             if self._comparison.caller.source_name and not step.errors:
                 self._check_for_source(step)

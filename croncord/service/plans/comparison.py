@@ -5,6 +5,9 @@ from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+import msgspec
+from msgspec.structs import replace
+
 from croncord.clock.pacing import paced
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import composed, read_job_fields
@@ -85,7 +88,7 @@ class Comparison:
         self._renamed: dict[str, Step] = {}
         """By the value of `renamed_from`."""
 
-    async def add(self, desired: DesiredJobs) -> None:
+    async def add(self, desired: DesiredJobs, *, is_validated: bool = False) -> None:
         """Add the steps. The definitions of a source's commit keep `paused` as in their files."""
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
@@ -93,7 +96,7 @@ class Comparison:
         async for step, fields in paced(zip(self.steps, desired.jobs, strict=True)):
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
-            await self._parse(step, fields)
+            await self._parse(step, fields, is_validated=is_validated)
             if not self.caller.source_name:
                 self._decide_pause(step, fields, keep_paused=desired.keep_paused)
             if step.spec and step.old and self.is_unchanged(step.spec, step.old):
@@ -183,9 +186,14 @@ class Comparison:
         elif step.old is None:
             step.warnings.append(f"There is no job {name!r} to rename, so this is a new job.")
 
-    async def _parse(self, step: Step, fields: Json) -> None:
+    async def _parse(self, step: Step, fields: Json, *, is_validated: bool = False) -> None:
         old = step.old
         fields = {name: value for name, value in fields.items() if name != "renamed_from"}
+        if is_validated and old:
+            spec = msgspec.convert(fields, JobSpec)
+            if replace(spec, paused=old.spec.paused) == old.spec:  # so its patterns are checked too
+                step.spec = spec
+                return
         try:
             spec = await self._patterns.read_job(self.caller, fields, old.spec if old else None)
         except Invalid as error:

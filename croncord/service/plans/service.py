@@ -123,12 +123,14 @@ class PlanService:
         options: SyncOptions,
         *,
         brief: bool = False,
+        is_validated: bool = False,
     ) -> SourcePlan:
         """Plan the `jobs` and `locations` of a commit with the source's grants and settings."""
         _check_counts(desired)
         rules = SourceRules(await self._state_client.read(), source, commit, options)
+        desired = await rules.read(desired)
         planned = await self.prepare(
-            rules.caller, await rules.read(desired), brief=brief, rules=rules.apply
+            rules.caller, desired, brief=brief, is_validated=is_validated, rules=rules.apply
         )
         return SourcePlan(planned.plan, planned.changes, rules.records, rules.held, planned.steps)
 
@@ -138,9 +140,13 @@ class PlanService:
         desired: ops.DesiredJobs,
         *,
         brief: bool = False,
+        is_validated: bool = False,
         rules: Rules | None = None,
     ) -> Planned:
-        """Plan and check the edits of a caller. `brief` omits script diffs and scheduled runs."""
+        """Plan and check the edits of a caller. `brief` omits script diffs and scheduled runs.
+
+        With `is_validated`, each job is the JSON of a `JobSpec` from `read_job_without_patterns`.
+        """
         caller.require_some_job("edit")
         _check_counts(desired)
         client = self._state_client
@@ -149,7 +155,7 @@ class PlanService:
             comparison = Comparison(state, self._patterns, caller)
             if client.leader() is None:
                 comparison.notes.append("The cluster has no leader, so this plan may be outdated.")
-            await comparison.add(desired)
+            await comparison.add(desired, is_validated=is_validated)
             if rules is not None:
                 await rules(comparison)
             draft = JobDraft(client, self._patterns, caller)

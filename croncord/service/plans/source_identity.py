@@ -68,7 +68,7 @@ class KnownJob:
 
     def has_done(self, spec: JobSpec) -> bool:
         """Whether one of its versions does the same work."""
-        if spec.script == self.spec.script and work_of(spec) == self.work:
+        if spec == self.spec or (spec.script == self.spec.script and work_of(spec) == self.work):
             return True
         alike = (it.spec for it in self._versions if it.spec.script == spec.script)
         return any(work_of(it) == work_of(spec) for it in alike)
