@@ -37,7 +37,6 @@ from croncord.tls.node_certificate import NodeTls
 
 _log = logging.getLogger(__name__)
 
-_WAIT_SECONDS: Final = 0.05
 _SNAPSHOT_ASK_SECONDS: Final = 0.5
 _ANSWERS_WITHIN: Final = 3
 """In heartbeat intervals. A member that has not responded for longer may be down."""
@@ -230,8 +229,11 @@ class EngineThread:
             while not self._stopping:
                 while self._posted:
                     self._posted.popleft()(engine)
-                engine.loop_lag_seconds = self.loop_watch.lag_seconds(engine.now())
-                engine.doTick(_WAIT_SECONDS)
+                    engine.note_work()
+                # Without peers, no other node could take over from a stalled event loop.
+                lag_seconds = self.loop_watch.lag_seconds(engine.now()) if engine.peers else 0.0
+                engine.loop_lag_seconds = lag_seconds
+                engine.doTick(engine.wait_seconds())
         except DuplicateMember:
             # The other process votes and acknowledges under this name, and this disk has no record of it.
             if engine.is_founded():
@@ -248,6 +250,9 @@ class EngineThread:
                     engine.beat()
                 finally:
                     engine.turn.release()
+            else:
+                engine.turn_released.wait()
+                engine.turn_released.clear()
 
     def _report(self, error: CronCordError) -> None:
         self._stopping = True
@@ -259,6 +264,7 @@ class EngineThread:
 
     def _close(self, engine: Engine) -> None:
         self._stopped.set()
+        engine.turn_released.set()  # so that the heartbeat thread exits
         self._snapshots.close()
         try:
             engine.destroy()

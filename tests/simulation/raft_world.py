@@ -104,6 +104,10 @@ class SimTransport(Transport):
     def pending(self, node):  # noqa: ARG002 - the interface
         return 0
 
+    def is_at_rest(self):
+        engine = self.world.nodes[self.name].engine
+        return engine.peers <= engine.connected
+
     def keep_alive(self):
         pass
 

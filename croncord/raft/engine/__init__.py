@@ -6,13 +6,13 @@
 from croncord.raft.engine.digests import Digests
 from croncord.raft.engine.durable import Durable
 from croncord.raft.engine.histories import Histories
+from croncord.raft.engine.idle import Idle
 from croncord.raft.engine.membership import Membership, Roles
 from croncord.raft.engine.proposals import NoPickledCommands
 from croncord.raft.engine.reads import Reads
 from croncord.raft.engine.removal import Removal
 from croncord.raft.engine.rollback import Rollback
 from croncord.raft.engine.snapshots import Snapshots
-from croncord.raft.engine.stalls import Stalls
 
 
 class Engine(
@@ -26,7 +26,7 @@ class Engine(
     Reads,
     Snapshots,
     Membership,
-    Stalls,
+    Idle,
 ):
     """The complete Raft engine that a node runs."""
 

@@ -34,6 +34,8 @@ class Durable(Replicate, Append):
         self.turn = threading.Lock()
         """Held by the engine's thread except while it waits for the disk."""
         self.turn.acquire()
+        self.turn_released = threading.Event()
+        """Set whenever `turn` is released, so that the second thread can sleep until then."""
         self._sync_began = 0.0
         self._sync_seconds = 0.0
         """Decaying maximum of recent sync times."""
@@ -55,6 +57,7 @@ class Durable(Replicate, Append):
     def _wait_for(self, write: Callable[[], None], *, may_send: bool) -> None:
         self._sync_began, self._may_send = self.now(), may_send
         self.turn.release()
+        self.turn_released.set()
         try:
             write()
         finally:
@@ -80,8 +83,8 @@ class Durable(Replicate, Append):
         self.transport.flush()
 
     def _beat_as_leader(self, now: float) -> None:
-        if now > self._SyncObj__newAppendEntriesTime:
-            self._SyncObj__newAppendEntriesTime = now + self.conf.appendEntriesPeriod
+        if now > self.heartbeat_due_at:
+            self.heartbeat_due_at = now + self.conf.appendEntriesPeriod
             for node in (self.peers | self.observers) & self.connected:
                 self.send(node, self.heading())
 

@@ -105,6 +105,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         self.awaited_index = 0
         """Leader only: the newest entry that another node acts on as soon as it is committed."""
         self.errand: TargetedEntries | None = None
+        self.heartbeat_due_at = 0.0  # pysyncobj's constructor reads every property
         self.prepare()
         super().__init__(me, list(peers), conf, nodeClass=Node, transport=transport)
         self.election_deadline = self.now() + self.election_timeout()
@@ -239,6 +240,16 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
     @change_index.setter
     def change_index(self, index: int | None) -> None:
         self._SyncObj__changeClusterIDx = index
+
+    @property
+    def heartbeat_due_at(self) -> float:
+        """Leader only: the first tick after this time sends a heartbeat."""
+        at: float = self._SyncObj__newAppendEntriesTime
+        return at
+
+    @heartbeat_due_at.setter
+    def heartbeat_due_at(self, at: float) -> None:
+        self._SyncObj__newAppendEntriesTime = at
 
     def now(self) -> float:
         """Read the engine's monotonic clock, in seconds."""

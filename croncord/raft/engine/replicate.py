@@ -81,7 +81,7 @@ class Replicate(PySyncObjBase):
 
     def send_appends(self) -> None:
         """Send each connected node its missing entries or a heartbeat."""
-        self._SyncObj__newAppendEntriesTime = self.now() + self.conf.appendEntriesPeriod
+        self.heartbeat_due_at = self.now() + self.conf.appendEntriesPeriod
         self.sent_commit = self.commit_index
         for node in self.peers | self.observers:
             if node not in self.connected:

@@ -206,6 +206,11 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         connection = self._connections.get(node.id)
         return 0 if connection is None else connection.unsent_bytes
 
+    def is_at_rest(self) -> bool:
+        """Check that all nodes are connected, and that no handshake or retry waits for a tick."""
+        is_waiting = self._handshaking or self._accept_after
+        return not is_waiting and self._nodes.keys() <= self._connections.keys()
+
     def _check_may_continue(self) -> None:
         if self._unknown_level:
             raise Halted(
