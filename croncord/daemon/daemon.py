@@ -54,6 +54,7 @@ from croncord.daemon.role_change import become_worker
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
+from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
@@ -61,7 +62,6 @@ from croncord.features.discovery.host_process import wait_after_local_release
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.secrets.checks import SecretChecks
 from croncord.features.sources.git_programs import ProgramCheck
-from croncord.features.sso.oidc import OidcProvider
 from croncord.features.web import ENDPOINTS, PAGE_MODULES, PROTOCOL_ROUTES
 from croncord.logs.age_clock import AgeClock
 from croncord.logs.history.audit_log import AuditLog
@@ -100,6 +100,7 @@ from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.cluster.worker_orders import members_of
+from croncord.storage.heap import keep_returning_free_memory
 from croncord.tls.authority import spelling
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
@@ -164,6 +165,14 @@ async def _start_unless_stopped(daemon: "Daemon") -> None:
         starting.result()
 
 
+def _identity_provider(settings: Settings, clock: ClusterClock) -> IdentityProvider | None:
+    if not settings.oidc_issuer:
+        return None
+    from croncord.features.sso.oidc import OidcProvider  # noqa: PLC0415  # only if it is configured
+
+    return OidcProvider(settings, clock)
+
+
 class Daemon(BackgroundTasks):
     """The components of a member node."""
 
@@ -202,7 +211,7 @@ class Daemon(BackgroundTasks):
         )
         self.liveness = Watchdog(manager, self._clock)
         first = settings.bootstrap_token_file
-        self._provider = OidcProvider(settings, self._clock) if settings.oidc_issuer else None
+        self._provider = _identity_provider(settings, self._clock)
         self._first_token = bootstrap_token(first) if first else None
         read_worker_token(settings)  # fail early on a bad token
 
@@ -223,6 +232,7 @@ class Daemon(BackgroundTasks):
         self._replica.watch_event_loop()
         self.liveness.serving(self._services.cluster.status_summary)
         self._in_background("introduction", self._introduce(), endless=False)
+        self._in_background("free-memory", keep_returning_free_memory())
         self._probes.not_ready = self._services.cluster.not_serving
         self._is_serving = True
 

@@ -27,6 +27,8 @@ from croncord.daemon.setup.ownership import check_not_started_by_root, checked_p
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.host.daemon_process import raise_open_files
 from croncord.state.tables.digest_check import check_digest_encoding
+from croncord.storage.heap import use_one_arena
+from croncord.tls.trust import without_ca_file
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """GC threshold. The default of 700 repeatedly scans the short-lived objects of a burst of runs."""
@@ -143,6 +145,7 @@ def _run_node(args: argparse.Namespace) -> int:
         return _report_fatal(error)
     configure_log(settings.log_level, settings.log_format)
     raise_open_files()
+    use_one_arena()
     print_flushed = partial(print, flush=True)  # even if stdout is a file or the journal
     node_dir = DataDir(settings.data_dir)
     environment = dict(os.environ)
@@ -177,7 +180,9 @@ def _entry_point(settings: Settings, node_dir: DataDir) -> Callable[..., Corouti
 
         check_worker(settings)
         return serve_worker
-    from croncord.daemon.daemon import serve  # noqa: PLC0415  # likewise
+    # aiohttp would load the system's CAs twice, into default contexts that no request uses.
+    with without_ca_file():
+        from croncord.daemon.daemon import serve  # noqa: PLC0415  # likewise
 
     return serve
 

@@ -5,7 +5,6 @@ handles one large input at a time, and parses it first in a subprocess with limi
 """
 
 import asyncio
-import ctypes
 import os
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -16,6 +15,7 @@ from croncord.clock import parser_worker
 from croncord.clock.bounded_process import LimitReached, run_bounded
 from croncord.errors import NotReady, TooLarge
 from croncord.service.concurrency_limit import Slots
+from croncord.storage.heap import return_free_memory
 from croncord.text.os_errors import os_error_text
 
 SUBPROCESS_BYTES: Final = 256 * 2**20
@@ -74,7 +74,7 @@ async def parse_limited(
     pass_fds: Sequence[int] = (),
 ) -> bytes:
     """Call a parser in a subprocess, inside `LargeInputs.hold`. Raises ParserLimit, NotReady."""
-    await asyncio.to_thread(_return_free_memory)
+    await asyncio.to_thread(return_free_memory)  # make room for the subprocess
     python = (sys.executable, "-P", "-W", "ignore", "-X", "utf8")
     try:
         _, output, errors = await run_bounded(
@@ -106,12 +106,6 @@ async def parse_limited(
     if "Traceback" in printed and "MemoryError" not in printed:
         raise RuntimeError(f"the parser of {what} failed:\n{printed[-4000:]}")
     raise ParserLimit(what, memory_bytes, place)
-
-
-def _return_free_memory() -> None:
-    """Make room for the subprocess: glibc keeps the memory that earlier inputs took."""
-    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
-        trim(0)
 
 
 async def require_fits(parser: Parser, data: bytes, what: str) -> None:

@@ -1,6 +1,7 @@
 """HTTP client for node-to-node calls. The server side is `croncord.web.peer_routes`."""
 
 import secrets
+import ssl
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Final
@@ -20,6 +21,7 @@ from croncord.errors import (
     Unreachable,
 )
 from croncord.net.addresses import DNS_CACHE_SECONDS
+from croncord.net.http_client import tls_context
 from croncord.net.peer_auth import PeerSigner
 from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, READ_SECONDS, PeerCall, Peers, R
 from croncord.protocol.ports import LogKey
@@ -66,10 +68,9 @@ class HttpPeers(Peers):
     async def is_ready(self, node_http: str) -> bool:
         url = self._secured(URL(node_http)) / "readyz"
         timeout = aiohttp.ClientTimeout(total=READ_SECONDS, connect=CONNECT_SECONDS)
-        ssl = self._tls.contexts.caller if self._tls else True
         try:
             async with self._session.get(
-                url, timeout=timeout, ssl=ssl, allow_redirects=False
+                url, timeout=timeout, ssl=self._context_for(url), allow_redirects=False
             ) as response:
                 return response.status == 200
         except (aiohttp.ClientError, OSError) as error:
@@ -163,7 +164,7 @@ class HttpPeers(Peers):
                 data=body or None,
                 headers={**headers, CLUSTER_HEADER: self._cluster_id()},
                 timeout=timeout,
-                ssl=self._tls.contexts.caller if self._tls else True,
+                ssl=self._context_for(url),
                 allow_redirects=False,
             ) as response:
                 if response.status != 200:
@@ -174,6 +175,12 @@ class HttpPeers(Peers):
         except (aiohttp.ClientError, OSError) as error:
             # A connect timeout raises TimeoutError, which is an OSError.
             raise Unreachable(f"{node_http} is not responding: {_error_text(error)}") from error
+
+    def _context_for(self, url: URL) -> ssl.SSLContext | bool:
+        """Without a certificate, trust the system's CAs. They are loaded only for an https URL."""
+        if self._tls is not None:
+            return self._tls.contexts.caller
+        return tls_context() if url.scheme == "https" else True
 
     def _secured(self, url: URL) -> URL:
         if self._tls is None or not self._tls.required or url.scheme == "https":

@@ -13,7 +13,7 @@ from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.vitals import Vitals
 from tests.support.backend.peer_server import SECRET, PeerServer
-from tests.support.certificates import OUTSIDER, node_tls
+from tests.support.certificates import AUTHORITY, OUTSIDER, node_tls
 from tests.support.log_samples import a_key, end, out, store_at, write
 
 KEY = a_key()
@@ -89,6 +89,17 @@ async def test_while_tls_is_allowed_an_address_is_called_as_it_is_written(serve,
 async def test_who_allows_tls_answers_nodes_without_it(serve, caller):
     server, peers = await serve(required=False), caller(tls=False)
     assert await peers.log_status(server.url.replace("https", "http"), KEY) is None
+
+
+async def test_a_caller_without_a_certificate_trusts_the_cas_of_the_system(
+    serve, caller, monkeypatch, tmp_path
+):
+    server, peers = await serve(required=False), caller(tls=False)
+    with pytest.raises(Unreachable, match="certificate verify failed"):
+        await peers.log_status(server.url, KEY)
+    (tmp_path / "system.pem").write_bytes(AUTHORITY.pem)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
+    assert await peers.log_status(server.url, KEY) is None
 
 
 async def test_an_impostor_gets_no_call(serve, caller):
