@@ -19,6 +19,11 @@ class Clock(Protocol):
         """Sleep. A zero or negative duration returns immediately."""
 
 
+async def sleep_in_step(clock: Clock, period_seconds: float) -> None:
+    """Sleep until the next multiple of the period, so that periodic checks share one wakeup."""
+    await clock.sleep(period_seconds - clock.monotonic() % period_seconds)
+
+
 def to_milliseconds(instant: datetime) -> datetime:
     """Truncate to milliseconds, the resolution of all timestamps in the replicated state."""
     below = instant.microsecond % 1000

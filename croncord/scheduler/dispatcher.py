@@ -94,8 +94,11 @@ class Dispatcher:
             self._replica.set_follow_up_planner(no_follow_ups)
 
     def report_arrived(self) -> None:
-        """Wake the loop because a node that seemed unreachable has reported."""
-        self._wakeup.set()
+        """Wake the loop if a node's report can change a decision before the next regular plan."""
+        state = self._replica.state
+        is_new_leader = self._term != self._replica.status().term
+        if is_new_leader or state.open_runs or not all(it.up for it in state.nodes.values()):
+            self._wakeup.set()
 
     async def _round(self) -> None:
         self._wakeup.clear()

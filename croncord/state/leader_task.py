@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from croncord.clock import Clock
 from croncord.errors import CronCordError
-from croncord.state.port import ReplicaStatus, ReplicatedState
+from croncord.state.port import ReplicaStatus, ReplicatedState, next_change
 
 
 class LeaderTask(ABC):
@@ -31,6 +31,12 @@ class LeaderTask(ABC):
             except CronCordError as error:
                 self.log_failure(error)
             await self._clock.sleep(self.interval_seconds)
+            if self.is_idle():
+                await next_change(self._replica)
+
+    def is_idle(self) -> bool:
+        """Whether there is nothing to do, in any role, until the replicated state changes."""
+        return False
 
     async def run_once(self) -> None:
         status = self._replica.status()

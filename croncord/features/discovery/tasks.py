@@ -24,7 +24,7 @@ from croncord.service.supervisor import Tasks, report_failure
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.state.leader_task import LeaderTask
-from croncord.state.port import ReplicaStatus
+from croncord.state.port import ReplicaStatus, next_change
 
 _log = logging.getLogger(__name__)
 
@@ -203,8 +203,9 @@ class Handovers:
                     if nodes[name].is_due(by_node[name]):
                         keys = [it.key for it in by_node[name]]
                         nodes[name].task = group.create_task(nodes[name].run(keys))
-                services.get(Fleet).drop_expired()
                 await services.clock.sleep(_POLL_SECONDS)
+                if not nodes and not ADOPTIONS.of(services.replica.state):
+                    await next_change(services.replica)
 
 
 class UnfinishedAdoptions(LeaderTask):
@@ -215,6 +216,11 @@ class UnfinishedAdoptions(LeaderTask):
     def __init__(self, services: Services) -> None:
         super().__init__(services.replica, services.clock)
         self._services = services
+
+    async def run_once(self) -> None:
+        """On every member, also free the inventories that are too old to be shown."""
+        self._services.get(Fleet).drop_expired()
+        await super().run_once()
 
     async def step(self, _status: ReplicaStatus) -> None:
         state = self._replica.state

@@ -31,6 +31,9 @@ class Heartbeat(LeaderTask):
     def log_failure(self, error: CronCordError) -> None:
         log.warning("the cluster heartbeat is failing: %s", error, extra={"action": "heartbeat"})
 
+    def is_idle(self) -> bool:
+        return not self._replica.state.notify_rule.heartbeat.shown
+
     async def step(self, _status: ReplicaStatus) -> None:
         state = self._replica.state
         settings = state.notify_rule.heartbeat

@@ -61,15 +61,21 @@ class WorkerKeyRotation(LeaderTask):
     def log_failure(self, error: CronCordError) -> None:
         log.warning("could not re-encrypt the worker keys yet: %s", error.message)
 
+    def is_idle(self) -> bool:
+        return not self._outdated()
+
     async def step(self, status: ReplicaStatus) -> None:
+        by = f"node:{status.name}"
+        await _reseal_values(self._state_client, self._vault, by, self._outdated())
+
+    def _outdated(self) -> list[SealedValue]:
         vault = self._vault
-        outdated = [
+        return [
             SealedValue(seal_name(worker.name, key.id), key.sealed, key.key_id)
             for worker in self._replica.state.workers.values()
             for key in worker.all_keys().values()
             if key.key_id != vault.key_id and vault.opens(key.key_id)
         ]
-        await _reseal_values(self._state_client, vault, f"node:{status.name}", outdated)
 
 
 async def _reseal_values(

@@ -47,6 +47,8 @@ class SourcePoller(LeaderTask):
         """The latest poll by source name."""
         self._cached_ids: set[str] = set()
         self._cleanup_at = -math.inf
+        self._may_have_caches = True
+        """False once a later cleanup has also deleted the caches that were still in use."""
 
     async def run(self) -> None:
         self._tasks, self._polls = asyncio.TaskGroup(), {}
@@ -61,8 +63,12 @@ class SourcePoller(LeaderTask):
             self._clock.monotonic(),
         )
         if ids != self._cached_ids or now >= self._cleanup_at:
+            self._may_have_caches = bool(ids or self._cached_ids)
             self._cached_ids, self._cleanup_at = ids, now + _CLEANUP_SECONDS
             await self._sync.keep_only(ids)
+
+    def is_idle(self) -> bool:
+        return not (self._may_have_caches or self._polls or SOURCES.of(self._replica.state))
 
     async def step(self, _status: ReplicaStatus) -> None:
         sources = SOURCES.of(self._replica.state)

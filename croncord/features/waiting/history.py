@@ -46,6 +46,9 @@ class ResultSearch(LeaderTask):
         self._searched: set[tuple[str, date]] = set()
         """The job IDs and dates that were read in that term and revision of the history."""
 
+    def is_idle(self) -> bool:
+        return not self._replica.state.waits.for_jobs
+
     async def step(self, status: ReplicaStatus) -> None:
         if (revision := self._history.sync_revision()) is None:
             return

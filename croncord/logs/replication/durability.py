@@ -16,7 +16,7 @@ from croncord.errors import CronCordError
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import LogKey
-from croncord.state.port import Replica
+from croncord.state.port import Replica, next_change
 
 LOOK_SECONDS: Final = 1.0
 AT_ONCE: Final = 500
@@ -47,6 +47,8 @@ class DurabilityTracker:
         """Poll until cancelled."""
         while True:
             await self.ask()
+            if not self._confirmed and not self._replica.state.open_runs:
+                await next_change(self._replica)
             await self._clock.sleep(LOOK_SECONDS)
 
     async def ask(self) -> None:

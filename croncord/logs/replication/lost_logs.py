@@ -65,6 +65,9 @@ class LostLogCloser(LeaderTask):
     def log_failure(self, error: CronCordError) -> None:
         _log.info("could not close the logs of lost runs yet: %s", error)
 
+    def is_idle(self) -> bool:
+        return not self._since and not any(self._replica.state.unclosed_outputs())
+
     def stand_by(self) -> None:
         self._since.clear()
 

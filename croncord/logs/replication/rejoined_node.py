@@ -20,7 +20,7 @@ from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import output_prefix_sha256
 from croncord.logs.replication.required_copies import Follower
 from croncord.protocol.ports import LogKey
-from croncord.state.port import Replica
+from croncord.state.port import Replica, next_change
 from croncord.state.runs.logs import CloseLogs, LogClosure
 
 LOOK_SECONDS: Final = 2.0
@@ -53,6 +53,8 @@ class RejoinReconciler:
     async def run(self) -> None:
         """Poll until cancelled."""
         while True:
+            if not self._replica.state.lost:
+                await next_change(self._replica)
             await self._clock.sleep(LOOK_SECONDS)
             try:
                 await self.settle()

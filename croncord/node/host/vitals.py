@@ -1,6 +1,7 @@
 """Host metrics for the node's heartbeat, measured with psutil."""
 
 import logging
+import os
 from collections.abc import Callable, Collection
 from datetime import datetime
 from pathlib import Path
@@ -127,6 +128,15 @@ def _can_count_threads() -> bool:
 
 def _threads() -> tuple[int, int]:
     """Return the host's thread count and thread limit."""
-    count = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
-    limits = (Path("/proc/sys/kernel") / name for name in ("pid_max", "threads-max"))
-    return count, min(int(limit.read_text()) for limit in limits)
+    count = int(_read("/proc/loadavg").split()[3].partition(b"/")[2])
+    limits = _read("/proc/sys/kernel/pid_max"), _read("/proc/sys/kernel/threads-max")
+    return count, min(map(int, limits))
+
+
+def _read(path: str) -> bytes:
+    """Read a line of /proc at a fraction of the cost of `Path.read_text`."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, 256)
+    finally:
+        os.close(descriptor)

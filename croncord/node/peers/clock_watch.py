@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from typing import Final
 
+from croncord.clock import sleep_in_step
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import CronCordError
 from croncord.node.peers.node_reports import NodeReports
@@ -43,7 +44,7 @@ class ClockWatch:
         """Poll until cancelled."""
         while True:
             await self.look()
-            await self._clock.sleep(LOOK_SECONDS)
+            await sleep_in_step(self._clock, LOOK_SECONDS)
 
     async def look(self) -> None:
         """Poll the nodes that are due, and compare the clocks."""

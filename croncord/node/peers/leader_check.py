@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from croncord.clock import Clock
+from croncord.clock import Clock, sleep_in_step
 from croncord.errors import CronCordError, NotFound
 from croncord.node.peers.client import RefusedCall
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
@@ -51,7 +51,7 @@ class PeerCheck:
     async def run(self) -> None:
         """Poll periodically until cancelled."""
         while True:
-            await self._clock.sleep(PERIOD_SECONDS)
+            await sleep_in_step(self._clock, PERIOD_SECONDS)
             await self.look()
 
     async def look(self) -> None:

@@ -12,7 +12,7 @@ from croncord.domain.node_model import Node
 from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
 from croncord.state.cluster.workers import TakeIdentity
 from croncord.state.envelope import REQUEST_ID_BYTES
-from croncord.state.port import Replica
+from croncord.state.port import Replica, next_change
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +39,8 @@ class MemberIdentity:
             if me is not None and me.instance not in ("", self._instance):
                 on_superseded(DuplicateMember.of(self._name, me.raft))
                 return
-            await self._clock.sleep(PERIOD_SECONDS)
+            await next_change(self._replica)
+            await self._clock.sleep(PERIOD_SECONDS)  # one look for a burst of changes
 
     async def _take(self) -> None:
         # Use one request ID for all attempts: a retry must not undo a takeover by another process.

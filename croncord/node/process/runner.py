@@ -13,7 +13,7 @@ from collections.abc import Coroutine, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from croncord.clock import Clock
+from croncord.clock import Clock, SystemClock, sleep_in_step
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.node.executors.executor import Executor
@@ -306,7 +306,7 @@ class ProcessRunner:
 
     async def _keep_awake(self) -> None:
         while True:
-            await asyncio.sleep(STOPPED_CHECK_SECONDS)
+            await sleep_in_step(SystemClock(), STOPPED_CHECK_SECONDS)
             for attempt in tuple(self._attempts.values()):
                 if not attempt.end.done():
                     # Possibly out of file descriptors. The next check retries.

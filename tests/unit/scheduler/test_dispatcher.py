@@ -10,7 +10,7 @@ from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.dispatcher import Dispatcher
-from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
@@ -29,7 +29,7 @@ async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():
     )
     deciding = asyncio.create_task(dispatcher.run())
     await eventually(lambda: dispatcher._wakeup._waiters, "the dispatcher to be idle")
-    dispatcher.report_arrived()
+    dispatcher._wakeup.set()
     deciding.cancel()
     done, _ = await asyncio.wait([deciding], timeout=HANG_SECONDS)
     assert done == {deciding}
@@ -113,8 +113,36 @@ async def test_a_node_that_has_just_registered_gets_the_node_timeout_for_its_fir
     assert nodes["new"].up
 
     await machine.advance(6)
-    dispatcher.report_arrived()
+    dispatcher._wakeup.set()
     await eventually(lambda: not nodes["new"].up, "the timeout")
     deciding.cancel()
     await asyncio.wait([deciding])
+    await replica.stop()
+
+
+async def test_a_report_causes_a_plan_only_if_a_run_or_a_node_waits_for_it():
+    replica, clock = SoloReplica("n1"), ClusterClock(ManualClock(NOON))
+    await replica.start()
+    dispatcher = Dispatcher(
+        name="n1", replica=replica, clock=clock, node_reports=NodeReports(clock)
+    )
+
+    def wakes():
+        dispatcher._wakeup.clear()
+        dispatcher.report_arrived()
+        return dispatcher._wakeup.is_set()
+
+    await replica.propose(PutNode(at=NOON, node=node("n1")))
+    assert wakes()  # a new leader waits for the first reports
+    await dispatcher._decide(replica.status())
+    assert not wakes()
+    term = replica.status().term
+    await replica.propose(MarkNodes(at=NOON, term=term, up=(), down=("n1",)))
+    assert wakes()
+    await replica.propose(MarkNodes(at=NOON, term=term, up=("n1",), down=()))
+    assert not wakes()
+    spec = JobSpec(name="job", script="true")
+    await replica.propose(PutJob(at=NOON, job_id="job", spec=spec, next_due=None))
+    await replica.propose(TriggerRun(at=NOON, job_id="job", run_id="run"))
+    assert wakes()
     await replica.stop()

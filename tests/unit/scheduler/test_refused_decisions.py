@@ -80,7 +80,7 @@ async def test_a_postponed_job_is_decided_once_the_cluster_accepts_it(caplog):
         await eventually(lambda: "could not " in caplog.text, "the refusal")
         replica.state.level = 2
         await clock.advance(POSTPONE_SECONDS)
-        dispatcher.report_arrived()
+        dispatcher._wakeup.set()
         (run,) = await eventually(lambda: replica.state.runs_of_job("newer"), "its run")
     assert run.environment == {"MODE": "full"}
 

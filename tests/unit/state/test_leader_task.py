@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -88,3 +89,22 @@ async def test_an_unexpected_error_ends_the_task():
     task.errors.append(KeyError("bug"))
     with pytest.raises(KeyError):
         await task.run()
+
+
+@pytest.mark.parametrize("event", ["subscribe", "on_restored"])
+async def test_an_idle_task_sleeps_until_a_command_or_a_snapshot_changes_the_state(event):
+    task, listeners = Recorder(), {}
+
+    def listen(name, listener):
+        listeners[name] = listener
+        return lambda: listeners.pop(name)
+
+    task._replica.subscribe = partial(listen, "subscribe")
+    task._replica.on_restored = partial(listen, "on_restored")
+    task.is_idle = lambda: True
+    async with running(task):
+        await task.clock.advance(100)
+        listeners[event]()
+        await asyncio.sleep(0)
+        assert listeners == {}
+    assert task.events == [(0, "step in term 1"), (100, "step in term 1")]

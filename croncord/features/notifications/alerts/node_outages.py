@@ -59,6 +59,11 @@ class NodeOutages(LeaderTask):
         self._recovering_seconds: dict[str, float] = {}
         """By outage, the time since the first of its nodes came back."""
 
+    def is_idle(self) -> bool:
+        state = self._replica.state
+        is_counting = self._down_seconds or self._recovering_seconds
+        return not (is_counting or unreported_nodes(state) or open_outages(state))
+
     def stand_by(self) -> None:
         self._count()
 

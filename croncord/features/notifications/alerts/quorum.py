@@ -10,7 +10,7 @@ from collections import deque
 
 import msgspec
 
-from croncord.clock import Clock
+from croncord.clock import Clock, sleep_in_step
 from croncord.domain.notifications.model import Delivery, Kind, Notice
 from croncord.domain.notifications.routing import UNCONFIRMED_MAX, next_try
 from croncord.domain.runs.record import run_id
@@ -50,7 +50,7 @@ class QuorumAlarm:
                 self._check()
                 for name in self._waiting.keys() - sending:
                     tasks.create_task(self._send_queue(name))
-                await self._clock.sleep(LOOK_SECONDS)
+                await sleep_in_step(self._clock, LOOK_SECONDS)
 
     def _check(self) -> None:
         status, now = self._replica.status(), self._clock.monotonic()
