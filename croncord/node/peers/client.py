@@ -21,12 +21,12 @@ from croncord.errors import (
     Unreachable,
 )
 from croncord.net.addresses import DNS_CACHE_SECONDS
-from croncord.net.http_client import tls_context
 from croncord.net.peer_auth import PeerSigner
 from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, READ_SECONDS, PeerCall, Peers, R
 from croncord.protocol.ports import LogKey
 from croncord.text.os_errors import os_error_text
 from croncord.tls.node_certificate import NodeTls
+from croncord.tls.trust import tls_context
 
 CONNECT_SECONDS: Final = 3.0
 IDLE_SECONDS: Final = 20.0
