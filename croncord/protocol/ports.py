@@ -240,8 +240,8 @@ class RunHistory(Protocol):
         None while records may be missing and not every member has been asked for them.
         """
 
-    def revision(self, key: str) -> int:
-        """Return a number that changes with the records of the job or workflow run with this ID."""
+    def revision(self, key: str = "") -> int:
+        """Return a number that changes with the records of a job or workflow run, or with any."""
 
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace run records by ID. They are durable within the commit window."""
@@ -261,7 +261,7 @@ class RunHistory(Protocol):
         """Count these jobs' records by state, per interval of scheduled time between `edges`."""
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
-        """Return summaries of a job's newest runs. Repeated calls are cheap."""
+        """Return summaries of a job's newest runs. Each call reads their records."""
 
     async def days(self) -> dict[str, tuple[int, int]]:
         """Return the record count and checksum of each UTC day (`YYYYMMDD`)."""

@@ -4,15 +4,25 @@ Nothing is invalidated. An entry carries a stamp of its inputs, and is used only
 presents an equal stamp. `BaseTable.stamp` and `BaseTable.digest` stand for a table's contents.
 """
 
+import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
+from contextvars import Context
 from typing import Any, Final, TypeVar
+
+import msgspec
 
 T = TypeVar("T")
 
 CACHE_BYTES_MAX: Final = 32 * 2**20
 _ENTRY_BYTES: Final = 400
 """An estimate for an entry's key, stamp and bookkeeping."""
+_encode = msgspec.msgpack.Encoder(enc_hook=str).encode
+
+
+def size_of(value: object) -> int:
+    """Estimate the memory of structs and plain containers from their encoded size."""
+    return 3 * len(_encode(value))
 
 
 class Cache:
@@ -50,18 +60,33 @@ class Cache:
         self._entries.move_to_end(key)
         return entry[1]
 
-    def put(self, key: Hashable, stamp: object, value: object, size: int) -> None:
-        """Keep a value. Take its stamp before computing it, so that a change in between is a miss."""
-        if old := self._entries.pop(key, None):
-            self.bytes_used -= old[2]
+    def put(
+        self, key: Hashable, stamp: object, value: object, size: int, *, seconds: float = 0
+    ) -> None:
+        """Keep a value. Take its stamp before computing it, so that a change in between is a miss.
+
+        `seconds` frees the memory of a value that is useless after that time.
+        """
+        self._drop(key)
         size += _ENTRY_BYTES
         if size > self.bytes_max // 4:  # it would push out many values that are read more often
             return
-        self._entries[key] = (stamp, value, size)
+        self._entries[key] = entry = (stamp, value, size)
         self.bytes_used += size
+        if seconds > 0:
+            loop = asyncio.get_running_loop()
+            loop.call_later(seconds, self._expire, key, entry, context=Context())
         while self.bytes_used > self.bytes_max:
             self.bytes_used -= self._entries.popitem(last=False)[1][2]
 
     def clear(self) -> None:
         self._entries.clear()
         self.bytes_used = 0
+
+    def _expire(self, key: Hashable, entry: object) -> None:
+        if self._entries.get(key) is entry:
+            self._drop(key)
+
+    def _drop(self, key: Hashable) -> None:
+        if old := self._entries.pop(key, None):
+            self.bytes_used -= old[2]

@@ -16,8 +16,8 @@ class Revisions:
         self._of_others = 0
         self._by_key: dict[str, int] = {}
 
-    def of(self, key: str) -> int:
-        return self._by_key.get(key, self._of_others)
+    def of(self, key: str = "") -> int:
+        return self._by_key.get(key, self._of_others) if key else self._last
 
     def change(self, run: Run) -> None:
         if len(self._by_key) >= KEYS_MAX:

@@ -25,7 +25,7 @@ from typing import Final, TypeVar
 from croncord.clock.pacing import checkpoint
 from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.summary import RunSummary
+from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import FieldError, Invalid
 from croncord.logs.history.change_log import CHANGES, ChangeLog
 from croncord.logs.history.counts import (
@@ -54,7 +54,6 @@ from croncord.logs.history.keys import (
     unpack_run,
 )
 from croncord.logs.history.query import Query
-from croncord.logs.history.recent_cache import NewestRows
 from croncord.logs.history.revisions import Revisions
 from croncord.logs.history.state_counts import count_states
 from croncord.logs.output.blocks import DamagedError
@@ -92,7 +91,6 @@ class RunHistoryStore(DayStore[Run | None]):
         self._has_damage = False
         """A record was found corrupted, which the stored checksums do not show to other nodes."""
         self._revisions = Revisions()
-        self._newest = NewestRows(lambda job_id, n: self.page(RunFilter(job_id=job_id), limit=n))
 
     @classmethod
     def _open(cls, path: Path) -> Store:
@@ -103,13 +101,12 @@ class RunHistoryStore(DayStore[Run | None]):
     def sync_revision(self) -> int | None:
         return None if self.is_filling or self.lacks_rows.is_set() else self.copied_count
 
-    def revision(self, key: str) -> int:
+    def revision(self, key: str = "") -> int:
         return self._revisions.of(key)
 
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace records. They are durable within the commit window."""
         for run in rows:
-            self._newest.put(run)
             self._revisions.change(run)
         self._write({run.id.encode(): run for run in rows})
         buffered = len(self._waiting)
@@ -125,7 +122,6 @@ class RunHistoryStore(DayStore[Run | None]):
             for run in filter(None, map(self.get, run_ids)):
                 self._revisions.change(run)
         self._write({run_id.encode(): None for run_id in run_ids})
-        self._newest.delete(run_ids)
         await self._writer.flush_relief()
 
     def get(self, run_id: str) -> Run | None:
@@ -196,8 +192,7 @@ class RunHistoryStore(DayStore[Run | None]):
         return await count_states(self._store, unwritten, edges, job_ids)
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
-        """Return summaries of a job's newest records. The result is cached."""
-        return self._newest.of(job_id, limit)
+        return [summary_of(run) for run in self.page(RunFilter(job_id=job_id), limit=limit)]
 
     @staticmethod
     def _day_of(key: bytes) -> str:

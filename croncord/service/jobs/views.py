@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
-from typing import Final
+from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +22,7 @@ from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none, iso_utc
 
-_LISTED_MAX: Final = 500
+_Definition = TypeVar("_Definition", bound=JobDefinition)
 
 
 class _Script(StrEnum):
@@ -99,24 +99,17 @@ def job_definition(spec: JobSpec, *, script: bool = True) -> JobDefinition:
     return with_script(definition, spec) if script else definition
 
 
-def with_script(definition: JobDefinition, spec: JobSpec) -> JobDefinition:
+def with_script(definition: _Definition, spec: JobSpec) -> _Definition:
     return msgspec.structs.replace(definition, script=spec.script or _Script.EMPTY)
 
 
-class ListedDefinitions:
-    """Cache of job definitions for lists, which reload whenever one of their jobs runs."""
-
-    def __init__(self) -> None:
-        self._known: dict[str, tuple[JobSpec, JobDefinition]] = {}
-
-    def of(self, job: Job) -> JobDefinition:
-        """Return the definition without its script."""
-        known = self._known.get(job.id)
-        if known is None or known[0] is not job.spec:
-            if len(self._known) >= _LISTED_MAX:
-                self._known.clear()
-            known = self._known[job.id] = job.spec, job_definition(job.spec, script=False)
-        return known[1]
+def run_stamp(state: ClusterState, job_id: str) -> tuple[object, ...]:
+    """Return a cache stamp for the job's result and active runs."""
+    result: object = state.results.stamp(job_id)
+    if result is None and job_id in state.recent:  # see `result_of`
+        result = (state.recent.stamp(job_id), state.nodes.digest, state.secrets.digest)
+    active = state.runs_of_job(job_id) if job_id in state.jobs_with_runs() else ()
+    return state.level, result, [state.open_runs.stamp(run.id) for run in active]
 
 
 def job_view(

@@ -1,5 +1,6 @@
 """Pages of the run history, with the active runs of the replicated state merged in."""
 
+import sys
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime, timedelta
@@ -12,16 +13,27 @@ from croncord.domain.runs.record import Run
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id, visible_job_ids
+from croncord.service.cache import Cache, size_of
 from croncord.service.lookup import open_runs_of
 from croncord.state.state import ClusterState
 
 SAME_TIME_MAX: Final = 100_000
+_KEPT_RECORDS_MAX: Final = 250
 
 
 async def run_page(
-    state: ClusterState, ledger: RunHistory, where: RunFilter, *, limit: int, before: str
+    state: ClusterState,
+    ledger: RunHistory,
+    where: RunFilter,
+    *,
+    limit: int,
+    before: str,
+    cache: Cache | None = None,
 ) -> list[Run]:
-    """Return at most `limit` active and finished runs with ids below `before`, newest first."""
+    """Return at most `limit` active and finished runs with ids below `before`, newest first.
+
+    `cache` keeps the records of a first page until the history changes.
+    """
     active = state.runs_of_job(where.job_id) if where.job_id else open_runs_of(state, where.job_ids)
     in_state = [run for run in active if run.state == where.state] if where.state else active
     found = {
@@ -30,9 +42,24 @@ async def run_page(
     if where.state not in OPEN_STATES:
         # A lost run that reconnects is active again, while its record still says `lost`.
         again = sum(run.reconnected is not None for run in active)
-        rows = await ledger.paced_page(where, limit=limit + again, before=before)
+        if cache is None or before:
+            rows = await ledger.paced_page(where, limit=limit + again, before=before)
+        else:
+            rows = await _first_page(cache, ledger, where, limit + again)
         found |= {run.id: run for run in rows if run.id not in state.open_runs}
     return [found[run_id] for run_id in sorted(found, reverse=True)[:limit]]
+
+
+async def _first_page(cache: Cache, ledger: RunHistory, where: RunFilter, limit: int) -> list[Run]:
+    # A period such as "the last hour" moves, so it replaces its entry instead of adding one.
+    key = ("run records", msgspec.structs.replace(where, since=None, until=None), limit)
+    stamp = (ledger.revision(where.job_id), where.since, where.until)
+    rows: list[Run] | None = cache.find(key, stamp)
+    if rows is None:
+        rows = await ledger.paced_page(where, limit=limit)
+        if len(rows) <= _KEPT_RECORDS_MAX:
+            cache.put(key, stamp, rows, size_of(rows) + sys.getsizeof(where.job_ids))
+    return rows
 
 
 def list_order(run: Run) -> tuple[datetime, datetime, str]:

@@ -34,6 +34,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
 from croncord.service.auth.visibility import sees_all, sees_job_id, tags_of, visible_job_ids
+from croncord.service.cache import size_of
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import (
@@ -83,6 +84,7 @@ class RunService:
         node_reports: Callable[[], Sequence[NodeReport]],
     ) -> None:
         self._state_client = state_client
+        self._cache = state_client.cache
         self._ledger = ledger
         self._logs = logs
         self._peers = peers
@@ -146,11 +148,21 @@ class RunService:
         reported = self._progress()
         return RunPage(
             items=[
-                run_view(with_business_date(cluster_state, _with_progress(run, reported)))
+                self._list_item(cluster_state, _with_progress(run, reported))
                 async for run in paced(shown)
             ],
             next_cursor=next_cursor,
             skipped=[series_view(each) for each in series],
+        )
+
+    def _list_item(self, state: ClusterState, run: Run) -> RunView:
+        """Return the view of a redacted run, which is its own stamp."""
+        versions = None if run.business_date else state.versions.stamp(run.job_id)
+        return self._cache.get(
+            ("run", run.id),
+            (run, versions, run.job_id in state.jobs),
+            lambda: run_view(with_business_date(state, run)),
+            size_of,
         )
 
     async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> RunView:
@@ -255,7 +267,15 @@ class RunService:
         return Counter(run.state for run in open_runs_of(state, job_ids))
 
     def _newest(self, state: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
-        rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
+        finished = self._cache.get(
+            ("newest runs", job_id, n),
+            self._ledger.revision(job_id),
+            partial(self._ledger.newest, job_id, n),
+            size_of,
+        )
+        if not state.count_runs(job_id):
+            return finished
+        rows = {row["id"]: row for row in finished}
         open_runs = sorted(state.runs_of_job(job_id), key=lambda run: run.id)[-n:]
         rows |= {run.id: summary_of(run) for run in open_runs}  # a lost run may be active again
         return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]
@@ -408,7 +428,9 @@ class RunService:
         found: list[Run] = []
         for job_id in job_ids:
             of_job = msgspec.structs.replace(where, job_id=job_id)
-            found += await run_page(state, self._ledger, of_job, limit=limit, before=before)
+            found += await run_page(
+                state, self._ledger, of_job, limit=limit, before=before, cache=self._cache
+            )
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
         if sees_all(caller):
             return shown

@@ -59,6 +59,10 @@ class ResultTable(PackedTable[JobResult]):
         self._write_all()
         return super().digest
 
+    def stamp(self, key: str) -> int | None:
+        self._write(key)
+        return super().stamp(key)
+
     def copy_entries(self) -> PackedEntries[JobResult]:
         self._write_all()
         return super().copy_entries()

@@ -23,7 +23,7 @@ from croncord.web.pages.jobs.export import ExportPages
 from croncord.web.pages.jobs.listing import JobList
 from croncord.web.pages.jobs.versions import VersionPage
 from croncord.web.pages.jobs.why import WhyPage
-from croncord.web.pages.live import ChangeStream, SharedPages
+from croncord.web.pages.live import ChangeStream
 from croncord.web.pages.manual import ManualPages
 from croncord.web.pages.nodes import NodePages
 from croncord.web.pages.overview import Overview
@@ -38,6 +38,7 @@ from croncord.web.pages.runs.start_form import StartFormPage
 from croncord.web.pages.settings.general import SettingsPages
 from croncord.web.pages.settings.tokens import TokenPages
 from croncord.web.pages.settings.users import UserPages
+from croncord.web.pages.shared import SharedPages
 from croncord.web.pages.tag_bar import TagList
 from croncord.web.routes import with_any_names
 

@@ -4,7 +4,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from itertools import islice
 from pathlib import Path
 from types import ModuleType
@@ -39,6 +39,7 @@ from croncord.web import auth, charts, format  # noqa: A004  # the module's name
 from croncord.web.app_keys import is_refresh
 from croncord.web.manual.library import Manual
 from croncord.web.pages.assets import Assets
+from croncord.web.pages.kept import KeptTemplates
 from croncord.web.pages.settings_nav import CORE_SETTINGS, SettingsLink
 from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
@@ -61,7 +62,7 @@ _CHOICES = {
     TIMES: ("mine", "utc"),
     KEYS: ("on", "off"),
 }
-_REFERENCE: Final = re.compile(r'{%-? *(?:extends|from|import|include) +"([^"]+)"')
+_REFERENCE: Final = re.compile(r'(?:{%-? *(?:extends|from|import|include) +|\bkept\()"([^"]+)"')
 
 
 class TemplateCompiler:
@@ -84,7 +85,7 @@ class TemplateCompiler:
 def _compile(environment: jinja2.Environment, name: str) -> set[str]:
     assert environment.loader is not None, "templates are files of the package"
     done: set[str] = set()
-    todo = {name}
+    todo = {name, "macros.html"}
     while todo:
         done.add(current := todo.pop())
         environment.get_template(current)
@@ -188,7 +189,9 @@ class Frame:
         self._compiler = TemplateCompiler()
 
     def choices(self, request: web.Request) -> "Choices":
-        return Choices(request.cookies)
+        if _CHOSEN not in request:
+            request[_CHOSEN] = Choices(request.cookies)
+        return request[_CHOSEN]
 
     async def page(
         self,
@@ -236,14 +239,39 @@ class Frame:
         merged = {**self._common(request), **(context or {})}
         return aiohttp_jinja2.render_template(template, request, merged, status=status)
 
+    def kept(self, request: web.Request) -> KeptTemplates:
+        """Return the renderer for rows and sections that many pages and users have in common."""
+        environment = aiohttp_jinja2.get_env(request.app)
+        return KeptTemplates(
+            self.services.cache,
+            environment,
+            self._constants(request),
+            self.services.clock.now(),
+            partial(self._compiler.get, environment),
+        )
+
+    def _constants(self, request: web.Request) -> dict[str, Any]:
+        """Return the part of the context that depends only on the path prefix and the time zone."""
+        return {
+            "root": visit_of(request).root,
+            "zone": self.choices(request).zone,
+            "asset": self.assets.url,
+            "address": address,
+            "job_path": job_path,
+            "fmt": format,
+            "job_fields": field_table,
+            "charts": charts,
+        }
+
     def _common(self, request: web.Request) -> dict[str, Any]:
         caller = signed_in(request)
         now = self.services.clock.now()
-        choices = self.choices(request)
         visit = visit_of(request)
         has_public_url = visit.is_public or bool(self.services.replica.state.notify_rule.public_url)
         return {
-            "root": visit.root,
+            **self._constants(request),
+            "kept": self.kept(request),
+            "relative": lambda when: format.relative(when, now),
             "caller": caller,
             "may_run": lambda job_id: caller and self.services.runs.may_start(caller, job_id),
             "may_kill": lambda run_id: caller and self.services.runs.may_kill(caller, run_id),
@@ -257,20 +285,13 @@ class Frame:
             "now": now,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "settings_links": self.settings_links,
-            "choices": choices,
-            "zone": choices.zone,
-            "asset": self.assets.url,
-            "address": address,
-            "job_path": job_path,
+            "choices": self.choices(request),
             "here": request.path_qs,
             "path": request.path,
             "query": request.query,
             "note": "" if is_refresh(request) else unquote(request.cookies.get(NOTE, ""))[:3000],
             "undoable_deletion": request.cookies.get(UNDO, "")[:64],
             "croncord_version": croncord.__version__,
-            "fmt": format,
-            "job_fields": field_table,
-            "charts": charts,
         }
 
 
@@ -286,6 +307,9 @@ class Choices:
         self.keys = _one_of(KEYS, cookies)
         self.zone = "UTC" if self.times == "utc" else _known_zone(unquote(cookies.get(ZONE, "")))
         """The time zone of all pages."""
+
+
+_CHOSEN: web.RequestKey[Choices] = web.RequestKey("choices", Choices)
 
 
 def _one_of(name: str, cookies: Mapping[str, str]) -> str:
@@ -353,7 +377,7 @@ def set_preference(response: web.Response, name: str, value: str) -> None:
 @jinja2.pass_context
 def local_times(context: Context, message: str | None) -> str:
     """Show the times in a message of CronCord in the page's time zone. Not for users' text."""
-    return format.on_clock(message or "", context["choices"].zone)
+    return format.on_clock(message or "", context["zone"])
 
 
 @jinja2.pass_context

@@ -8,12 +8,18 @@ from croncord.domain.runs.outcome import newest_in_slots
 from croncord.domain.runs.status import status_of
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.views import run_stamp
 from croncord.service.services import Services
 from croncord.text.timestamps import iso_utc
 from croncord.web.charts import state_of
 
 _RUNS_MAX = 600
 """Limit for the runs read for one strip. A job on many nodes gets a shorter strip."""
+
+
+def history_stamp(services: Services, job_id: str) -> object:
+    """Return a cache stamp for all runs of a job."""
+    return services.ledger.revision(job_id), run_stamp(services.replica.state, job_id)
 
 
 async def history(

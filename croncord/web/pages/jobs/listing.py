@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 from itertools import accumulate
-from typing import NamedTuple
 
 import msgspec
 from aiohttp import web
 from markupsafe import Markup
 
+from croncord.clock.pacing import paced
 from croncord.domain.runs.summary import RunSummary
 from croncord.errors import Invalid
 from croncord.operations.jobs import JobAnswer, JobPage
@@ -15,15 +15,15 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
 from croncord.web import auth, charts
 from croncord.web.pages.frame import LIST_FILTERS, Frame
-from croncord.web.pages.jobs.durations import TypicalDuration, usual
-from croncord.web.pages.jobs.history import history
+from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.jobs.history import history, history_stamp
+from croncord.web.pages.kept import Inputs, KeptTemplates
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.query import (
     JOB_FILTERS,
     JobSearch,
     Pairs,
-    job_path,
     job_search,
     parse_search,
     search_box,
@@ -36,18 +36,6 @@ _NAME_COLUMN = 35
 """The characters of a name and its tags that fit on one line."""
 _TERMS_MAX = 8
 """Each suggestion for a search without results costs a pass over all jobs."""
-
-
-class Row(NamedTuple):
-    """The values that a job's row shows, because calls from a template are slow."""
-
-    job: JobAnswer
-    at: str
-    tags_shown: int
-    strip: Markup
-    takes: TypicalDuration | None
-    running_now: list[RunSummary]
-    may_run: bool
 
 
 class JobList:
@@ -77,17 +65,13 @@ class JobList:
             )
         except Invalid as error:
             problem = error.message
-        ids = [job.id for job in answer.items]
-        recent = await self._frame.services.runs.recent(caller, ids, _STRIP) if ids else {}
-        strips = {
-            job_id: await history(self._frame.services, caller, job_id, runs, _STRIP)
-            for job_id, runs in recent.items()
-        }
+        kept, killable = self._frame.kept(request), await self._killable(caller, answer.items)
         context = {
             "jobs": [
-                _row(job, recent.get(job.id, ()), strips.get(job.id, ()), caller)
-                for job in answer.items
+                await self._row(kept, caller, job, killable.get(job.name, []))
+                async for job in paced(answer.items)
             ],
+            "killable": killable,
             "total": answer.total,
             "search": search,
             "typed": typed,
@@ -108,6 +92,43 @@ class JobList:
             "pages": shown("/jobs", request.query, msgspec.structs.asdict(answer)),
         }
         return await self._frame.page(request, "jobs.html", context)
+
+    async def _killable(
+        self, caller: Caller, jobs: Sequence[JobAnswer]
+    ) -> dict[str, list[RunSummary]]:
+        """Return the running runs in the jobs' strips that the caller may kill, by job name."""
+        runs = self._frame.services.runs
+        names = {job.id: job.name for job in jobs if job.running}
+        return {
+            names[job_id]: [
+                row
+                for row in rows
+                if row["state"] == "running" and runs.may_kill(caller, row["id"])
+            ]
+            for job_id, rows in (await runs.recent(caller, names, _STRIP)).items()
+        }
+
+    async def _row(
+        self, kept: KeptTemplates, caller: Caller, job: JobAnswer, killable: list[RunSummary]
+    ) -> Markup:
+        services = self._frame.services
+        may_run = caller.may_job("run", job.tags)
+        is_after_hidden = services.jobs.checks.has_hidden_upstream(caller, job.id)
+
+        async def inputs() -> Inputs:
+            recent = (await services.runs.recent(caller, [job.id], _STRIP)).get(job.id, ())
+            return {
+                "job": job,
+                "tags_shown": _tags_that_fit(job),
+                "strip": charts.strip(await history(services, caller, job.id, recent, _STRIP)),
+                "takes": usual(recent),
+                "killable": killable,
+                "may_run": may_run,
+                "has_hidden_upstream": lambda _job_id: is_after_hidden,
+            }
+
+        stamp = (job, killable, is_after_hidden, history_stamp(services, job.id))
+        return await kept.by_stamp("job_row.html", (job.id, may_run), stamp, inputs)
 
     async def _without(self, caller: Caller, search: JobSearch) -> list[tuple[str, str, int]]:
         """Return each search term, the search without it, and the number of matches then."""
@@ -133,20 +154,3 @@ def _tags_that_fit(job: JobAnswer) -> int:
     """Return how many tags to show, at least one. A tag's padding is as wide as two characters."""
     ends = accumulate(len(tag) + 2 for tag in job.tags)
     return max(1, sum(len(job.name) + end <= _NAME_COLUMN for end in ends))
-
-
-def _row(
-    job: JobAnswer,
-    recent: Sequence[RunSummary],
-    strip: Sequence[RunSummary],
-    caller: Caller,
-) -> Row:
-    return Row(
-        job=job,
-        at=job_path(job.name, job.id),
-        tags_shown=_tags_that_fit(job),
-        strip=charts.strip(strip),
-        takes=usual(recent),
-        running_now=[row for row in recent if row["state"] == "running"],
-        may_run=caller.may_job("run", job.tags),
-    )

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.summary import summary_of
-from croncord.logs.history import recent_cache
 from croncord.logs.history.keys import PAIR, pack_run, unpack_run
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.store import Reading
@@ -247,17 +246,21 @@ async def test_unchanged_days_are_counted_once_while_stored_counts_are_missing(t
         assert await ledger.days() == first
 
 
-async def test_the_newest_rows_in_short_are_those_of_the_first_page(tmp_path, monkeypatch):
-    monkeypatch.setattr(recent_cache, "JOBS_MAX", 2)
-    rng = random.Random(1)
+async def test_the_records_of_a_job_are_the_same_while_its_revision_is(tmp_path):
+    rng, seen = random.Random(1), {}
     async with ledger_at(tmp_path) as ledger:
         for _ in range(600):
             job, asked = rng.choices(["j1", "j2", "j3"], [5, 5, 1], k=2)
             changed = row(rng.randrange(12), job=job, state=rng.choice(["lost", "succeeded"]))
             if rng.random() < 0.25:
-                await ledger.delete([changed.id])
+                others = [row(100 + it).id for it in range(rng.choice([0, 0, 0, 300]))]
+                await ledger.delete([changed.id, *others])
             else:
                 ledger.put([changed])
-            limit = rng.choice([1, 3, 3, 10])
-            page = ledger.page(RunFilter(job_id=asked), limit=limit)
-            assert ledger.newest(asked, limit) == [summary_of(run) for run in page]
+            for job_id in (asked, ""):
+                page = ledger.page(RunFilter(job_id=job_id), limit=50)
+                assert seen.setdefault((job_id, ledger.revision(job_id)), page) == page
+            assert ledger.newest(asked, 3) == [
+                summary_of(run) for run in ledger.page(RunFilter(job_id=asked), limit=3)
+            ]
+    assert sum(bool(job_id) for job_id, _ in seen) < 550, "other jobs' changes keep the revision"
