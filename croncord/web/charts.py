@@ -15,7 +15,7 @@ from markupsafe import Markup
 
 from croncord.domain.runs.status import shown_state
 from croncord.domain.runs.status_style import WORST_FIRST, look
-from croncord.web.format import count
+from croncord.web.format import count, stamp
 
 Row = Mapping[str, Any]
 
@@ -248,9 +248,7 @@ class Stack(NamedTuple):
 _STACK_ORDER = (*reversed(WORST_FIRST), "planned")
 
 
-def stacks(
-    steps: Sequence[tuple[str, Mapping[str, int]]], *, title: Callable[[str], str]
-) -> tuple[Stack, ...]:
+def stacks(steps: Sequence[tuple[str, Mapping[str, int]]], zone: str) -> tuple[Stack, ...]:
     """Lay out half-hours of `(time, {state: count})` as stacked bars.
 
     The tallest bar has full height. Failures are on top for visibility, below only `planned` runs,
@@ -274,7 +272,7 @@ def stacks(
                 x=index * 10,
                 parts=tuple(parts),
                 at=at,
-                label=f"{title(at)}: {', '.join(words) or 'no runs'}",
+                label=f"{stamp(at, zone)}: {', '.join(words) or 'no runs'}",
                 is_planned=set(counts) == {"planned"},
             )
         )

@@ -5,8 +5,10 @@ Times include their time zone abbreviation. The only default zone is UTC.
 
 import re
 import signal
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from itertools import accumulate
 from types import MappingProxyType
 
 from croncord.domain.runs.outcome import state_words
@@ -124,6 +126,8 @@ _MESSAGE_TIME = re.compile(
 )
 """Matches the UTC times in messages. Stored messages have several formats, which cannot change."""
 
+_NAME_COLUMN = 35
+"""The characters of a job's name and tags that fit on one line."""
 _cached = lru_cache(maxsize=4096)
 """An open page formats the same times again every few seconds."""
 
@@ -363,6 +367,12 @@ def sentence(text: str) -> str:
 def notice_kind(kind: str) -> str:
     """Return the label of a notification kind."""
     return NOTICES.get(kind, kind)
+
+
+def tags_that_fit(name: str, tags: Sequence[str]) -> int:
+    """Return how many tags to show, at least one. A tag's padding is as wide as two characters."""
+    ends = accumulate(len(tag) + 2 for tag in tags)
+    return max(1, sum(len(name) + end <= _NAME_COLUMN for end in ends))
 
 
 def person(name: str) -> str:

@@ -75,7 +75,6 @@ class DeletionPages:
             return await self._frame.page(request, "deletion_rejected.html", report, status=409)
         if is_confirmed:
             result = await self._deleter.commit(caller, plan)
-            services.timeline.forget_plan()
             note = f"{count(len(jobs), 'job was', 'jobs were')} deleted. {result.undo}"
             return see_other(selection.back, note, undo=result.deletion or "")
         undo = self._deleter.preview(plan).undo
@@ -189,7 +188,6 @@ class DeletedJobPages:
             context = {"rejections": plan.rejections, "others": [it.job_id for it in plan.saves]}
             return await self._frame.page(request, "restore_rejected.html", context, status=409)
         jobs = await self._restorer.commit(caller, plan)
-        self._frame.services.timeline.forget_plan()
         if len(jobs) == 1:
             note = " ".join([f"Job {jobs[0].name} restored.", *jobs[0].warnings])
             return see_other(job_path(jobs[0].name, jobs[0].id), note)

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
-from croncord.clock.pacing import checkpoint, paced
+from croncord.clock.pacing import checkpoint
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
 from croncord.domain.calendar_model import Calendar
@@ -28,7 +28,6 @@ from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
 from croncord.operations import Json
 from croncord.operations import jobs as ops
-from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
 from croncord.operations.timeline import PreviewQuery
@@ -40,14 +39,14 @@ from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import require_variables
-from croncord.service.auth.visibility import sees, sees_all
-from croncord.service.cache import size_of
+from croncord.service.auth.visibility import sees
 from croncord.service.filters import values_of
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs import pauses
 from croncord.service.jobs.check import JobCheck
 from croncord.service.jobs.edits import version_views
+from croncord.service.jobs.kept_views import KeptViews
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
@@ -55,10 +54,8 @@ from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_ke
 from croncord.service.jobs.suggestions import matching_names
 from croncord.service.jobs.views import (
     count_states,
-    job_definition,
     job_state,
     job_view,
-    run_stamp,
     spec_json,
     with_script,
 )
@@ -73,7 +70,6 @@ from croncord.service.runs.service import RunService
 from croncord.service.script_checker import ScriptChecker
 from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.auth.accounts import find_account
-from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
@@ -127,8 +123,6 @@ def has_words(spec: JobSpec, words: Sequence[str]) -> bool:
 PREVIEW_MAX = 100
 PAGE_SCRIPT_CHARACTERS = 2 * 2**20
 _BATCH = 50
-_VIEW_BYTES = 2000
-"""What a view needs beside its definition."""
 JOB_STATES = tuple(dict.fromkeys(("paused", "running", "waiting", *map(str, RunState))))
 
 
@@ -156,7 +150,7 @@ class JobService:
         self.checks = JobCheck(state_client, scripts, node_reports, patterns)
         self._repeats = RepeatedRuns(state_client, runs, given_files, vault)
         self._open_ticks = OpenTicks()
-        self._cache = state_client.cache
+        self._views = KeptViews(state_client.cache, self._open_ticks)
 
     # Reading
 
@@ -197,10 +191,7 @@ class JobService:
         shown, next_cursor = paging(limit=query.limit)
         if query.scripts and (fitting := _within_script_limit(shown)) < len(shown):
             shown, next_cursor = paging(limit=fitting)
-        items = [
-            self._list_item(caller, job, cluster_state, script=query.scripts)
-            async for job in paced(shown)
-        ]
+        items = await self._views.listed(cluster_state, caller, shown, scripts=query.scripts)
         return ops.JobPage(items=items, next_cursor=next_cursor, total=total, states=by_state)
 
     async def _search(
@@ -232,33 +223,7 @@ class JobService:
         state = await self._state_client.read()
         found = (state.jobs.get(job_id) for job_id in {*job_ids})
         jobs = sorted((it for it in found if it and sees(caller, it)), key=lambda job: job.name)
-        return [self._list_item(caller, job, state, script=scripts) async for job in paced(jobs)]
-
-    def _list_item(
-        self, caller: Caller, job: Job, state: ClusterState, *, script: bool = False
-    ) -> JobAnswer:
-        seen = redact_job(state, caller, job)
-        next_run = self._open_ticks.next(state, job)
-        managed = managed_by(state, caller, job, with_diff=False)
-        key = ("job", job.id)
-        stamp = (
-            seen,
-            next_run,
-            managed,
-            unacknowledged_count(state, job),
-            run_stamp(state, job.id),
-        )
-        view: JobAnswer | None = self._cache.find(key, stamp)
-        if view is None:
-            definition = self._definition(seen)
-            view = job_view(job, definition, state, next_run=next_run, managed_by=managed)
-            self._cache.put(key, stamp, view, _VIEW_BYTES)
-        return with_script(view, job.spec) if script else view
-
-    def _definition(self, seen: Job) -> JobDefinition:
-        """Return a redacted job's definition without its script."""
-        compute = partial(job_definition, seen.spec, script=False)
-        return self._cache.get(("definition", seen.id), seen.spec, compute, size_of)
+        return await self._views.listed(state, caller, jobs, scripts=scripts)
 
     async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> JobAnswer:
         """Return a job by name or id."""
@@ -269,19 +234,10 @@ class JobService:
     async def versions(self, caller: Caller, ref: ops.JobRef) -> ops.JobVersions:
         state = await self._state_client.read()
         job_id = find_job(state, caller, ref.job).id
+        kept = state.versions.get(job_id, ())
         commits = {it.version: it.commit for it in VERSION_COMMITS.of(state).get(job_id, ())}
-        # A limited caller's diffs depend on which of the upstream jobs the caller can see now.
-        upstream = None if sees_all(caller) else state.definitions_digest
-        return self._cache.get(
-            ("versions", job_id, caller.granted_tags),
-            (state.versions.stamp(job_id), commits, upstream),
-            lambda: ops.JobVersions(
-                items=version_views(
-                    [redact_job(state, caller, it) for it in state.versions.get(job_id, ())],
-                    commits,
-                )
-            ),
-            size_of,
+        return ops.JobVersions(
+            items=version_views([redact_job(state, caller, job) for job in kept], commits)
         )
 
     def preview(
@@ -606,7 +562,7 @@ class JobService:
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> JobAnswer:
         next_run = self._open_ticks.next(state, job)
         where = placement(state, self._state_client.node_reports(), job.spec, job)
-        definition = with_script(self._definition(redact_job(state, caller, job)), job.spec)
+        definition = with_script(self._views.definition(redact_job(state, caller, job)), job.spec)
         managed = managed_by(state, caller, job, with_diff=True)
         return job_view(job, definition, state, next_run=next_run, managed_by=managed, where=where)
 

@@ -9,6 +9,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import jobs as ops
 from croncord.service.auth.rbac import Caller
+from croncord.service.cache import size_of
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.jobs.views import busy_state
@@ -31,9 +32,24 @@ class TagService:
     async def list(self, caller: Caller, query: ops.TagsQuery) -> ops.TagPage:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
+        cache, now = self._state_client.cache, self._state_client.now()
+        key = ("tags", caller.granted_tags, query.sort, values_of(query.tag))
+        # An acknowledged failure stops counting after a time.
+        has_expiry = any(state.failures.acknowledged_counts.values()) or state.acknowledgments
+        index = self._state_client.replica.status().applied_index
+        stamp = (query, index, now.replace(microsecond=0) if has_expiry else None)
+        found: ops.TagPage | None = cache.find(key, stamp)
+        if found is None:
+            found = await self._count(state, caller, query, now)
+            cache.put(key, stamp, found, size_of(found))
+        return found
+
+    async def _count(
+        self, state: ClusterState, caller: Caller, query: ops.TagsQuery, now: datetime
+    ) -> ops.TagPage:
         selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
-        by_state = await _worst_first(state, self._state_client.now())
+        by_state = await _worst_first(state, now)
         failing = set[str]().union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
         entries = []
         async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):

@@ -2,21 +2,19 @@
 
 Both are computed on demand and cached, for a few seconds in a small cluster and up to a minute in a
 large one. Scheduled times are computed once an hour. During a refresh, callers get the previous
-counts.
+counts, unless jobs were edited.
 """
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Generic, TypeVar
 
-from croncord.domain.auth.credentials import Grant
 from croncord.operations import timeline as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees_all
+from croncord.service.cache import size_of
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.jobs.next_allowed_time import OpenTicks
@@ -30,10 +28,9 @@ FRESH_SECONDS = (5.0, 60.0)
 """Minimum and maximum cache lifetime. Within these, it is 100 times the computation time."""
 PAST_HOURS = 12
 STEP_MINUTES = 30
-_CACHE_ENTRIES_MAX = 50
+_COUNTS_BYTES = 100_000
 
 T = TypeVar("T")
-_CacheKey = tuple[tuple[Grant, ...], frozenset[str]]
 
 
 class CachedValue(Generic[T]):
@@ -57,19 +54,12 @@ class CachedValue(Generic[T]):
         assert self._value is not None
         return self._value
 
-    def forget(self) -> None:
-        """Invalidate the cached value."""
-        self._value = None
-
     async def _renew(self) -> None:
         begun = self._monotonic()
         self._value = await self._compute()
         self._at = self._monotonic()
         least, most = FRESH_SECONDS
         self._fresh_seconds = min(max(least, 100 * (self._at - begun)), most)
-
-
-_Counts = tuple[CachedValue[ops.PastAnswer], CachedValue[ops.AheadAnswer]]
 
 
 class TimelineService:
@@ -79,20 +69,22 @@ class TimelineService:
         self._state_client = state_client
         self._ledger = ledger
         self._open_ticks = OpenTicks()
-        self._cache: OrderedDict[_CacheKey, _Counts] = OrderedDict()
-        """LRU cache of counts, keyed by the caller's grants and the tags."""
+        self._cache = state_client.cache
         self._planned: PlannedRuns | None = None
 
     @implements(ops.COUNT_PAST_RUNS)
     async def past(self, caller: Caller, query: ops.TimelineQuery) -> ops.PastAnswer:
         caller.require("viewer")
-        return await self._of(caller, values_of(query.tag))[0].get()
+        job_ids = job_ids_with_tags(self._state_client.state, caller, values_of(query.tag))
+        return await self._counted(self._count_past, caller, query, job_ids)
 
     @implements(ops.COUNT_PLANNED_RUNS)
     async def ahead(self, caller: Caller, query: ops.TimelineQuery) -> ops.AheadAnswer:
         """Count 25 hours from the last full hour, without paused jobs and times blocked by calendars."""
         caller.require("viewer")
-        return await self._of(caller, values_of(query.tag))[1].get()
+        state = self._state_client.state
+        stamp = (state.definitions_digest, state.calendars.digest, frozenset(state.paused_jobs))
+        return await self._counted(self._count_ahead, caller, query, stamp)
 
     @implements(ops.LIST_UPCOMING_RUNS)
     async def coming(self, caller: Caller, query: ops.TimelineQuery) -> ops.Coming:
@@ -100,24 +92,28 @@ class TimelineService:
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
         job_ids = job_ids_with_tags(state, caller, values_of(query.tag))
-        return await coming(state, job_ids, now, self._open_ticks)
+        minute = _floor(now, 1)
+        key = ("coming", caller.granted_tags, values_of(query.tag))
+        stamp = (minute, state.jobs.digest, state.calendars.digest, state.open_runs.digest)
+        found: ops.Coming | None = self._cache.find(key, stamp)
+        if found is None:
+            found = await coming(state, job_ids, minute, self._open_ticks)
+            self._cache.put(key, stamp, found, size_of(found))
+        return found
 
-    def forget_plan(self) -> None:
-        """Invalidate the planned counts, so that a schedule change shows immediately."""
-        for _, ahead in self._cache.values():
-            ahead.forget()
-
-    def _of(self, caller: Caller, tags: tuple[str, ...]) -> _Counts:
-        cache_key = (() if sees_all(caller) else caller.grants), frozenset(tags)
-        if cache_key not in self._cache:
-            self._cache[cache_key] = (
-                CachedValue(self._state_client, partial(self._count_past, caller, tags)),
-                CachedValue(self._state_client, partial(self._count_ahead, caller, tags)),
-            )
-            if len(self._cache) > _CACHE_ENTRIES_MAX:
-                self._cache.popitem(last=False)
-        self._cache.move_to_end(cache_key)
-        return self._cache[cache_key]
+    async def _counted(
+        self,
+        count: Callable[[Caller, tuple[str, ...]], Awaitable[T]],
+        caller: Caller,
+        query: ops.TimelineQuery,
+        stamp: object,
+    ) -> T:
+        """Return counts that are refreshed after a while, and at once if the stamp changes."""
+        tags = values_of(query.tag)
+        key = ("timeline", count.__name__, caller.granted_tags, frozenset(tags))
+        new = partial(CachedValue, self._state_client, partial(count, caller, tags))
+        value: CachedValue[T] = self._cache.get(key, stamp, new, _COUNTS_BYTES)
+        return await value.get()
 
     async def _count_past(self, caller: Caller, tags: tuple[str, ...]) -> ops.PastAnswer:
         step = timedelta(minutes=STEP_MINUTES)

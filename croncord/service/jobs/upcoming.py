@@ -32,8 +32,9 @@ async def coming(
     seldom: list[NextJob] = []
     later: list[NextJob] = []
     often: dict[int, list[tuple[datetime, str, Job]]] = {}
-    # Add a minute: a run is scheduled before it is due, and then the job's next time applies.
-    hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=1)
+    # `now` is rounded down to the minute. Add another: a run is scheduled before it is due, and
+    # then the job's next time applies.
+    hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=2)
     async with aclosing(open_ticks.in_order(state, job_ids)) as due:
         count = 0
         async for at, job in due:

@@ -108,8 +108,9 @@ def run_stamp(state: ClusterState, job_id: str) -> tuple[object, ...]:
     result: object = state.results.stamp(job_id)
     if result is None and job_id in state.recent:  # see `result_of`
         result = (state.recent.stamp(job_id), state.nodes.digest, state.secrets.digest)
-    active = state.runs_of_job(job_id) if job_id in state.jobs_with_runs() else ()
-    return state.level, result, [state.open_runs.stamp(run.id) for run in active]
+    if job_id not in state.jobs_with_runs():
+        return state.level, result
+    return state.level, result, [state.open_runs.stamp(it.id) for it in state.runs_of_job(job_id)]
 
 
 def job_view(

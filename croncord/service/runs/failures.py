@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 from datetime import datetime
-from functools import lru_cache
+from functools import partial
 from typing import Final, NamedTuple
 
 from croncord.clock import to_milliseconds
@@ -11,7 +11,7 @@ from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.status import status
 from croncord.errors import NotFound
 from croncord.operations import failures as ops
@@ -30,7 +30,7 @@ from croncord.state.state import ClusterState
 from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
 
-_CAUSES_CACHED: Final = 20_000
+_CAUSE_BYTES: Final = 400
 
 
 class CurrentFailure(NamedTuple):
@@ -83,7 +83,6 @@ class FailureService:
     def __init__(self, state_client: StateClient, ledger: RunHistory) -> None:
         self._state_client = state_client
         self._ledger = ledger
-        self._cached_cause = lru_cache(_CAUSES_CACHED)(self._read_cause)
 
     @implements(ops.LIST_FAILURES)
     async def list(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailurePage:
@@ -200,7 +199,10 @@ class FailureService:
         if failure.is_overflow:  # its runs can have any cause
             return unknown_cause(failure.key, entry.state)
         try:
-            cause, may_name_upstream = self._cached_cause(entry.id, entry.state)
+            # The state is the stamp, because a late result corrects a lost run.
+            cause, may_name_upstream = self._state_client.cache.get(
+                ("cause", entry.id), entry.state, partial(self._read_cause, entry.id), _CAUSE_BYTES
+            )
             if may_name_upstream and not sees_all(caller):
                 run = run_record(state, self._ledger, entry.id)
                 cause = cause_of(redact_run(state, self._ledger, caller, run))
@@ -208,7 +210,6 @@ class FailureService:
             return unknown_cause(failure.job_id, entry.state)
         return cause
 
-    def _read_cause(self, run_id: str, _state: RunState) -> tuple[Cause, bool]:
-        # The state is part of the cache key, because a late result corrects a lost run.
+    def _read_cause(self, run_id: str) -> tuple[Cause, bool]:
         run = run_record(self._state_client.state, self._ledger, run_id)
         return cause_of(run), run.reason is Reason.START_FAILED and bool(run.upstream)

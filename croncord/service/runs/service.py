@@ -267,15 +267,7 @@ class RunService:
         return Counter(run.state for run in open_runs_of(state, job_ids))
 
     def _newest(self, state: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
-        finished = self._cache.get(
-            ("newest runs", job_id, n),
-            self._ledger.revision(job_id),
-            partial(self._ledger.newest, job_id, n),
-            size_of,
-        )
-        if not state.count_runs(job_id):
-            return finished
-        rows = {row["id"]: row for row in finished}
+        rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
         open_runs = sorted(state.runs_of_job(job_id), key=lambda run: run.id)[-n:]
         rows |= {run.id: summary_of(run) for run in open_runs}  # a lost run may be active again
         return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]

@@ -176,9 +176,18 @@ class WorkflowService:
     async def _usual(self, caller: Caller, job_ids: Collection[str]) -> dict[str, int | None]:
         """Return the typical duration of each job; in a large workflow, from its last few runs."""
         if len(job_ids) <= _HISTORIES_MAX:
-            recent = await self._runs.recent(caller, job_ids)
-            return {job_id: _usual_ms(rows) for job_id, rows in recent.items()}
+            state = self._state_client.state
+            seen = [job_id for job_id in job_ids if sees_job_id(state, caller, job_id)]
+            return {job_id: self._usual_of_history(job_id) async for job_id in paced(seen)}
         return {job_id: self._usual_of_last(job_id) async for job_id in paced(job_ids)}
+
+    def _usual_of_history(self, job_id: str) -> int | None:
+        return self._state_client.cache.get(
+            ("usual of history", job_id),
+            self._ledger.revision(job_id),
+            lambda: _usual_ms(self._ledger.newest(job_id, _DURATION_SAMPLES_MAX)),
+            size=0,
+        )
 
     def _usual_of_last(self, job_id: str) -> int | None:
         recent = self._state_client.state.recent

@@ -33,7 +33,8 @@ def failures_of(state: ClusterState, job: Job) -> list[OpenFailure]:
 
 def unacknowledged_count(state: ClusterState, job: Job) -> int:
     if state.has(Rule.OPEN_FAILURES):
-        return state.failures.counts[job.id] - state.failures.acknowledged_counts[job.id]
+        count = state.failures.counts.get(job.id, 0)
+        return count and count - state.failures.acknowledged_counts[job.id]
     if not _may_have_failures(state, job.id):
         return 0
     return sum(it.acknowledgment is None for it in _failures_in_result(state, job))

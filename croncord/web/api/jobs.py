@@ -34,8 +34,9 @@ _CLI_BEFORE_0_4: Final = re.compile(r"croncord/0\.[123]\.")
 @handles(ops.LIST_JOBS)
 async def list_jobs(call: Call[ops.JobsQuery]) -> web.Response:
     page = await call.services.jobs.list(call.caller, call.input)
-    items = [_for_client(call, job) for job in page.items]
-    return json_response(msgspec.structs.replace(page, items=items))
+    if _is_old_cli(call):
+        page = msgspec.structs.replace(page, items=[_for_client(call, it) for it in page.items])
+    return json_response(page)
 
 
 def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:

@@ -39,7 +39,7 @@ from croncord.web import auth, charts, format  # noqa: A004  # the module's name
 from croncord.web.app_keys import is_refresh
 from croncord.web.manual.library import Manual
 from croncord.web.pages.assets import Assets
-from croncord.web.pages.kept import KeptTemplates
+from croncord.web.pages.kept import MACROS, KeptTemplates, with_macros
 from croncord.web.pages.settings_nav import CORE_SETTINGS, SettingsLink
 from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
@@ -62,6 +62,7 @@ _CHOICES = {
     TIMES: ("mine", "utc"),
     KEYS: ("on", "off"),
 }
+_COMMON: web.RequestKey[dict[str, Any]] = web.RequestKey("template_context", dict)
 _REFERENCE: Final = re.compile(r'(?:{%-? *(?:extends|from|import|include) +|\bkept\()"([^"]+)"')
 
 
@@ -85,7 +86,7 @@ class TemplateCompiler:
 def _compile(environment: jinja2.Environment, name: str) -> set[str]:
     assert environment.loader is not None, "templates are files of the package"
     done: set[str] = set()
-    todo = {name, "macros.html"}
+    todo = {name, MACROS}
     while todo:
         done.add(current := todo.pop())
         environment.get_template(current)
@@ -137,6 +138,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         app,
         loader=jinja2.FileSystemLoader([Path(__file__).parents[1] / "templates", *feature_folders]),
         autoescape=True,
+        auto_reload=False,
         trim_blocks=True,
         lstrip_blocks=True,
         undefined=jinja2.StrictUndefined,
@@ -203,7 +205,7 @@ class Frame:
     ) -> web.Response:
         """Render a full page. The flash message of the last action is shown once."""
         text = await self.render(request, template, context)
-        response = web.Response(text=text, content_type="text/html", status=status)
+        response = web.Response(text=str(text), content_type="text/html", status=status)
         for name in (NOTE, UNDO):
             if name in request.cookies and not is_refresh(request):
                 response.del_cookie(name, path="/")
@@ -213,19 +215,21 @@ class Frame:
         """Render what the features put into a slot."""
         parts = [await it[slot](self, request, subject) for it in self._fills if slot in it]
         texts = [await self.render(request, *part) for part in parts if part]
-        return Markup("".join(texts))  # noqa: S704 - rendered with autoescape
+        return Markup().join(texts)
 
     async def render(
         self, request: web.Request, template: str, context: Mapping[str, Any] | None
-    ) -> str:
-        merged = {**self._common(request), **(context or {})}
+    ) -> Markup:
         compiled = await self._compiler.get(aiohttp_jinja2.get_env(request.app), template)
-        pieces = compiled.generate(merged)
+        common = request.get(_COMMON)  # a page and its slots share it
+        if common is None or common["caller"] is not signed_in(request):
+            common = request[_COMMON] = self._common(request)
+        pieces = compiled.generate({**common, **(context or {})})
         text: list[str] = []
         while batch := list(islice(pieces, _PIECES_AT_ONCE)):
             text += batch
             await checkpoint()
-        return "".join(text)
+        return Markup("".join(text))  # noqa: S704 - rendered with autoescape
 
     def fragment(
         self,
@@ -268,7 +272,7 @@ class Frame:
         now = self.services.clock.now()
         visit = visit_of(request)
         has_public_url = visit.is_public or bool(self.services.replica.state.notify_rule.public_url)
-        return {
+        common = {
             **self._constants(request),
             "kept": self.kept(request),
             "relative": lambda when: format.relative(when, now),
@@ -293,6 +297,7 @@ class Frame:
             "undoable_deletion": request.cookies.get(UNDO, "")[:64],
             "croncord_version": croncord.__version__,
         }
+        return with_macros(aiohttp_jinja2.get_env(request.app), common)
 
 
 FRAME = web.AppKey("frame", Frame)
@@ -386,15 +391,21 @@ def sentence(context: Context, message: str) -> str:
 
 
 @jinja2.pass_context
-def schedule_words(context: Context, job: JobAnswer | NextJob) -> str:
-    """Describe a job's schedule in English. `H` is resolved from the job ID."""
+def schedule_words(
+    context: Context, job: JobAnswer | NextJob, *, is_hidden: bool | None = None
+) -> str:
+    """Describe a job's schedule in English. `H` is resolved from the job ID.
+
+    A kept template must say whether the job has an upstream job that is hidden from the reader.
+    """
     if isinstance(job, NextJob):
         return _words(tuple(job.schedule), job.id, on_boot=False)
     schedule, on_boot = tuple(job.schedules), job.target.on_boot
     if schedule == ("@manual",) and not on_boot:
         if job.after:
             return _upstream_words(job)
-        is_hidden = context["has_hidden_upstream"](job.id)
+        if is_hidden is None:
+            is_hidden = context["has_hidden_upstream"](job.id)
         return "After a job that you cannot access" if is_hidden else "No schedule (runs on demand)"
     return _words(schedule, job.id, on_boot=on_boot)
 

@@ -16,8 +16,14 @@ from markupsafe import Markup
 from croncord.service.cache import Cache
 from croncord.web.format import relative
 
+MACROS = "macros.html"
 Inputs = Mapping[str, Any]
 _When = str | datetime | None
+
+
+def with_macros(environment: jinja2.Environment, context: dict[str, Any]) -> dict[str, Any]:
+    """Add `ui`, the shared macros, which can read the rest of the context."""
+    return {**context, "ui": environment.get_template(MACROS).make_module(context)}
 
 
 class _Html(NamedTuple):
@@ -84,8 +90,7 @@ class KeptTemplates:
 
     @cached_property
     def _context(self) -> Inputs:
-        context = {**self._constants, "relative": self._relative}
-        return {**context, "ui": self._environment.get_template("macros.html").make_module(context)}
+        return with_macros(self._environment, {**self._constants, "relative": self._relative})
 
     def _relative(self, when: _When) -> str:
         text = relative(when, self._now)

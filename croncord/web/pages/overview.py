@@ -30,19 +30,18 @@ from croncord.service.source_status import source_statuses
 from croncord.state.failures.reading import is_failing
 from croncord.state.state import ClusterState
 from croncord.web import auth
-from croncord.web.charts import Quorum, stacks
-from croncord.web.format import instant, stamp
+from croncord.web.charts import Quorum
+from croncord.web.format import instant
 from croncord.web.pages.attention import attention
 from croncord.web.pages.first_steps import first_steps
 from croncord.web.pages.frame import Frame, utc_now_text
-from croncord.web.pages.jobs.durations import usual
-from croncord.web.pages.jobs.history import history
+from croncord.web.pages.jobs.history import strip_of
 from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.pages.tag_bar import tag_bar
 
 _LIMIT = 200
 _LAST_DAY = timedelta(hours=24)
-_GROUPS, _RUNNING, _LATEST, _STRIP = 6, 8, 8, 30
+_GROUPS, _RUNNING, _LATEST = 6, 8, 8
 _LOOKED_AT = 50
 """Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
 
@@ -99,10 +98,12 @@ class Overview:
         services, state = self._services, self._services.replica.state
         job_ids = job_ids_with_tags(state, caller, tags)
         since = services.clock.now() - _LAST_DAY
+        whole_hour = since.replace(minute=0, second=0, microsecond=0)  # so that it can be cached
         runs: list[Run] = []
         async for run_state in paced(FAILURE_STATES):
-            where = RunFilter(state=run_state, since=since, job_ids=job_ids)
-            runs += await services.runs.rows(state, caller, where, limit=_LIMIT)
+            where = RunFilter(state=run_state, since=whole_hour, job_ids=job_ids)
+            rows = await services.runs.rows(state, caller, where, limit=_LIMIT)
+            runs += (run for run in rows if run.nominal_time >= since)
         failed = _failures_by_job(runs)
         current = await services.failures.current(caller, tags, stale=True)
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
@@ -143,17 +144,12 @@ class Overview:
         running = (await services.runs.list(caller, query)).items
         active = services.runs.active_counts(caller, tags)
         shown = [run.job_id for run in running] + [job.id for job in latest]
-        recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
         return {
             "running": running,
             "running_total": active[RunState.RUNNING],
             "queued": active[RunState.PENDING],
-            "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
             "latest": latest,
-            "strips": {
-                job_id: await history(services, caller, job_id, rows, _STRIP)
-                async for job_id, rows in paced(recent.items())
-            },
+            "strips": {it: await strip_of(services, caller, it) async for it in paced(shown)},
         }
 
     async def _timeline(self, caller: Caller, tags: tuple[str, ...], zone: str) -> dict[str, Any]:
@@ -167,7 +163,7 @@ class Overview:
         steps = half_hours(past, await timeline.ahead(caller, query), now)
         await checkpoint()
         return {
-            "stacks": stacks(steps, title=lambda at: stamp(at, zone)),
+            "steps": steps,
             "hours": hour_marks([at for at, _ in steps], zone),
             "step_minutes": past.step_minutes,
             "now_at": now_at(past, now),

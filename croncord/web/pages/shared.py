@@ -66,7 +66,7 @@ class SharedPages:
         caller = auth.caller(request)
         anyone = replace(caller, name=self._name, address="", csrf=self._csrf, session=None)
         key = self._key(request, anyone)
-        rendering: _Rendering = self._cache.get(key, (), _Rendering, 0)
+        rendering: _Rendering = self._cache.get(key, (), _Rendering, len(request.path_qs))
         arrived_at = self._services.clock.monotonic()
         index = _index_asked_for(request)
         if index is None and (rendering.body or rendering.lock.locked()):

@@ -124,7 +124,6 @@ class BulkPages:
             outcomes, notes = await self._spread(caller, jobs)
         else:
             outcomes = await self._do(caller, action, jobs)
-        self._frame.services.timeline.forget_plan()
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused, "notes": notes}
         return await self._frame.page(request, "bulk_done.html", context)

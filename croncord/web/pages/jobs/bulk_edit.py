@@ -92,8 +92,6 @@ class BulkEditPages:
         caller = auth.caller(request).overriding(context["typed"]["override"])
         edited = await self._services.bulk_edit.run(caller, body, skips_rejected=False)
         items = edited.items
-        if not dry_run:
-            self._services.timeline.forget_plan()
         changed = [it for it in items if it.diff and not it.error]
         report = {
             "is_preview": dry_run,

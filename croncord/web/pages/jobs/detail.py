@@ -1,11 +1,12 @@
 """The job page: status, upcoming and past runs, definition, versions and actions."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import NamedTuple
 from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
+from markupsafe import Markup
 
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
@@ -13,28 +14,33 @@ from croncord.errors import NotFound
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
 from croncord.operations.runs import RunsQuery, RunView
+from croncord.schedule import zone_info
 from croncord.service import Caller
 from croncord.service.adoption_status import handover_text
 from croncord.service.alert_routing import recipients
+from croncord.service.auth.visibility import sees_all
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
 from croncord.state.failures.reading import failures_of
+from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Slot, see_other
 from croncord.web.pages.jobs.diff import comparison_of
-from croncord.web.pages.jobs.durations import usual
-from croncord.web.pages.jobs.history import history
+from croncord.web.pages.jobs.durations import TypicalDuration, usual
+from croncord.web.pages.jobs.history import history, history_stamp
 from croncord.web.pages.jobs.node_grid import node_grid
 from croncord.web.pages.jobs.policies import policies
 from croncord.web.pages.jobs.trends import trends
+from croncord.web.pages.kept import Inputs, KeptTemplates
 from croncord.web.pages.live import ZONE_HEADER
 from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.query import address, job_path, local_path
+from croncord.web.request_origin import visit_of
 
 _STRIP, _PLACES_MIN = 90, 60
 _SHOWN = 25
@@ -52,6 +58,15 @@ DELETION_WARNING = Slot[Sequence[JobAnswer]]()
 """In the dialog or on the page that deletes these jobs."""
 RESUME_WARNING = Slot[Sequence[JobAnswer]]()
 """On the page that resumes these jobs. A single job needs that page only if the slot is filled."""
+
+
+class Past(NamedTuple):
+    """What the page shows of the job's last runs."""
+
+    runs: int
+    tally: str
+    typical: TypicalDuration | None
+    svg: Markup
 
 
 class JobPage:
@@ -74,17 +89,10 @@ class JobPage:
         page = job_path(job.name, job.id)
         if request.match_info["job"] != unquote(page.removeprefix("/jobs/")):
             raise web.HTTPSeeOther(page)
-        runs = (await self._frame.services.runs.recent(caller, [job.id], _STRIP))[job.id]
-        rows = await history(self._frame.services, caller, job.id, runs, _STRIP)
         newest = await self._frame.services.runs.list(
             caller, RunsQuery(job=job.id, skipped="series", limit=_SHOWN, stale="allow")
         )
-        zone = self._frame.choices(request).zone
-
-        def title(row: charts.Row) -> str:
-            return format.stamp(row["nominal_time"], zone)
-
-        places = max(len(rows), _PLACES_MIN)
+        kept = self._frame.kept(request)
         state = self._frame.services.replica.state
         failure = self._latest_failure(caller, job.id)
         context = {
@@ -102,21 +110,15 @@ class JobPage:
             "definition": msgspec.to_builtins(job),
             "handover": handover_text(state, find_job(state, caller, job.id)),
             "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
-            "rows": rows,
-            "cells": [
-                _cell(row, title(row), places - 1 - index, page) for index, row in enumerate(rows)
-            ],
-            "strip_width": places * charts.STEP - charts.GAP,
+            "past": await self._past(request, job.id, page),
             "shown": newest.items,
             "skipped": newest.skipped,
-            "more": len(runs) > _SHOWN,
-            "typical": usual(rows),
-            "trends": await self._trends(request, find_job(state, caller, job.id), zone),
+            "trends": await self._trends(request, kept, find_job(state, caller, job.id), page),
             "waiting": waiting_runs(state, caller, state.runs_of_job(job.id)),
             "recipients": recipients(state, find_job(state, caller, job.id)),
             "cards": await self._frame.slot(request, JOB_CARDS, job),
             "warnings": await self._warnings(caller, job.id),
-            "versions": (await jobs.versions(caller, JobRef(job=job.id))).items,
+            "versions": await self._versions(caller, kept, job.id, page),
             "policies": policies(job),
             "default_user": self._default_user(find_job(state, caller, job.id).spec),
             "needs_values": needs_values,
@@ -124,11 +126,63 @@ class JobPage:
         }
         return await self._frame.page(request, "job.html", context)
 
-    async def _trends(self, request: web.Request, job: Job, zone: str) -> dict[str, Any] | None:
+    async def _past(self, request: web.Request, job_id: str, page: str) -> Past:
+        services, caller = self._frame.services, auth.caller(request)
+        zone = self._frame.choices(request).zone
+        key = ("job history", job_id, zone, visit_of(request).root)
+        stamp = (page, history_stamp(services, job_id))
+        past: Past | None = services.cache.find(key, stamp)
+        if past is not None:
+            return past
+        runs = (await services.runs.recent(caller, [job_id], _STRIP)).get(job_id, ())
+        rows = await history(services, caller, job_id, runs, _STRIP)
+        find_job(services.replica.state, caller, job_id)  # without access, the runs were left out
+        places = max(len(rows), _PLACES_MIN)
+        cells = [
+            _cell(row, format.stamp(row["nominal_time"], zone), places - 1 - index, page)
+            for index, row in enumerate(rows)
+        ]
+        width = places * charts.STEP - charts.GAP
+        svg = await self._frame.render(
+            request, "job_strip.html", {"cells": cells, "strip_width": width}
+        )
+        past = Past(len(rows), charts.tally(rows), usual(rows), svg)
+        services.cache.put(key, stamp, past, len(svg))
+        return past
+
+    async def _trends(
+        self, request: web.Request, kept: KeptTemplates, job: Job, page: str
+    ) -> Markup:
+        services, zone = self._frame.services, self._frame.choices(request).zone
         if is_refresh(request) and request.headers.get(ZONE_HEADER, "") in ("", zone):
-            return None
-        services = self._frame.services
-        return await trends(services.ledger, job, request.query, services.clock.now(), zone)
+            return Markup()
+        now, query = services.clock.now(), request.query
+
+        async def inputs() -> Inputs:
+            return {"at": page, "trends": await trends(services.ledger, job, query, now, zone)}
+
+        # A range of days ends now. The latest runs only name the zone as it is called now.
+        days = query.get("days")
+        time = (days, now) if days else now.astimezone(zone_info(zone)).tzname()
+        stamp = (job.spec, page, services.ledger.revision(job.id), time, query.get("metric"))
+        return await kept.by_stamp("job_trends.html", job.id, stamp, inputs)
+
+    async def _versions(
+        self, caller: Caller, kept: KeptTemplates, job_id: str, page: str
+    ) -> Markup:
+        services, state = self._frame.services, self._frame.services.replica.state
+
+        async def inputs() -> Inputs:
+            found = await services.jobs.versions(caller, JobRef(job=job_id))
+            return {"at": page, "versions": found.items}
+
+        # The changes that a limited user sees depend on the tags of the job's upstream jobs.
+        upstream = None if sees_all(caller) else state.definitions_digest
+        commits = VERSION_COMMITS.of(state).stamp(job_id)
+        stamp = (page, state.versions.stamp(job_id), commits, upstream)
+        return await kept.by_stamp(
+            "job_versions.html", (job_id, caller.granted_tags), stamp, inputs
+        )
 
     async def _warnings(self, caller: Caller, job_id: str) -> list[str]:
         """Omit the warning that the note about a released entry already gives."""

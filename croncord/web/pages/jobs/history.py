@@ -2,19 +2,46 @@
 
 from collections.abc import Sequence
 from itertools import groupby
+from typing import NamedTuple
+
+from markupsafe import Markup
 
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.domain.runs.outcome import newest_in_slots
 from croncord.domain.runs.status import status_of
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_job_id
 from croncord.service.jobs.views import run_stamp
 from croncord.service.services import Services
 from croncord.text.timestamps import iso_utc
-from croncord.web.charts import state_of
+from croncord.web.charts import state_of, strip
+from croncord.web.pages.jobs.durations import TypicalDuration, usual
 
+STRIP_RUNS = 30
 _RUNS_MAX = 600
 """Limit for the runs read for one strip. A job on many nodes gets a shorter strip."""
+
+
+class Strip(NamedTuple):
+    """What a list shows of a job's last runs."""
+
+    svg: Markup
+    takes: TypicalDuration | None
+
+
+async def strip_of(services: Services, caller: Caller, job_id: str) -> Strip:
+    if not sees_job_id(services.replica.state, caller, job_id):
+        return Strip(strip(()), None)
+    key, stamp = ("strip", job_id), history_stamp(services, job_id)
+    found: Strip | None = services.cache.find(key, stamp)
+    if found is None:
+        recent = (await services.runs.recent(caller, [job_id], STRIP_RUNS)).get(job_id, ())
+        rows = await history(services, caller, job_id, recent, STRIP_RUNS)
+        found = Strip(strip(rows), usual(recent))
+        if sees_job_id(services.replica.state, caller, job_id):  # or the runs were left out
+            services.cache.put(key, stamp, found, len(found.svg))
+    return found
 
 
 def history_stamp(services: Services, job_id: str) -> object:

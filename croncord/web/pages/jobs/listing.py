@@ -1,23 +1,21 @@
 """The job list: search, state filters, history strips, and run and pause buttons."""
 
-from collections.abc import Sequence
-from itertools import accumulate
+from heapq import nlargest
+from typing import Any
 
 import msgspec
 from aiohttp import web
-from markupsafe import Markup
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.summary import RunSummary
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import Invalid
 from croncord.operations.jobs import JobAnswer, JobPage
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
-from croncord.web import auth, charts
+from croncord.web import auth
 from croncord.web.pages.frame import LIST_FILTERS, Frame
-from croncord.web.pages.jobs.durations import usual
-from croncord.web.pages.jobs.history import history, history_stamp
-from croncord.web.pages.kept import Inputs, KeptTemplates
+from croncord.web.pages.jobs.history import STRIP_RUNS, strip_of
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.query import (
@@ -31,9 +29,6 @@ from croncord.web.query import (
 )
 
 _SORTS = ("name", "next_run", "last_run")
-_STRIP = 30
-_NAME_COLUMN = 35
-"""The characters of a name and its tags that fit on one line."""
 _TERMS_MAX = 8
 """Each suggestion for a search without results costs a pass over all jobs."""
 
@@ -65,10 +60,10 @@ class JobList:
             )
         except Invalid as error:
             problem = error.message
-        kept, killable = self._frame.kept(request), await self._killable(caller, answer.items)
+        killable = {job.name: self._killable(caller, job) for job in answer.items if job.running}
         context = {
             "jobs": [
-                await self._row(kept, caller, job, killable.get(job.name, []))
+                await self._row(caller, job, killable.get(job.name, []))
                 async for job in paced(answer.items)
             ],
             "killable": killable,
@@ -93,42 +88,24 @@ class JobList:
         }
         return await self._frame.page(request, "jobs.html", context)
 
-    async def _killable(
-        self, caller: Caller, jobs: Sequence[JobAnswer]
-    ) -> dict[str, list[RunSummary]]:
-        """Return the running runs in the jobs' strips that the caller may kill, by job name."""
-        runs = self._frame.services.runs
-        names = {job.id: job.name for job in jobs if job.running}
-        return {
-            names[job_id]: [
-                row
-                for row in rows
-                if row["state"] == "running" and runs.may_kill(caller, row["id"])
-            ]
-            for job_id, rows in (await runs.recent(caller, names, _STRIP)).items()
-        }
-
-    async def _row(
-        self, kept: KeptTemplates, caller: Caller, job: JobAnswer, killable: list[RunSummary]
-    ) -> Markup:
+    def _killable(self, caller: Caller, job: JobAnswer) -> list[Run]:
+        """Return the job's newest running runs that the caller may kill."""
         services = self._frame.services
-        may_run = caller.may_job("run", job.tags)
-        is_after_hidden = services.jobs.checks.has_hidden_upstream(caller, job.id)
+        active = services.replica.state.active_runs(job.id)
+        running = (run for run in active if run.state is RunState.RUNNING and not run.kill)
+        newest = nlargest(STRIP_RUNS, running, key=lambda run: run.id)
+        return [run for run in newest if services.runs.may_kill(caller, run.id)]
 
-        async def inputs() -> Inputs:
-            recent = (await services.runs.recent(caller, [job.id], _STRIP)).get(job.id, ())
-            return {
-                "job": job,
-                "tags_shown": _tags_that_fit(job),
-                "strip": charts.strip(await history(services, caller, job.id, recent, _STRIP)),
-                "takes": usual(recent),
-                "killable": killable,
-                "may_run": may_run,
-                "has_hidden_upstream": lambda _job_id: is_after_hidden,
-            }
-
-        stamp = (job, killable, is_after_hidden, history_stamp(services, job.id))
-        return await kept.by_stamp("job_row.html", (job.id, may_run), stamp, inputs)
+    async def _row(self, caller: Caller, job: JobAnswer, killable: list[Run]) -> dict[str, Any]:
+        """Return the inputs of `job_row.html`."""
+        services = self._frame.services
+        return {
+            "job": job,
+            "recent": await strip_of(services, caller, job.id),
+            "killable": killable,
+            "may_run": caller.may_job("run", job.tags),
+            "is_after_hidden": services.jobs.checks.has_hidden_upstream(caller, job.id),
+        }
 
     async def _without(self, caller: Caller, search: JobSearch) -> list[tuple[str, str, int]]:
         """Return each search term, the search without it, and the number of matches then."""
@@ -148,9 +125,3 @@ def _tags_as_parameters(request: web.Request, search: JobSearch) -> Pairs:
         *(it for it in request.query.items() if it[0] not in ("q", "tag")),
         *(("tag", it) for it in search.values("tag")),
     ]
-
-
-def _tags_that_fit(job: JobAnswer) -> int:
-    """Return how many tags to show, at least one. A tag's padding is as wide as two characters."""
-    ends = accumulate(len(tag) + 2 for tag in job.tags)
-    return max(1, sum(len(job.name) + end <= _NAME_COLUMN for end in ends))

@@ -60,7 +60,6 @@ async def test_three_jobs_of_one_minute_collide_until_they_are_spread(backend):
     assert at(collision.at).hour == 3
     assert [job.name for job in collision.jobs] == ["a", "b", "c"]
     await backend.services.jobs.patch(ADMIN, "a", {"schedule": "H 4 * * *"})
-    backend.services.timeline.forget_plan()
     assert (await backend.services.timeline.ahead(VIEWER, TimelineQuery())).collisions == []
 
 

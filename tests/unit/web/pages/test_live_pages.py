@@ -13,7 +13,7 @@ from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.operations.auth import UserRef
 from croncord.operations.nodes import NodeRef
 from croncord.service import live_pages
-from croncord.web.pages import live
+from croncord.web.pages import live, shared
 from croncord.web.pages.frame import Frame
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.web.page_client import PageClient, pages_of
@@ -32,7 +32,7 @@ class Browser(PageClient):
 @pytest.fixture
 async def sign_in(backend, monkeypatch):
     """Return a function that creates a user and signs it in, in a browser of its own."""
-    monkeypatch.setattr(live, "SHARED_SECONDS", 3600)
+    monkeypatch.setattr(shared, "SHARED_SECONDS", 3600)
     monkeypatch.setattr(live_pages, "INTERVAL_SECONDS", 0)
     clients = []
     async with pages_of(backend) as server:
@@ -83,7 +83,7 @@ async def test_users_with_equal_rights_share_one_rendering(backend, sign_in, ren
     for browser, page in zip(browsers * 4, pages, strict=True):
         (browser.csrf,) = set(re.findall(r'csrf.token" (?:content|value)="(.*?)"', page))
         assert (await browser.post("/preferences")).status == 303
-        assert "person-" not in page
+        assert re.findall(r"person-\d", page) == [browser.caller.name.removeprefix("user:")]
 
 
 async def test_a_shared_page_has_the_live_regions_of_the_users_own_page(backend, sign_in):
@@ -145,13 +145,21 @@ async def test_a_refresh_shows_the_change_that_caused_it(backend, sign_in, rende
     assert rendered["jobs.html"] == 3
 
 
-async def test_an_old_rendering_and_a_plain_load_are_not_shared(sign_in, rendered, monkeypatch):
+async def test_an_old_rendering_is_not_shared(sign_in, rendered, monkeypatch):
     browser = await sign_in("ada")
     await browser.refresh()
-    assert "ada" in await browser.text("/")
-    monkeypatch.setattr(live, "SHARED_SECONDS", -1)
+    monkeypatch.setattr(shared, "SHARED_SECONDS", -1)
     await browser.refresh()
-    assert rendered["overview.html"] == 3
+    assert rendered["overview.html"] == 2
+
+
+async def test_a_shared_page_has_the_name_and_the_message_of_its_reader(sign_in, rendered):
+    ada, bo = await sign_in("ada"), await sign_in("bo")
+    assert '<strong class="wrap">ada<' in await ada.text("/")
+    assert '<strong class="wrap">bo<' in await bo.text("/")
+    assert rendered["overview.html"] == 1
+    assert "Job saved" in await (await bo.get("/", cookies={"croncord_note": "Job%20saved"})).text()
+    assert "Job saved" not in await ada.text("/")
 
 
 async def test_a_removed_user_gets_no_shared_page(backend, sign_in):

@@ -42,7 +42,7 @@ async def test_the_overview_shows_what_was_and_what_is_planned(page_client):
 
 
 def test_a_failure_is_seen_beside_a_thousand_that_succeeded():
-    (stack,) = stacks([("t", {"succeeded": 1000, "failed": 1})], title=str)
+    (stack,) = stacks([("2026-01-01T12:00:00Z", {"succeeded": 1000, "failed": 1})], "UTC")
     states = {state: height for state, _, height in stack.parts}
     assert list(states) == ["succeeded", "failed"]
     assert states["failed"] >= 3

@@ -1,0 +1,66 @@
+"""The views of jobs in lists, which are built once for each change of a job or its runs."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from croncord.clock.pacing import checkpoint
+from croncord.domain.model import Job
+from croncord.operations.job_definition import JobDefinition
+from croncord.operations.jobs import JobAnswer
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_job
+from croncord.service.auth.visibility import sees_all
+from croncord.service.cache import Cache, size_of
+from croncord.service.jobs.next_allowed_time import OpenTicks
+from croncord.service.jobs.views import job_definition, job_view, run_stamp, with_script
+from croncord.service.plans.managed_views import managed_by
+from croncord.state.failures.reading import unacknowledged_count
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
+from croncord.state.state import ClusterState
+
+_BATCH: Final = 50
+_VIEW_BYTES: Final = 1500
+"""What a view needs beside its definition."""
+
+
+class KeptViews:
+    def __init__(self, cache: Cache, open_ticks: OpenTicks) -> None:
+        self._cache = cache
+        self._open_ticks = open_ticks
+
+    def definition(self, seen: Job) -> JobDefinition:
+        """Return a redacted job's definition without its script."""
+        compute = partial(job_definition, seen.spec, script=False)
+        return self._cache.get(("definition", seen.id), seen.spec, compute, size_of)
+
+    async def listed(
+        self, state: ClusterState, caller: Caller, jobs: Sequence[Job], *, scripts: bool
+    ) -> list[JobAnswer]:
+        views: list[JobAnswer] = []
+        for start in range(0, len(jobs), _BATCH):
+            await checkpoint()
+            views += self._batch(state, caller, jobs[start : start + _BATCH])
+        if scripts:
+            return [with_script(view, job.spec) for view, job in zip(views, jobs, strict=True)]
+        return views
+
+    def _batch(self, state: ClusterState, caller: Caller, jobs: Sequence[Job]) -> list[JobAnswer]:
+        """Skip the calls that most jobs do not need: they would be most of a long list's cost."""
+        is_limited, managed_jobs = not sees_all(caller), MANAGED_JOBS.of(state)
+        views = []
+        for job in jobs:
+            seen = redact_job(state, caller, job) if is_limited else job
+            next_run = self._open_ticks.next(state, job)
+            is_managed = job.id in managed_jobs
+            managed = managed_by(state, caller, job, with_diff=False) if is_managed else None
+            failures = unacknowledged_count(state, job)
+            key = ("job", job.id)
+            stamp = (seen, next_run, managed, failures, run_stamp(state, job.id))
+            view: JobAnswer | None = self._cache.find(key, stamp)
+            if view is None:
+                definition = self.definition(seen)
+                view = job_view(job, definition, state, next_run=next_run, managed_by=managed)
+                self._cache.put(key, stamp, view, _VIEW_BYTES)
+            views.append(view)
+        return views
