@@ -42,6 +42,7 @@ _MEMBERS_MAX: Final = 10
 _PART_BYTES: Final = 600
 _DURATION_SAMPLES_MIN: Final = 3
 """Minimum number of runs needed to estimate a job's typical duration."""
+_DURATION_SAMPLES_MAX: Final = 30
 _HISTORIES_MAX: Final = 100
 """The run history is read for the steps of workflows up to this size."""
 WAITING, NOT_STARTED = "waiting", "not_started"

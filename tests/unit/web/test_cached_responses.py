@@ -1,9 +1,11 @@
 """After any change, each reader gets what a node without a cache would send."""
 
 import contextlib
+import hashlib
 import random
 import re
 from datetime import timedelta
+from difflib import unified_diff
 
 import pytest
 from aiohttp.test_utils import TestClient
@@ -177,7 +179,8 @@ async def without_cache(backend, monkeypatch):
 async def read(client, path, cookie):
     response = await client.get(path, headers={"Cookie": cookie}, allow_redirects=False)
     # The overview's chart of results is documented to lag by up to a minute.
-    return response.status, _OF_RESULTS.sub("", _CSRF.sub(r"\1", await response.text())).split("\n")
+    text = _OF_RESULTS.sub("", _CSRF.sub(r"\1", await response.text()))
+    return [str(response.status), *re.split(r"\n|(?<=},)", text)]
 
 
 @pytest.mark.parametrize(
@@ -191,8 +194,7 @@ async def test_a_cached_response_equals_an_uncached_one(seed, monkeypatch):
         without_cache(backend, monkeypatch) as uncached,
     ):
         cookies, changes = await fill(backend), Changes(backend, rng)
-        name = (await cached.post("/login", data={"name": "cy", "password": PASSWORD})).history[0]
-        prefix = next(it for it in name.cookies if not it.endswith("_known"))
+        prefix = "croncord_" + hashlib.sha256(backend.state.cluster_id.encode()).hexdigest()[:8]
         # The same reads follow each change, so that each finds the entries of the time before it.
         job_ids = list(backend.state.jobs)
         reads = [
@@ -211,7 +213,9 @@ async def test_a_cached_response_equals_an_uncached_one(seed, monkeypatch):
                 url = path.format(job=job.name if job else job_id)
                 cookie = f"{prefix}={cookies[user]}; croncord_zone={zone}"
                 expected = await read(uncached, url, cookie)
-                assert expected[0] in {200, 404}, (url, user)
-                assert await read(cached, url, cookie) == expected, (url, user, done)
+                assert expected[0] in {"200", "404"}, (url, user)
+                found = await read(cached, url, cookie)
+                diff = "\n".join(unified_diff(expected, found, n=1, lineterm=""))
+                assert not diff, f"{url} for {user} after {done}:\n{diff}"
         assert len(done) > len(NAMES)
         assert backend.services.cache.bytes_used > 0

@@ -46,7 +46,7 @@ def test_a_failure_is_seen_beside_a_thousand_that_succeeded():
     states = {state: height for state, _, height in stack.parts}
     assert list(states) == ["succeeded", "failed"]
     assert states["failed"] >= 3
-    assert stack.label == "t: 1,000 succeeded, 1 failed"
+    assert stack.label == "Thu 1 Jan 12:00 UTC: 1,000 succeeded, 1 failed"
 
 
 def test_the_fullest_minute_is_full_height_and_quiet_ones_are_low():
