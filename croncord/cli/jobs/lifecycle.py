@@ -1,6 +1,7 @@
 """`croncord job pause` and `resume`, for one job or many."""
 
 import argparse
+from collections.abc import Sequence
 from typing import Any
 
 from croncord.cli import format as fmt
@@ -12,7 +13,7 @@ from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
-from croncord.errors import Conflict
+from croncord.errors import Conflict, CronCordError
 from croncord.operations import jobs as ops
 from croncord.operations.job_plans import RUNS_TWICE
 
@@ -52,18 +53,35 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
     items = [
         Item(job) if _needs_request(job, pauses=pauses) else Item(job, "unchanged") for job in jobs
     ]
+    resumed = [] if pauses else [it.job["id"] for it in items if it.result == "planned"]
+    risks = await _double_runs(client, resumed)
     for item in items:
         if active := item.job["running"]:
             item.detail = f"has {fmt.plural(active, 'running or held run')}"
-        is_resumed = not pauses and item.result == "planned"
-        if is_resumed and (risk := await _double_run(client, item.job["id"])):
+        if risk := risks.get(item.job["id"]):
             item.result, item.detail = "unchanged", risk
     return await run_bulk(args, items, perform, confirm="never")
 
 
+async def _double_runs(client: Transport, jobs: Sequence[str]) -> dict[str, str]:
+    """Return the result of `_double_run` for each job, with one request if possible."""
+    if not jobs:
+        return {}
+    check = ops.ChangesCheck(body=ops.JobChanges(unchanged=tuple(jobs)))
+    try:
+        report = (await client.call(ops.CHECK_JOBS, check)).value
+    except CronCordError:  # an older node, or one that is busy with other checks
+        return {job: await _double_run(client, job) for job in jobs}
+    return {it.job: _double_run_in(it.warnings) for it in report.items}
+
+
 async def _double_run(client: Transport, job: str) -> str:
     """Return the warning for a job whose entry was released to cron or systemd."""
-    return next((it for it in await warnings_of(client, job) if it.startswith(RUNS_TWICE)), "")
+    return _double_run_in(await warnings_of(client, job))
+
+
+def _double_run_in(warnings: Sequence[str]) -> str:
+    return next((it for it in warnings if it.startswith(RUNS_TWICE)), "")
 
 
 def _needs_request(job: Job, *, pauses: bool) -> bool:

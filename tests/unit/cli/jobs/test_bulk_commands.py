@@ -197,3 +197,16 @@ def test_a_tag_with_a_comma_selects_the_jobs_that_job_list_shows(croncord, resul
         listed = json.loads(croncord(noun, "list", "--tag", "team,prod", "--json")[1])
         assert [it[field] for it in listed] == ["d"]
     assert results("delete --tag team,prod --yes") == (0, {"d": "deleted"})
+
+
+def test_resuming_many_jobs_checks_them_in_one_request(croncord, node, monkeypatch):
+    async def count(client, url, request):
+        paths.append(request.path.rpartition("/")[2])
+        return await once(client, url, request)
+
+    for name in "xyz":
+        node.do(node.backend.job(name, paused=True, tags=("many",)))
+    paths, once = [], Transport._once
+    monkeypatch.setattr(Transport, "_once", count)
+    assert croncord("job", "resume", "--with-tag", "many")[0] == 0
+    assert paths == ["jobs", "jobs:check", "resume", "resume", "resume"]
