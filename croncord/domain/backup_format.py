@@ -74,6 +74,10 @@ class End(msgspec.Struct, frozen=True, kw_only=True):
     items: dict[str, int]
     """Totals by kind: state slices, log bytes, run records and audit entries."""
     sha256: bytes
+    missing_logs: int | None = None
+    """Logs and file archives of which the node could read nothing. None before release 0.5."""
+    partial_logs: int | None = None
+    """Those of which it could read only the beginning."""
 
 
 class OutputPiece(Value, frozen=True, kw_only=True):
@@ -117,9 +121,15 @@ class BackupWriter:
         self._items[kind] = self._items.get(kind, 0) + items
         return data
 
-    def end(self) -> bytes:
+    def end(self, *, missing_logs: int = 0, partial_logs: int = 0) -> bytes:
         digest = self._digest.digest()
-        end = End(frames=self._frames, items=self._items, sha256=digest)
+        end = End(
+            frames=self._frames,
+            items=self._items,
+            sha256=digest,
+            missing_logs=missing_logs,
+            partial_logs=partial_logs,
+        )
         return _pack("end", msgspec.msgpack.encode(end), 0)
 
 

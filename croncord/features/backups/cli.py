@@ -13,7 +13,7 @@ from croncord.cli.output import echo, note, print_fields, print_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
 from croncord.client.http import Transport
-from croncord.domain.backup_format import BackupReader, Header
+from croncord.domain.backup_format import BackupReader, End, Header
 from croncord.errors import ConfigError, Conflict
 from croncord.features.backups.operations import BACK_UP, BackupOrder, BackupRequest
 from croncord.operations.nodes import LIST_NODES, NodesQuery
@@ -62,7 +62,12 @@ async def take_backup(client: Transport, args: argparse.Namespace) -> None:
                 file.write(piece)
                 size += len(piece)
                 progress.tell(done_of(reader), fmt.size(size))
-        reader.finish()
+        end = reader.finish()
+    if gaps := _gaps(end):
+        note(
+            f"warning: in this backup, {gaps}, because no member that responded has a complete copy. "
+            "If a member is down, back up again when it is up."
+        )
     header = reader.header
     assert header is not None, "a file with an end has a header"
     if args.json:
@@ -79,6 +84,18 @@ async def _warn_of_missing_members(client: Transport) -> None:
             f"warning: logs that are stored only on members that are down ({', '.join(down)}) will "
             "be missing or incomplete in this backup. Back up again when all members are up."
         )
+
+
+def _gaps(end: End) -> str:
+    """Describe what the node could not read; empty if the backup has all logs."""
+    counts = {"missing": end.missing_logs, "incomplete": end.partial_logs}
+    return " and ".join(
+        f"1 log or file archive is {what}"
+        if count == 1
+        else f"{count} logs or file archives are {what}"
+        for what, count in counts.items()
+        if count
+    )
 
 
 def done_of(reader: BackupReader) -> float | None:
@@ -114,6 +131,8 @@ def described(header: Header, reader: BackupReader) -> dict[str, Any]:
         "output": header.output,
         "rows": reader.items.get("rows", 0),
         "audit_entries": reader.items.get("audit", 0),
+        "missing_logs": reader.finish().missing_logs,
+        "partial_logs": reader.finish().partial_logs,
         "sha256": reader.finish().sha256.hex(),
     }
 
@@ -127,6 +146,8 @@ def print_backup(header: Header, reader: BackupReader) -> None:
             fmt.plural(header.secrets, "secret"),
         ]
     )
+    gaps = _gaps(reader.finish())
+    logs = f"yes, but {gaps}" if gaps else "yes"
     changes = fmt.plural(reader.items.get("audit", 0), "change")
     print_fields(
         [
@@ -135,7 +156,7 @@ def print_backup(header: Header, reader: BackupReader) -> None:
             ("jobs", f"{header.jobs}, {fmt.plural(header.open_runs, 'active run')}"),
             ("access", access),
             ("history", f"{rows}, {changes} in the audit log" if header.ledger else "no"),
-            ("logs", "yes" if header.output else "no"),
+            ("logs", logs if header.output else "no"),
         ]
     )
     if header.key_ids:

@@ -10,6 +10,7 @@ creates its own.
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 
 import msgspec
@@ -88,6 +89,7 @@ class BackupService:
 
     async def _pieces(self, header: Header, copy: StateFields) -> AsyncIterator[bytes]:
         writer = BackupWriter()
+        gaps: Counter[str] = Counter()
         yield writer.header(header)
         for body in _frame_bodies(encode_image(copy, [])):
             yield await _framed(writer, "state", body, 1)
@@ -95,7 +97,7 @@ class BackupService:
             seen = 0
             async for run in self._rows():
                 seen += 1
-                async for piece in self._outputs_of(run):
+                async for piece in self._outputs_of(run, gaps):
                     body = msgspec.msgpack.encode(piece)
                     yield await _framed(writer, "output", body, seen if piece.is_last else 0)
                     seen = 0 if piece.is_last else seen
@@ -105,7 +107,7 @@ class BackupService:
             async for entries in self._entries(copy.audit_head):
                 body = msgspec.msgpack.encode(entries)
                 yield await _framed(writer, "audit", body, len(entries))
-        yield writer.end()
+        yield writer.end(missing_logs=gaps["missing"], partial_logs=gaps["partial"])
 
     async def _pages(self) -> AsyncIterator[list[Run]]:
         """Yield the run records in pages, newest first."""
@@ -134,8 +136,11 @@ class BackupService:
                 return
             await asyncio.sleep(0)
 
-    async def _outputs_of(self, run: Run) -> AsyncIterator[OutputPiece]:
-        """Yield the logs of all attempts of a run in chunks, then its artifacts and input files."""
+    async def _outputs_of(self, run: Run, gaps: Counter[str]) -> AsyncIterator[OutputPiece]:
+        """Yield the logs of all attempts of a run in chunks, then its artifacts and input files.
+
+        Those that are missing or partial are counted in `gaps`, unless they are empty or still open.
+        """
         with_files = {each.number for each in run.attempts if each.files.stored.sha256}
         if run.files.stored.sha256:
             with_files.add(run.attempt)
@@ -153,16 +158,21 @@ class BackupService:
         ]
         if run.given is not None and run.given.run == run.id:
             launched.append((FILES_FROM, run.decided_at, run.given.replicas))
+        no_gap = {it.number for it in run.attempts if not it.log.bytes}
+        if not (run.log.bytes or run.lacks_log):
+            no_gap.add(run.attempt)
         for number, started_at, replicas in launched:
             started_ms = milliseconds(started_at or run.nominal_time)
             begin = OutputPiece(
                 run_id=run.id, attempt=number, offset=0, started_ms=started_ms, data=b""
             )
-            async for piece in self._output(begin, replicas):
+            async for piece in self._output(
+                begin, replicas, Counter() if number in no_gap else gaps
+            ):
                 yield piece
 
     async def _output(
-        self, begin: OutputPiece, replicas: tuple[str, ...]
+        self, begin: OutputPiece, replicas: tuple[str, ...], gaps: Counter[str]
     ) -> AsyncIterator[OutputPiece]:
         """Yield one log or file archive in chunks, marking the last chunk.
 
@@ -170,36 +180,40 @@ class BackupService:
         twice. If all sources fail, the last chunk is missing.
         """
         key = LogKey(begin.run_id, begin.attempt)
-        async for source in self._sources(key, replicas):
+        gap = "missing"
+        async for source, is_complete in self._sources(key, replicas):
             offset = 0
             try:
                 async for data in _merged_chunks(source):
                     yield msgspec.structs.replace(begin, offset=offset, data=data)
                     offset += len(data)
+                    gap = "partial"
             except CronCordError as error:
                 _log.warning(
                     "cannot read the logs of run %s for the backup: %s", key.run_id, error.message
                 )
             else:
                 yield msgspec.structs.replace(begin, offset=offset, is_last=True)
-                return
+                if is_complete:
+                    return
+        gaps[gap] += 1
 
     async def _sources(
         self, key: LogKey, replicas: tuple[str, ...]
-    ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield the sources of a log: complete copies first, local before remote."""
+    ) -> AsyncIterator[tuple[AsyncIterator[bytes], bool]]:
+        """Yield the sources of a log, and whether each is complete: those first, local before remote."""
         own = self._logs.status(key)
         if own is not None and own.complete:
-            yield self._logs.frames(key)
+            yield self._logs.frames(key), True
         nodes = self._state_client.state.nodes
         for name in replicas:
             node = nodes.get(name)
             if self._peers is None or node is None or not node.up or name == self._name:
                 continue
             if await self._is_complete(self._peers, node.http, key):
-                yield self._peers.log_stream(node.http, key, offset=0, follow=False)
+                yield self._peers.log_stream(node.http, key, offset=0, follow=False), True
         if own is not None and not own.complete:
-            yield self._logs.frames(key)
+            yield self._logs.frames(key), False
 
     async def _is_complete(self, peers: Peers, address: str, key: LogKey) -> bool:
         try:

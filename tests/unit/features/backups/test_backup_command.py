@@ -1,3 +1,5 @@
+import json
+
 from croncord.domain.node_model import Node
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 
@@ -15,3 +17,30 @@ def test_a_backup_of_logs_warns_while_a_member_is_down(croncord, node, tmp_path)
     node.do(node.backend.do(MarkNodes(at=now, term=1, down=("n3",))))
     assert "only on members that are down (n3) will be missing" in back_up("--output")
     assert "warning" not in back_up("--ledger")
+
+
+def test_a_backup_counts_the_logs_that_it_lacks(croncord, node, tmp_path, monkeypatch):
+    def back_up(*options):
+        return croncord("cluster", "backup", "--force", "--output", str(tmp_path / "b"), *options)
+
+    backend = node.backend
+    node.do(backend.job(overlap="allow"))
+    _whole, *gone = (node.do(backend.ran("backup", b"text")) for _ in range(3))
+    lost, active = (node.do(backend.run()).id for _ in range(2))
+    for run_id in (lost, active):
+        node.do(backend.launch(run_id))
+        node.do(backend.write(run_id, b"beginning"))
+    assert "warning" not in back_up()[2]
+
+    node.do(backend.lose(lost))
+    logs, status_of = backend.services.logs, backend.services.logs.status
+    monkeypatch.setattr(logs, "status", lambda key: None if key.run_id in gone else status_of(key))
+    status, out, err = back_up()
+    gaps = "2 logs or file archives are missing and 1 log or file archive is incomplete"
+    assert (status, f"yes, but {gaps}" in out, f"warning: in this backup, {gaps}" in err) == (
+        0,
+        True,
+        True,
+    )
+    summary = json.loads(back_up("--json")[1])
+    assert (summary["missing_logs"], summary["partial_logs"]) == (2, 1)
