@@ -26,13 +26,13 @@ from croncord.domain.jobs.container_rules import has_args, has_command, has_imag
 from croncord.domain.jobs.field_groups import GROUPS
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
 from croncord.domain.jobs.field_text import (
+    dependency,
     parse_command,
     parse_exit_codes,
     parse_share,
     split_items_note,
     wait_condition,
 )
-from croncord.domain.jobs.input_fields import dependency
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes

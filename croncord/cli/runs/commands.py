@@ -41,7 +41,6 @@ from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
-from croncord.domain.runs.explanation import unconfirmed_kill_text
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES, shown_state
 from croncord.errors import Conflict
@@ -416,6 +415,9 @@ def _describe_kill(run: RunView, now: datetime) -> str:
 
 
 def _unconfirmed(run: RunView) -> str:
+    # This module is slow to import.
+    from croncord.domain.runs.explanation import unconfirmed_kill_text  # noqa: PLC0415
+
     text = unconfirmed_kill_text(run.id, run.attempt, run.node, run.image)
     return f"not confirmed: {fmt.printable(text)}"
 

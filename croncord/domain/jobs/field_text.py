@@ -114,3 +114,11 @@ def wait_condition_text(condition: Mapping[str, Any]) -> str:
         + (f",steady={steady}s" if steady != WaitCondition().steady_seconds else "")
         + (",new" if condition["new"] else "")
     )
+
+
+def dependency(text: str) -> dict[str, str]:
+    """Parse `JOB` or `JOB:CONDITION`."""
+    name, colon, condition = text.rpartition(":")
+    if not colon or condition not in ("success", "failure", "always"):
+        return {"job": text}
+    return {"job": name, "on": condition}

@@ -14,7 +14,7 @@ from typing import Any, Final
 from croncord.domain.fields import field_types
 from croncord.domain.jobs.container_rules import NETWORK_NAME_HINT
 from croncord.domain.jobs.field_table import Kind, fields_of_kind
-from croncord.domain.jobs.field_text import parse_command, wait_condition
+from croncord.domain.jobs.field_text import dependency, parse_command, wait_condition
 from croncord.domain.jobs.misread_values import DEADLINE_FIELDS
 from croncord.domain.jobs.parameters import as_text, with_texts
 from croncord.domain.model import Container, JobSpec
@@ -106,14 +106,6 @@ def _full_container(container: Any) -> Any:
     if type(full.get("user")) is int:
         full["user"] = str(full["user"])
     return full
-
-
-def dependency(text: str) -> dict[str, str]:
-    """Parse `JOB` or `JOB:CONDITION`."""
-    name, colon, condition = text.rpartition(":")
-    if not colon or condition not in ("success", "failure", "always"):
-        return {"job": text}
-    return {"job": name, "on": condition}
 
 
 def misplaced_field_warnings(spec: JobSpec) -> list[str]:

@@ -26,10 +26,10 @@ BUDGETS = {
     "jo\t": (55, CLIENT),
     "job list": (110, SCHEDULES),
     "job show a": (110, SCHEDULES),
-    "job run a": (140, SCHEDULES),
+    "job run a": (135, SCHEDULES),
     "job pause a": (115, SCHEDULES),
     "job history a": (130, SCHEDULES),
-    "job edit a --timeout 1h": (140, VALIDATION),
+    "job edit a --timeout 1h": (130, SCHEDULES),
     "job sh\t": (110, SCHEDULES),
     "job show \t": (110, SCHEDULES),
     "job --help": (215, set()),
@@ -62,6 +62,7 @@ A tab character asks for completions.
 
 RUN_EACH = """
 import contextlib, io, json, os, sys
+from croncord.__main__ import main
 
 def run(line):
     if line.endswith("\\t"):
@@ -69,7 +70,6 @@ def run(line):
         os.environ.update(_ARGCOMPLETE="1", COMP_LINE=line, COMP_POINT=str(len(line)))
         os.environ["_ARGCOMPLETE_STDOUT_FILENAME"] = os.devnull
         os._exit = sys.exit
-    from croncord.__main__ import main
     try:
         return main(line.split())
     except SystemExit as end:

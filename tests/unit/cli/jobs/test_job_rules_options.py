@@ -1,6 +1,6 @@
 import pytest
 
-from croncord.domain.jobs.input_fields import dependency
+from croncord.domain.jobs.field_text import dependency
 
 
 @pytest.fixture
