@@ -17,6 +17,8 @@ class LockQueue:
         self._state = state
         self._granted: dict[str, dict[str, int]] = {}
         self._awaited: dict[str, str] = {}
+        self.knows_all_waiters = True
+        """False if the plan has left queued runs unread."""
 
     def blocker(self, run_id: str, locks: Sequence[str]) -> str:
         """Return why the run cannot acquire all its locks; empty if it can."""

@@ -106,6 +106,7 @@ class PendingRuns:
         self._assignments: list[Assignment] = []
         self._conclusions: list[Conclusion] = []
         self._begun: list[str] = []
+        self._is_partial = False
         self.wake_at: datetime | None = None
         self._horizon = timedelta(seconds=limits.horizon_seconds)
         grouping = Grouping(placer.reserved_tags, self._lateness.after)
@@ -115,7 +116,8 @@ class PendingRuns:
 
     @property
     def node_waits(self) -> NodeWaits:
-        return self._waits.result()
+        """The input for the next plan. A partial scan has not seen all that wait."""
+        return self._facts.node_waits if self._is_partial else self._waits.result()
 
     def commands(self) -> list[Command]:
         """Return the commands to propose, and set `wake_at`."""
@@ -198,12 +200,19 @@ class PendingRuns:
             self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, f"run {other} was still active")
 
     def _start_queued(self) -> None:
+        full = self._count_decisions() + self._limits.queued_batch
         for run in self._scan.runs(also=self._departures.queued_runs()):
+            if self._count_decisions() >= full:
+                self._is_partial, self._locks.knows_all_waiters = True, False
+                break
             self._start(run)
         for due_at, run_id in self._state.queues.not_due:
             if run_id not in self._concluded:
                 self._wake(due_at - self._horizon)
                 break
+
+    def _count_decisions(self) -> int:
+        return len(self._assignments) + len(self._conclusions) + len(self._held) + len(self._begun)
 
     def _expire_approvals(self) -> None:
         """Skip the runs that were not approved in time."""

@@ -27,6 +27,8 @@ class PlannerTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     """Maximum interval between plans."""
     batch: int = 1000
     """Jobs per DecideTicks command."""
+    queued_batch: int = 200
+    """Queued runs that one plan assigns, holds or ends. Planning and applying block the event loop."""
 
 
 class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):

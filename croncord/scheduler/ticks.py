@@ -86,7 +86,7 @@ def decide_due(
     decided: list[JobDecisions] = []
     failures: dict[str, str] = {}
     for job in due:
-        if job.id in postponed:
+        if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
             continue
         until = now + horizon
         if job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)):

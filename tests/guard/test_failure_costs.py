@@ -1,5 +1,9 @@
 """The cost of one result does not depend on the number of nodes or open failures."""
 
+import hashlib
+import sys
+from collections import Counter
+
 import pytest
 
 from croncord.domain.model import Dependency, Target
@@ -34,6 +38,46 @@ def test_every_node_results_take_linear_time(level):
         assert cluster.state.last_state(job.id) == "succeeded"
 
     assert_linear(work, 1600)
+
+
+@pytest.mark.parametrize(
+    ("level", "state"),
+    [
+        (3, RunState.SUCCEEDED),
+        (4, RunState.SUCCEEDED),
+        (5, RunState.SUCCEEDED),
+        (5, RunState.FAILED),
+    ],
+)
+def test_a_node_costs_as_many_calls_and_hashed_bytes_among_many(level, state, monkeypatch):
+    work, blake2b = Counter(), hashlib.blake2b
+
+    def counting(data, **options):
+        work["bytes"] += len(data)
+        return blake2b(data, **options)
+
+    def count_call(*_):
+        work["calls"] += 1
+
+    def per_node(nodes):
+        cluster = with_workers(nodes)
+        cluster.state.level = level
+        job = cluster.add_job(target=Target(every_node=True))
+        cluster.now = job.next_due
+        work.clear()
+        sys.setprofile(count_call)
+        try:
+            cluster.run_assigned(job, state)
+            cluster.state.digest()
+        finally:
+            sys.setprofile(None)
+        assert cluster.state.last_state(job.id) == state
+        return work["calls"] / nodes, work["bytes"] / nodes
+
+    monkeypatch.setattr(hashlib, "blake2b", counting)
+    per_node(3)  # fills caches
+    for few, many in zip(per_node(20), per_node(200), strict=True):
+        assert 0 < many <= 1.1 * few
 
 
 def test_a_join_after_an_every_node_job_takes_linear_time():

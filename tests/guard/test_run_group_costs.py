@@ -55,6 +55,16 @@ def test_finishing_a_group_takes_linear_time(kind, rollout, state):
     assert_linear(work, ITEMS_MAX)
 
 
+def test_a_large_group_is_assigned_in_several_short_steps():
+    cluster, job = with_group(ITEMS_MAX, Rollout(batch=ITEMS_MAX))
+    sizes = []
+    while commands := cluster.plan().commands:
+        (command,) = commands
+        sizes.append(len(cluster.do(command).value))
+    assert max(sizes) <= 200
+    assert len(cluster.state.active_runs(job.id)) == ITEMS_MAX
+
+
 def test_waiting_members_add_no_work_to_an_unrelated_run():
     def calls(size):
         cluster, _ = with_group(size, Rollout(batch=2))

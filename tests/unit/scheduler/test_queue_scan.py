@@ -1,4 +1,7 @@
-"""Reading only the heads of the queues gives the same plans as reading every queued run."""
+"""Reading only the heads of the queues gives the same plans as reading every queued run.
+
+A plan stops reading when its batch is full.
+"""
 
 import random
 from datetime import timedelta
@@ -246,3 +249,73 @@ def test_plans_equal_those_of_a_full_scan(seed, monkeypatch):
 @pytest.mark.parametrize("seed", range(8, 300))
 def test_plans_equal_those_of_a_full_scan_in_many_histories(seed, monkeypatch):
     History(seed, monkeypatch).play()
+
+
+def in_batches_of_two(runs, *nodes, **fields):
+    """Return a cluster, and the IDs of its queued runs in the order of their requests."""
+    cluster = Cluster(*nodes)
+    cluster.limits = PlannerTimeouts(queued_batch=2)
+    job = cluster.add_job("many", "@manual", overlap="allow", **fields)
+    return cluster, [queue_one(cluster, job) for _ in range(runs)]
+
+
+def queue_one(cluster, job):
+    cluster.now += timedelta(milliseconds=1)
+    return cluster.trigger(job).id
+
+
+def one_round(cluster):
+    """Apply one plan, and return the IDs of the runs that it decides on."""
+    commands = cluster.plan().commands
+    for command in commands:
+        cluster.do(command)
+    return [run_id for command in commands for run_id in command.affected_run_ids()]
+
+
+def test_queued_runs_are_assigned_in_batches_and_in_order():
+    cluster, ids = in_batches_of_two(5)
+    assert [one_round(cluster) for _ in range(4)] == [ids[:2], ids[2:4], ids[4:], []]
+    assert all(run.node for run in cluster.open_runs())
+
+
+def test_queued_runs_are_missed_in_batches_without_a_new_misfire_window():
+    fields = {"locks": ("db:9",), "misfire": Misfire(window_seconds=60)}
+    cluster, ids = in_batches_of_two(5, target=Target(labels={"zone": "none"}), **fields)
+    assert one_round(cluster) == []
+    cluster.now += timedelta(seconds=61)
+    assert [one_round(cluster) for _ in range(4)] == [ids[:2], ids[2:4], ids[4:], []]
+    assert {run.state for run in cluster.rows} == {RunState.MISSED}
+
+
+def test_a_batch_keeps_the_misfire_window_of_the_runs_that_it_leaves_unread():
+    cluster, _ = in_batches_of_two(3, "n1", target=Target(labels={"zone": "x"}))
+    fields = {"locks": ("db",), "misfire": Misfire(window_seconds=60)}
+    last = cluster.add_job("last", "@manual", target=Target(labels={"zone": "none"}), **fields)
+    run_id = queue_one(cluster, last)
+    cluster.decide()
+    cluster.now += timedelta(seconds=40)
+    cluster.do(PutNode(at=cluster.now, node=node("n1", labels={"zone": "x"})))
+    cluster.decide()
+    cluster.now += timedelta(seconds=21)
+    cluster.decide()
+    assert cluster.state.run(run_id).state is RunState.MISSED
+
+
+def test_a_long_queue_does_not_delay_a_scheduled_run():
+    cluster, ids = in_batches_of_two(5)
+    job = cluster.add_job("scheduled")
+    cluster.now = job.next_due
+    decided = one_round(cluster)
+    (run,) = cluster.state.active_runs(job.id)
+    assert decided == [*ids[:2], run.id]
+
+
+def test_a_scheduled_run_does_not_take_the_lock_of_a_run_in_a_later_batch():
+    cluster, _ = in_batches_of_two(4)
+    waiter = queue_one(cluster, cluster.add_job("waiter", "@manual", locks=("db",)))
+    job = cluster.add_job("scheduled", locks=("db",))
+    cluster.now = job.next_due
+    cluster.decide()
+    (run,) = cluster.state.runs_of_job(job.id)
+    assert cluster.state.run(waiter).node
+    assert (run.node, run.reason) == (None, Reason.LOCK_HELD)
