@@ -170,9 +170,13 @@ def _sync() -> tuple[float, float, float]:
         edited = {"jobs/0.toml": _job_file(0).replace("echo", "echo edited", 1)}
         sync = partial(node.post, f"{path}/sync")
 
+        def is_synced() -> bool:
+            time.sleep(0.5)  # each request adds to the control
+            return bool(node.get(path)["state"] != "pending")
+
         def add_source() -> None:
             node.change("PUT", path, source | {"every_seconds": 86_400})
-            wait_for(lambda: node.get(path)["state"] != "pending", what="the first sync")
+            wait_for(is_synced, RUNS_SECONDS_MAX, "the first sync")
 
         return sync_ms(files, add_source), sync_ms({"README": "new"}, sync), sync_ms(edited, sync)
 

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from comparing import (
     BASELINE_NAME,
+    REST_SECONDS_MAX,
     Member,
     Row,
     Setup,
@@ -23,7 +24,7 @@ from comparing import (
     request_ms,
 )
 from harness import Client, footprint
-from page_clients import browse, reader
+from page_clients import READER_WEIGHTS, browse, reader
 from relay import Relay
 from sample_jobs import QUARTER_HOURLY, TEAMS, sample_jobs
 from year_old_cluster import ADMINS, SEED, SIZES, VIEWERS
@@ -31,6 +32,8 @@ from year_old_cluster import ADMINS, SEED, SIZES, VIEWERS
 JOBS = sample_jobs(SIZES["tenth"], SEED)
 FULL_JOB = next(job.name for job in JOBS if job.period == QUARTER_HOURLY)
 """A job with as many runs as the retention keeps."""
+TEAM_JOBS = [[job.name for job in JOBS if team in job.tags][:10] for team in TEAMS]
+"""The jobs whose pages are read."""
 TURNS = 4
 TURN_SECONDS = 3
 TAB_SECONDS = 20
@@ -43,7 +46,7 @@ def reader_mix(setup: Setup) -> Iterator[Row]:
     """Let 20 clients with 6 sets of rights read lists and 50 job pages, at each member in turn."""
     members = setup.year_old()
     for member in members:
-        _read(member, "warm-up", 2 * TURN_SECONDS)
+        _warm_up(member)
     yield _mix(members, "The reader mix")
     with _job_every_second(members, "zz-every-second"):
         yield _mix(members, "The reader mix while one more job runs every second")
@@ -51,6 +54,15 @@ def reader_mix(setup: Setup) -> Iterator[Row]:
     yield Row(f"Memory without mapped files after that, to {BASELINE_NAME}", ours, theirs, "MiB")
     ours, theirs = (it.history_bytes / it.run_count / 1000 for it in members)
     yield Row(f"Disk space per million runs with logs, to {BASELINE_NAME}", ours, theirs, "GB")
+
+
+def _warm_up(member: Member) -> None:
+    """Request everything in the mix once with each set of rights."""
+    for viewer, jobs in zip(VIEWERS, TEAM_JOBS, strict=False):
+        paths = {path.format(job=job) for path in READER_WEIGHTS for job in jobs}
+        for browser in map(member.browser, (ADMINS[0], viewer)):
+            for path in sorted(paths):
+                browser.raw("GET", path)
 
 
 def _mix(members: Sequence[Member], what: str) -> Row:
@@ -73,14 +85,13 @@ def _mix(members: Sequence[Member], what: str) -> Row:
 
 def _read(member: Member, seed: str, seconds: float) -> Counter[str]:
     """Read for so long, and finish the last requests, whose CPU time is counted too."""
-    names = [[job.name for job in JOBS if team in job.tags][:10] for team in TEAMS]
     until = time.monotonic() + seconds
     users = {
-        member.cookies[user]: reader(seed + user, names[number % len(TEAMS)], until)
+        member.cookies[user]: reader(seed + user, TEAM_JOBS[number % len(TEAMS)], until)
         for group in (ADMINS, VIEWERS)
         for number, user in enumerate(group[:10])
     }
-    return browse(member.url, users, seconds + 120)
+    return browse(member.url, users, REST_SECONDS_MAX)
 
 
 @contextlib.contextmanager

@@ -14,6 +14,17 @@ from typing import Any
 import aiohttp
 
 AS_BROWSER = {"Accept-Encoding": "gzip, deflate, br, zstd"}
+READER_WEIGHTS = {
+    "/": 4,
+    "/jobs": 3,
+    "/runs": 3,
+    "/runs?state=failed": 1,
+    "/jobs/{job}": 4,
+    "/nodes": 1,
+    "/api/v1/jobs": 1,
+    "/api/v1/runs": 2,
+    "/api/v1/runs?job={job}": 1,
+}
 PULSE_SECONDS = 2.0
 PAGE_SECONDS = 9.0
 OLD_DELAY_SECONDS = 0.3
@@ -79,21 +90,10 @@ def reader(seed: str, job_names: Sequence[str], until: float = math.inf) -> Beha
     It sends none after the monotonic time `until`.
     """
     rng = random.Random(seed)
-    weights = {
-        "/": 4,
-        "/jobs": 3,
-        "/runs": 3,
-        "/runs?state=failed": 1,
-        "/jobs/{job}": 4,
-        "/nodes": 1,
-        "/api/v1/jobs": 1,
-        "/api/v1/runs": 2,
-        "/api/v1/runs?job={job}": 1,
-    }
 
     async def read(browser: Browser) -> None:
         while time.monotonic() < until:
-            (path,) = rng.choices(list(weights), list(weights.values()))
+            (path,) = rng.choices(list(READER_WEIGHTS), list(READER_WEIGHTS.values()))
             await browser.get(path.format(job=rng.choice(job_names)))
 
     return read

@@ -212,7 +212,7 @@ def _write_state(path: Path, state: ClusterState, members: dict[str, str]) -> No
 
 def _code_digest() -> str:
     package = Path(croncord.__file__).parent
-    sources = [*package.glob("state/*.py"), *package.glob("domain/*.py")]
+    sources = [*package.glob("state/**/*.py"), *package.glob("domain/**/*.py")]
     return hashlib.sha256(b"".join(map(Path.read_bytes, sorted(sources)))).hexdigest()[:12]
 
 
