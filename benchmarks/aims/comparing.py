@@ -23,6 +23,7 @@ BASELINE_NAME = "0.4.0"
 BASELINE = next(it for it in releases() if it.version.startswith(BASELINE_NAME))
 REST_SHARE = 0.1
 """Processes are at rest when they use less than this share of a core."""
+STARVED_SHARE = 0.8
 REST_SECONDS_MAX = 1200
 
 
@@ -168,10 +169,22 @@ def core_percent(pids: list[int], seconds: float) -> list[float]:
 
 
 def wait_for_rest(pid: int, seconds: float = 0.5) -> None:
-    """Wait until a process and its descendants have been at rest for so long."""
+    """Wait until a process and its descendants have been at rest for so long.
+
+    On an overloaded host, a busy process also gets little CPU time, but it keeps waiting for a core.
+    """
     deadline = time.monotonic() + REST_SECONDS_MAX
-    while core_percent([pid], seconds)[0] > 100 * REST_SHARE:
-        assert time.monotonic() < deadline, f"process {pid} did not come to rest"
+    while time.monotonic() < deadline:
+        before, began = _queued_seconds(pid), time.monotonic()
+        (percent,) = core_percent([pid], seconds)
+        is_starved = _queued_seconds(pid) - before > STARVED_SHARE * (time.monotonic() - began)
+        if percent < 100 * REST_SHARE and not is_starved:
+            return
+    raise TimeoutError(f"process {pid} was not at rest within {REST_SECONDS_MAX} s")
+
+
+def _queued_seconds(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/schedstat").read_text().split()[1]) / 1e9
 
 
 def request_ms(pid: int, request: Callable[[], object]) -> float:

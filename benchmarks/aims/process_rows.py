@@ -23,7 +23,17 @@ from comparing import (
     in_turns,
     wait_for_rest,
 )
-from harness import AS_ADMIN, TOKEN, Client, GrowingFleet, daily_job, fleet, footprint, wait_for
+from harness import (
+    AS_ADMIN,
+    TOKEN,
+    Client,
+    FleetNode,
+    GrowingFleet,
+    daily_job,
+    fleet,
+    footprint,
+    wait_for,
+)
 from page_clients import AS_BROWSER
 
 from tests import ROOT
@@ -105,9 +115,14 @@ def _member_and_worker(release: object) -> Iterator[GrowingFleet]:
             worker.release = release
             nodes.give(worker, nodes.make_token(role="worker")["token"])
             worker.start()
-            wait_for(worker.is_ready, what="the worker to join")
+            wait_for(lambda: _is_up(member, worker), what="the worker")
             nodes.nodes.append(worker)
             yield nodes
+
+
+def _is_up(member: FleetNode, worker: FleetNode) -> bool:
+    views = member.get("/api/v1/nodes")["items"]
+    return any(it["name"] == worker.name and it["state"] == "up" for it in views)
 
 
 def _use(nodes: GrowingFleet) -> None:
