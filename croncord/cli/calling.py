@@ -33,16 +33,16 @@ def connected(call: Call) -> Handler:
 
 async def _run(call: Call, args: argparse.Namespace) -> int:
     connection = find_connection(args.url, args.token, os.environ, args.ca)
-    async with Transport(connection) as client:
-        try:
-            return await call(client, args) or 0
-        finally:
-            if client.stale is not None:
-                node, seconds = client.stale
-                note(
-                    f"note: this data may be out of date, because a quorum of nodes did not confirm it in time; "
-                    f"showing the copy stored on {node} ({seconds} s old)"
-                )
+    client = Transport(connection)
+    try:
+        return await call(client, args) or 0
+    finally:
+        if client.stale is not None:
+            node, seconds = client.stale
+            note(
+                f"note: this data may be out of date, because a quorum of nodes did not confirm it in time; "
+                f"showing the copy stored on {node} ({seconds} s old)"
+            )
 
 
 def print_reply(args: argparse.Namespace, reply: Reply[T], show: Callable[[T], None]) -> None:

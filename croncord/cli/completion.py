@@ -84,7 +84,8 @@ def _job_names(prefix: str, parsed_args: argparse.Namespace, **_: object) -> dic
     async def fetch() -> dict[str, str]:
         url, token, ca = (getattr(parsed_args, it, None) for it in ("url", "token", "ca"))
         connection = find_connection(url, token, os.environ, ca)
-        async with asyncio.timeout(_WAIT_SECONDS), Transport(connection) as client:
+        client = Transport(connection)
+        async with asyncio.timeout(_WAIT_SECONDS):
             jobs = (await client.call_all(LIST_JOBS, JobsQuery(q=prefix))).value
         return {job.name: printable(job.description.partition("\n")[0]) for job in jobs}
 

@@ -57,12 +57,12 @@ class AsyncClient:
 
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[Transport]:
-        async with Transport(self._connection) as transport:
-            try:
-                yield transport
-            finally:
-                transport.avoid_stale_node()
-                self._connection = replace(self._connection, urls=transport.urls)
+        transport = Transport(self._connection)
+        try:
+            yield transport
+        finally:
+            transport.avoid_stale_node()
+            self._connection = replace(self._connection, urls=transport.urls)
 
 
 class Jobs:

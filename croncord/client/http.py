@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from yarl import URL
 
@@ -54,7 +54,7 @@ class _Failure(NamedTuple):
 
 
 class Transport:
-    """An API client that uses any responding node. Use it as an async context manager.
+    """An API client that uses any responding node. Each request has its own connection.
 
     Every method raises the CronCordError in the response, Unreachable if no node accepts a
     connection, or OutcomeUnknown if the response to a change was lost.
@@ -69,12 +69,6 @@ class Transport:
         self._was_stale = False
         self.stale: tuple[str, str] | None = None
         """The node and the age in seconds, if a response was a stale read."""
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        """Do nothing, because each request closes its own connection."""
 
     async def call(
         self,

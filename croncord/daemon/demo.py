@@ -135,16 +135,16 @@ class _DemoCluster:
                         start_new_session=True,
                     )
                 )
-        async with self._client() as client:
-            try:
-                async with asyncio.timeout(START_SECONDS):
-                    while not ended.is_set() and not await self._is_ready(client):
-                        await asyncio.sleep(0.2)
-            except TimeoutError:
-                raise NotReady(
-                    f"the demo nodes did not start within {START_SECONDS:g} s",
-                    hint=f"End of their daemon logs: {self._log_tails()}",
-                ) from None
+        client = self._client()
+        try:
+            async with asyncio.timeout(START_SECONDS):
+                while not ended.is_set() and not await self._is_ready(client):
+                    await asyncio.sleep(0.2)
+        except TimeoutError:
+            raise NotReady(
+                f"the demo nodes did not start within {START_SECONDS:g} s",
+                hint=f"End of their daemon logs: {self._log_tails()}",
+            ) from None
 
     async def _is_ready(self, client: Transport) -> bool:
         dead = [process for process in self._processes if process.returncode is not None]
@@ -166,18 +166,19 @@ class _DemoCluster:
         _say("Creating sample jobs and running their last week …")
         local_token = admin_token(self._directory / "n1")
         local = Connection(urls=(URL(self._urls[0]),), token=local_token)
-        async with self._client() as client, Transport(local) as requester:
-            filling = asyncio.create_task(demo_data.fill(client, requester, self._directory))
-            stopping = asyncio.create_task(ended.wait())
-            await asyncio.wait((filling, stopping), return_when=asyncio.FIRST_COMPLETED)
-            stopping.cancel()
-            filling.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await filling
+        client = self._client()
+        requester = Transport(local)
+        filling = asyncio.create_task(demo_data.fill(client, requester, self._directory))
+        stopping = asyncio.create_task(ended.wait())
+        await asyncio.wait((filling, stopping), return_when=asyncio.FIRST_COMPLETED)
+        stopping.cancel()
+        filling.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await filling
 
     async def announce(self) -> None:
-        async with self._client() as client:
-            link = await client.call(CREATE_SIGNIN_LINK, Input())
+        client = self._client()
+        link = await client.call(CREATE_SIGNIN_LINK, Input())
         _say("")
         _say(f"CronCord is running on {', '.join(self._urls)}")
         _say(f"One-time sign-in link:  {link.value.url}")
@@ -215,7 +216,8 @@ class _DemoCluster:
         """Kill the running scripts, then stop the nodes."""
         with contextlib.suppress(CronCordError, TimeoutError):
             # This fails without a quorum; the scripts are still killed below.
-            async with self._client() as client, asyncio.timeout(STOP_SECONDS / 2):
+            client = self._client()
+            async with asyncio.timeout(STOP_SECONDS / 2):
                 for name in reversed(demo_data.sample_jobs(self._directory)):
                     await client.call(jobs.DELETE_JOB, jobs.JobDeletion(job=name, kill=True))
                 while (await client.call(LIST_RUNS, RunsQuery(state=("running",)))).value.items:

@@ -16,11 +16,9 @@ pytestmark = pytest.mark.cluster
 
 async def fill(node, directory):
     urls = (URL(node.url),)
-    async with (
-        Transport(Connection(urls=urls, token=TOKEN)) as client,
-        Transport(Connection(urls=urls, token=admin_token(node.data_dir))) as requester,
-    ):
-        await demo_data.fill(client, requester, directory)
+    client = Transport(Connection(urls=urls, token=TOKEN))
+    requester = Transport(Connection(urls=urls, token=admin_token(node.data_dir)))
+    await demo_data.fill(client, requester, directory)
 
 
 def test_the_failures_can_be_fixed_and_the_waiting_run_approved(tmp_path):

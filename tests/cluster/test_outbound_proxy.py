@@ -215,12 +215,12 @@ async def test_proxy_failures_name_the_proxy_but_no_secret(
     monkeypatch.setenv(variable, value.format(address=proxy.address, closed=closed))
     with pytest.raises(DeliveryError, match=cause) as notification:
         await post_json(f"{url}/secret-path", {})
-    async with Transport(find_connection(url, TOKEN, os.environ)) as client:
-        with pytest.raises(Unreachable, match=cause) as cli:
-            await client.call(Operation("GET /secret-path", Input, dict, ""), Input())
-        may_have_arrived = scheme == "http" and cause.startswith("HTTP 5")
-        with pytest.raises(OutcomeUnknown if may_have_arrived else Unreachable, match=cause):
-            await client.call(Operation("POST /secret-path", Input, dict, ""), Input())
+    client = Transport(find_connection(url, TOKEN, os.environ))
+    with pytest.raises(Unreachable, match=cause) as cli:
+        await client.call(Operation("GET /secret-path", Input, dict, ""), Input())
+    may_have_arrived = scheme == "http" and cause.startswith("HTTP 5")
+    with pytest.raises(OutcomeUnknown if may_have_arrived else Unreachable, match=cause):
+        await client.call(Operation("POST /secret-path", Input, dict, ""), Input())
     for message in (str(notification.value), cli.value.message):
         assert "the proxy http://127.0.0.1:" in message
         assert f"({variable})" in message

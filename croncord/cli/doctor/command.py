@@ -65,20 +65,20 @@ async def _checks(
         found = _with_local_failure(found, data_dir) or [*found, *_stopped_node_checks(data_dir)]
     if len(closed) == len(connection.urls):
         return found
-    async with Transport(connection) as client:
-        try:
-            cluster = (await client.call(GET_CLUSTER, ReadInput())).value
-            return [
-                *found,
-                *health_of(cluster).checks,
-                *await _consistency_checks(client),
-                *[it for check in feature_checks for it in await check(client)],
-                *await _job_checks(client),
-                *await grant_checks(client),
-                *await worker_checks(client, cluster),
-            ]
-        except CronCordError as error:
-            found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
+    client = Transport(connection)
+    try:
+        cluster = (await client.call(GET_CLUSTER, ReadInput())).value
+        return [
+            *found,
+            *health_of(cluster).checks,
+            *await _consistency_checks(client),
+            *[it for check in feature_checks for it in await check(client)],
+            *await _job_checks(client),
+            *await grant_checks(client),
+            *await worker_checks(client, cluster),
+        ]
+    except CronCordError as error:
+        found = [*found, HealthCheck("answer", "bad", str(error), error.hint)]
     if closed or not any(map(is_this_machine, connection.urls)):
         return found
     # Another program may be using the node's port.

@@ -213,10 +213,10 @@ def _provide_secret(host: HostSetup, secret_file: Path | None) -> None:
 
 async def _setup_link(host: HostSetup) -> str | None:
     """Return a link that creates the first admin, or None if the cluster has users."""
-    async with host.local_client() as client:
-        if (await client.call(LIST_USERS, PageQuery())).value.items:
-            return None
-        return (await client.call(CREATE_SETUP_LINK, Input())).value.url
+    client = host.local_client()
+    if (await client.call(LIST_USERS, PageQuery())).value.items:
+        return None
+    return (await client.call(CREATE_SETUP_LINK, Input())).value.url
 
 
 def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up: bool) -> None:

@@ -199,13 +199,13 @@ async def _contents(host: HostSetup) -> str:
     if not host.is_running:
         return unknown
     try:
-        async with host.local_client() as client:
-            contents = {
-                "jobs": (await client.call(LIST_JOBS, JobsQuery())).value.items,
-                "users": (await client.call(LIST_USERS, PageQuery())).value.items,
-                "secrets": (await client.call(LIST_SECRETS, Input())).value.items,
-                "other nodes": (await client.call(LIST_NODES, NodesQuery())).value.items[1:],
-            }
+        client = host.local_client()
+        contents = {
+            "jobs": (await client.call(LIST_JOBS, JobsQuery())).value.items,
+            "users": (await client.call(LIST_USERS, PageQuery())).value.items,
+            "secrets": (await client.call(LIST_SECRETS, Input())).value.items,
+            "other nodes": (await client.call(LIST_NODES, NodesQuery())).value.items[1:],
+        }
     except CronCordError as error:
         return f"and its contents cannot be checked ({error.message})"
     used = [name for name, items in contents.items() if items]

@@ -79,9 +79,9 @@ async def _jobs_of_others(data_dir: Path, user: str) -> list[str]:
     node, cursor = DataDir(data_dir).place().identity.name, ""
     names: list[str] = []
     connection = find_connection(None, None, {"CRONCORD_DATA_DIR": str(data_dir)})
-    async with Transport(connection) as client:
-        while True:
-            page = (await client.call(LIST_JOBS, JobsQuery(node=(node,), cursor=cursor))).value
-            names += [job.name for job in page.items if job.user not in ("", user)]
-            if not (cursor := page.next_cursor or ""):
-                return names
+    client = Transport(connection)
+    while True:
+        page = (await client.call(LIST_JOBS, JobsQuery(node=(node,), cursor=cursor))).value
+        names += [job.name for job in page.items if job.user not in ("", user)]
+        if not (cursor := page.next_cursor or ""):
+            return names

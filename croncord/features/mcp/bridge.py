@@ -30,7 +30,8 @@ _CONCURRENT_MAX: Final = 16
 async def run_bridge(connection: Connection) -> None:
     """Serve until standard input ends and all requests are answered."""
     try:
-        async with Transport(connection) as client, asyncio.TaskGroup() as tasks:
+        client = Transport(connection)
+        async with asyncio.TaskGroup() as tasks:
             bridge = _Bridge(client, connection, tasks)
             async for line in _input_lines():
                 bridge.receive(line)
@@ -124,13 +125,13 @@ async def _call_upgraded_node(connection: Connection, request: _Forwarded) -> An
     """Try each node: during a rolling upgrade, only some of them serve MCP."""
     causes = []
     for url in connection.urls:
-        async with Transport(replace(connection, urls=(url,))) as client:
-            try:
-                return (await client.call(_FORWARD, request)).json
-            except NotFound:
-                causes.append(f"{url} does not serve MCP")
-            except Unreachable as error:
-                causes.append(error.message)
+        client = Transport(replace(connection, urls=(url,)))
+        try:
+            return (await client.call(_FORWARD, request)).json
+        except NotFound:
+            causes.append(f"{url} does not serve MCP")
+        except Unreachable as error:
+            causes.append(error.message)
     raise NotFound("; ".join(causes), hint="Upgrade the cluster, or check --url.")
 
 

@@ -89,10 +89,10 @@ async def send(client, method, **options):
 
 async def test_the_token_and_the_body_arrive(start):
     node = await start(OK)
-    async with client_of(node.url) as client:
-        assert (
-            await client.call(PUT_JOB, JobUpdate(job="a", body={"name": "a"}), if_match=3)
-        ).json == {"fine": True}
+    client = client_of(node.url)
+    assert (
+        await client.call(PUT_JOB, JobUpdate(job="a", body={"name": "a"}), if_match=3)
+    ).json == {"fine": True}
     (asked,) = node.asked
     assert asked.headers["Authorization"] == "Bearer secret"
     assert asked.headers["If-Match"] == '"3"'
@@ -101,78 +101,78 @@ async def test_the_token_and_the_body_arrive(start):
 
 async def test_without_a_token_none_is_sent(start):
     node = await start(OK)
-    async with client_of(node.url, token="") as client:
-        await send(client, "GET")
+    client = client_of(node.url, token="")
+    await send(client, "GET")
     assert "Authorization" not in node.asked[0].headers
 
 
 async def test_a_dead_node_is_passed_over_and_not_tried_again(start, dead_url):
     node = await start(OK)
-    async with client_of(dead_url, node.url) as client:
-        await send(client, "POST")
-        assert client._urls[0] == node.url
+    client = client_of(dead_url, node.url)
+    await send(client, "POST")
+    assert client._urls[0] == node.url
 
 
 async def test_no_node_at_all_is_told_at_once_with_every_address(dead_url):
-    async with client_of(dead_url) as client:
-        with pytest.raises(errors.Unreachable, match=str(dead_url)) as caught:
-            await send(client, "GET")
+    client = client_of(dead_url)
+    with pytest.raises(errors.Unreachable, match=str(dead_url)) as caught:
+        await send(client, "GET")
     assert "croncord serve" in caught.value.hint
 
 
 async def test_an_election_is_outlasted_even_by_a_change(start):
     node = await start(NO_LEADER, NO_LEADER, OK)
-    async with client_of(node.url) as client:
-        assert await send(client, "POST") == {"fine": True}
+    client = client_of(node.url)
+    assert await send(client, "POST") == {"fine": True}
     assert len(node.asked) == 3
 
 
 async def test_a_node_without_a_leader_is_followed_by_one_that_has_one(start):
     lonely, node = await start(NO_LEADER), await start(OK)
-    async with client_of(lonely.url, node.url) as client:
-        await send(client, "POST")
+    client = client_of(lonely.url, node.url)
+    await send(client, "POST")
     assert (len(lonely.asked), len(node.asked)) == (1, 1)
 
 
 async def test_patience_ends(start):
     node = await start(NO_LEADER)
-    async with client_of(node.url, patience_seconds=0.3) as client:
-        with pytest.raises(errors.NoLeader, match="it is No leader"):
-            await send(client, "GET")
+    client = client_of(node.url, patience_seconds=0.3)
+    with pytest.raises(errors.NoLeader, match="it is No leader"):
+        await send(client, "GET")
 
 
 async def test_a_read_whose_answer_got_lost_is_repeated(start):
     node = await start("break", OK)
-    async with client_of(node.url) as client:
-        assert await send(client, "GET") == {"fine": True}
+    client = client_of(node.url)
+    assert await send(client, "GET") == {"fine": True}
 
 
 async def test_a_change_whose_answer_got_lost_is_not_repeated(start):
     node = await start("break", OK)
-    async with client_of(node.url) as client:
-        with pytest.raises(errors.OutcomeUnknown, match="may or may not"):
-            await send(client, "POST")
+    client = client_of(node.url)
+    with pytest.raises(errors.OutcomeUnknown, match="may or may not"):
+        await send(client, "POST")
     assert len(node.asked) == 1
 
 
 async def test_a_change_that_is_harmless_to_repeat_is_repeated(start):
     node = await start("break", problem(504, "Outcome unknown", outcome="unknown"), OK)
-    async with client_of(node.url) as client:
-        assert await send(client, "POST", is_idempotent=True) == {"fine": True}
+    client = client_of(node.url)
+    assert await send(client, "POST", is_idempotent=True) == {"fine": True}
 
 
 async def test_a_change_without_a_known_outcome_is_told_as_that(start):
     node = await start(problem(504, "Outcome unknown", outcome="unknown"))
-    async with client_of(node.url) as client:
-        with pytest.raises(errors.OutcomeUnknown):
-            await send(client, "POST")
+    client = client_of(node.url)
+    with pytest.raises(errors.OutcomeUnknown):
+        await send(client, "POST")
     assert len(node.asked) == 1
 
 
 async def test_the_key_changes_after_a_refusal_but_never_after_a_lost_response(start):
     node = await start(NO_LEADER, "break", NO_LEADER, OK)
-    async with client_of(node.url) as client:
-        await send(client, "PUT")
+    client = client_of(node.url)
+    await send(client, "PUT")
     refused, *later = (it.headers["Idempotency-Key"] for it in node.asked)
     assert refused != later[0] == later[1] == later[2]
 
@@ -180,18 +180,18 @@ async def test_the_key_changes_after_a_refusal_but_never_after_a_lost_response(s
 @pytest.mark.parametrize("then", ["break", NO_LEADER, problem(409, "Conflict")])
 async def test_any_failure_after_a_lost_response_is_an_unknown_outcome(start, then):
     first, second = await start("break"), await start(then)
-    async with client_of(first.url, second.url, patience_seconds=0) as client:
-        with pytest.raises(errors.OutcomeUnknown, match="may or may not"):
-            await send(client, "PUT")
+    client = client_of(first.url, second.url, patience_seconds=0)
+    with pytest.raises(errors.OutcomeUnknown, match="may or may not"):
+        await send(client, "PUT")
 
 
 @pytest.mark.parametrize("status", [502, 503, 504])
 async def test_only_safe_requests_are_repeated_after_an_error_of_a_load_balancer(start, status):
     node = await start((status, {}), (status, {}), OK)
-    async with client_of(node.url) as client:
-        with pytest.raises(errors.OutcomeUnknown):
-            await send(client, "POST")
-        assert await send(client, "GET") == OK[1]
+    client = client_of(node.url)
+    with pytest.raises(errors.OutcomeUnknown):
+        await send(client, "POST")
+    assert await send(client, "GET") == OK[1]
 
 
 def run_in(state, **more):
@@ -231,12 +231,10 @@ async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):
         await web.TCPSite(runner, "127.0.0.1", dead_url.port).start()
         return runner
 
-    async with client_of(dead_url) as client:
-        with mock.patch.object(client, "_once", wraps=client._once) as attempts:
-            starting = asyncio.create_task(come_up_late())
-            assert await send(client, "GET", retry_unreachable_seconds=HANG_SECONDS) == {
-                "fine": True
-            }
+    client = client_of(dead_url)
+    with mock.patch.object(client, "_once", wraps=client._once) as attempts:
+        starting = asyncio.create_task(come_up_late())
+        assert await send(client, "GET", retry_unreachable_seconds=HANG_SECONDS) == {"fine": True}
     await (await starting).cleanup()
 
 
@@ -248,9 +246,9 @@ async def test_all_pages_of_a_list_are_read(start):
         return web.json_response({"items": items, "next_cursor": cursor})
 
     node = await start(page)
-    async with client_of(node.url) as client:
-        assert (await client.call_all(LIST_JOBS, JobsQuery(q="w o"))).json == ["a", "b", "c"]
-        assert node.asked[0].query == {"q": "w o", "limit": "100"}
+    client = client_of(node.url)
+    assert (await client.call_all(LIST_JOBS, JobsQuery(q="w o"))).json == ["a", "b", "c"]
+    assert node.asked[0].query == {"q": "w o", "limit": "100"}
 
 
 async def test_no_more_items_are_asked_for_than_wanted(start):
@@ -258,8 +256,8 @@ async def test_no_more_items_are_asked_for_than_wanted(start):
         return web.json_response({"items": ["x"] * int(request.query["limit"]), "next_cursor": "n"})
 
     node = await start(page)
-    async with client_of(node.url) as client:
-        assert len((await client.call_all(LIST_JOBS, JobsQuery(), at_most=130)).json) == 130
+    client = client_of(node.url)
+    assert len((await client.call_all(LIST_JOBS, JobsQuery(), at_most=130)).json) == 130
     assert [asked.query["limit"] for asked in node.asked] == ["100", "30"]
 
 
@@ -268,9 +266,9 @@ async def test_an_old_copy_is_remembered_as_such(start):
         return web.json_response({}, headers={"Croncord-Stale": "12.5", "Croncord-Node": "n2"})
 
     node = await start(stale)
-    async with client_of(node.url) as client:
-        await send(client, "GET")
-        assert client.stale == ("n2", "12.5")
+    client = client_of(node.url)
+    await send(client, "GET")
+    assert client.stale == ("n2", "12.5")
 
 
 async def test_another_program_that_answers_is_not_mistaken_for_a_node(start):
@@ -278,9 +276,9 @@ async def test_another_program_that_answers_is_not_mistaken_for_a_node(start):
         return web.Response(text="<html>hello</html>", content_type="text/html")
 
     node = await start(page)
-    async with client_of(node.url) as client:
-        with pytest.raises(errors.ConfigError, match="does not appear to be a CronCord node"):
-            await send(client, "GET")
+    client = client_of(node.url)
+    with pytest.raises(errors.ConfigError, match="does not appear to be a CronCord node"):
+        await send(client, "GET")
 
 
 async def test_a_redirect_is_not_followed_with_the_token(start):
@@ -290,9 +288,9 @@ async def test_a_redirect_is_not_followed_with_the_token(start):
         raise web.HTTPFound(str(other.url))
 
     node = await start(elsewhere)
-    async with client_of(node.url) as client:
-        with pytest.raises(errors.ConfigError):
-            await send(client, "GET")
+    client = client_of(node.url)
+    with pytest.raises(errors.ConfigError):
+        await send(client, "GET")
     assert other.asked == []
 
 
@@ -329,8 +327,8 @@ async def https(tmp_path, authority):
 
 async def ask(url, tls=None):
     connection = Connection(urls=(URL(url),), token=TOKEN, tls=tls)
-    async with Transport(connection) as client:
-        return await send(client, "GET")
+    client = Transport(connection)
+    return await send(client, "GET")
 
 
 async def test_a_node_whose_authority_is_trusted_answers(https):

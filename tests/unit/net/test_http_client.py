@@ -104,9 +104,9 @@ async def test_a_proxy_that_never_responds_is_named(monkeypatch):
     monkeypatch.setenv("https_proxy", f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
     with pytest.raises(CallError, match=r"did not respond .* through the proxy .* NO_PROXY"):
         await get(url, seconds=0.05)
-    async with Transport(find_connection(url, "t", os.environ)) as client:
-        with pytest.raises(Unreachable, match=r"through the proxy .* NO_PROXY"):
-            await client.call(Operation("POST /", Input, dict, ""), Input())
+    client = Transport(find_connection(url, "t", os.environ))
+    with pytest.raises(Unreachable, match=r"through the proxy .* NO_PROXY"):
+        await client.call(Operation("POST /", Input, dict, ""), Input())
     proxy.close()
     for connection in connections:
         connection.close()
