@@ -3,9 +3,9 @@
 import asyncio
 import socket
 import ssl
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
-from typing import Final
+from typing import Any, Final
 
 from aiohappyeyeballs import start_connection
 from yarl import URL
@@ -111,10 +111,7 @@ async def _connect(url: URL, tls: ssl.SSLContext | None, resources: ExitStack) -
     """Open a connection, which `resources` closes without waiting for the other side."""
     loop = asyncio.get_running_loop()
     context = (tls or tls_context()) if url.scheme == "https" else None
-    try:
-        addresses = await loop.getaddrinfo(url.raw_host, url.port, type=socket.SOCK_STREAM)
-    except UnicodeError:
-        raise OSError("the host name is not valid") from None
+    addresses = await _addresses(url.raw_host or "", url.port)
     reader = Reader()
     async with asyncio.timeout(CONNECT_SECONDS):
         transport, protocol = await loop.create_connection(
@@ -125,6 +122,18 @@ async def _connect(url: URL, tls: ssl.SSLContext | None, resources: ExitStack) -
         )
     resources.callback(_abort, transport)
     return Channel(reader, asyncio.StreamWriter(transport, protocol, reader, loop))
+
+
+async def _addresses(host: str, port: int | None) -> Sequence[Any]:
+    """Resolve a name in a thread, to the address families that this host has. An IP needs neither."""
+    try:
+        return socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM, 0, socket.AI_NUMERICHOST)
+    except UnicodeError:
+        raise OSError("the host name is not valid") from None
+    except socket.gaierror:
+        return await asyncio.get_running_loop().getaddrinfo(
+            host, port, type=socket.SOCK_STREAM, flags=socket.AI_ADDRCONFIG
+        )
 
 
 def _abort(transport: asyncio.WriteTransport) -> None:

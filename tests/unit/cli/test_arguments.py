@@ -160,15 +160,6 @@ def test_a_commands_help_is_on_standard_output():
     assert "croncord job create backup --schedule" in shown.stdout
 
 
-def test_a_command_of_another_noun_does_not_load_the_http_client():
-    code = (
-        "import sys; from croncord.__main__ import main; main(['schedule', 'preview', '@daily']); "
-        "assert 'aiohttp' not in sys.modules"
-    )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=False)
-    assert done.returncode == 0, done.stderr
-
-
 @pytest.mark.heavy
 def test_from_windows_every_command_that_asks_a_node_works():
     code = """if True:

@@ -271,3 +271,10 @@ async def test_a_tunnel_keeps_the_token_from_the_proxy_and_its_password_from_the
         assert (await through.call(GET, Input())).json == b"body"
     assert heads[0].startswith(f"CONNECT 127.0.0.1:{url.port} HTTP/1.1\r\n".encode())
     assert [(b"password" in it, b"secret" in it) for it in heads] == [(True, False), (False, True)]
+
+
+async def test_a_host_name_is_resolved_or_reported_as_invalid():
+    async with server(sending(OK + b"\r\nbody")) as url:
+        assert await streamed(url.with_host("localhost")) == [b"body"]
+    with pytest.raises(errors.Unreachable, match="the host name is not valid"):
+        await streamed(URL(f"http://{'a' * 64}.test"))
