@@ -58,7 +58,7 @@ async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
     for item in items:
         if active := item.job["running"]:
             item.detail = f"has {fmt.plural(active, 'running or held run')}"
-        if risk := risks.get(item.job["id"]):
+        if risk := risks.get(item.job["id"], ""):
             item.result, item.detail = "unchanged", risk
     return await run_bulk(args, items, perform, confirm="never")
 
