@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import msgspec
 from aiohttp import web
+from markupsafe import Markup
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
@@ -17,6 +18,7 @@ from croncord.features.workflows.service import WorkflowCatalog
 from croncord.features.workflows.timeline import main_rows, rows_of, timeline_of
 from croncord.operations.jobs import JobAnswer, JobQuery
 from croncord.service import Caller
+from croncord.service.auth.visibility import visibility_key
 from croncord.service.lookup import find_job, seen_jobs
 from croncord.web import auth
 from croncord.web.forms import form_of
@@ -108,12 +110,12 @@ class WorkflowPage:
             selected = await self._catalog.run(caller, run_id)
             if not any(step.job_id in selected.steps for step in workflow.steps):
                 return see_other(f"/flows/{selected.run}")
-        context = await self._drawings(caller, workflow.steps, job.id, selected)
+        at = workflow_path(job.name, job.id)
+        context = await self._drawings(request, workflow.steps, job.id, selected, at)
         limit = _ROWS if len(workflow.steps) <= _ROWS else _ROWS_BELOW_LARGE_GRAPH
         runs = workflow.runs[: _CELLS_PER_ROW * limit // min(len(workflow.steps), limit)]
         context |= {
             "workflow": workflow,
-            "job": job,
             "runs": runs,
             "grid_steps": _grid_steps(workflow.steps, runs, job.id, limit),
             "rows": main_rows(context["rows"], limit),
@@ -128,33 +130,62 @@ class WorkflowPage:
         run = self._services.runs.row(state, caller, request.match_info["flow"])
         selected = await self._catalog.run(caller, run.id)
         steps = await self._catalog.steps_of(selected)
-        context = await self._drawings(caller, steps, run.job_id, selected)
+        context = await self._drawings(request, steps, run.job_id, selected)
         return await self._frame.page(request, "flow.html", context)
 
     async def _drawings(
-        self, caller: Caller, steps: Sequence[WorkflowStep], job_id: str, run: WorkflowRun | None
+        self,
+        request: web.Request,
+        steps: Sequence[WorkflowStep],
+        job_id: str,
+        run: WorkflowRun | None,
+        at: str = "",
     ) -> dict[str, Any]:
-        """Return the template context of the graph and the timeline."""
+        """Return the template context of the graph and the timeline. Steps are added on page `at`."""
+        caller = auth.caller(request)
         flow = await self._services.flows.get(caller, run.run, stale=True) if run else None
         timeline = await timeline_of(flow.parts, self._services.clock.now()) if flow else None
         await checkpoint()
         drawn = nearest_steps(steps, job_id)
-        # The layout of many long edges would block the event loop.
-        graph = await asyncio.to_thread(draw, drawn, run.steps if run else {}) if drawn else None
+        inputs = {
+            "steps": drawn,
+            "step_count": len(steps),
+            "selected": run,
+            "at": at,
+            "may_add": bool(at) and caller.may_some_job("edit"),
+        }
+        graph = await self._graph(request, inputs) if drawn else None
         order = {step.job_id: index for index, step in enumerate(steps)}
         parts = sorted(flow.parts if flow else (), key=lambda part: order.get(part.job_id, -1))
         rows = [*rows_of(parts)]
-        return {
+        return inputs | {
             "rows": rows,
             "row_count": len(rows),
-            "steps": drawn,
-            "step_count": len(steps),
             "graph": graph,
-            "selected": run,
             "flow": flow,
             "timeline": timeline,
             "workflow_path": workflow_path,
         }
+
+    async def _graph(self, request: web.Request, inputs: dict[str, Any]) -> Markup:
+        """Render the graph if it has changed. Its template uses nothing but `inputs`."""
+        cache, run = self._services.cache, inputs["selected"]
+        key = (
+            "workflow graph",
+            request.path,
+            run and run.run,
+            inputs["may_add"],
+            visibility_key(auth.caller(request)),
+        )
+        html: Markup | None = cache.find(key, inputs)
+        if html is None:
+            # The layout of many long edges would block the event loop.
+            graph = await asyncio.to_thread(draw, inputs["steps"], run.steps if run else {})
+            context = inputs | {"graph": graph}
+            text = await self._frame.render(request, "workflow_graph.html", context)
+            html = Markup(text)  # noqa: S704 - rendered with autoescape
+            cache.put(key, inputs, html, 2 * len(html))
+        return html
 
     async def _warnings(
         self, caller: Caller, steps: Sequence[WorkflowStep]

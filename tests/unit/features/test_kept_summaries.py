@@ -82,6 +82,8 @@ class Site:
         found["action"] = services.reruns.group_action(self.item.id)
         page = await self.pages.text("/schedule")
         found["page"] = re.search("<tbody.*</tbody>", page, re.DOTALL)[0]
+        page = await self.pages.text(f"/workflows/{self.merge.job_id}")
+        found["drawing"] = re.search('<div class="wf-graph.*?</form>', page, re.DOTALL)[0]
         return found
 
     async def read_anew(self):
@@ -106,7 +108,7 @@ async def site():
 
 
 def reruns(site):
-    yield site.services.reruns.resume(ADMIN, site.failed.id), "list graph flow group action"
+    yield site.services.reruns.resume(ADMIN, site.failed.id), "list graph flow group action drawing"
     yield site.backend.schedule(), "flow group past page"
     yield site.backend.wait(90), "past page"
     yield site.backend.end_all(), "list graph flow group past metrics"
@@ -122,7 +124,7 @@ def acknowledgment(site):
 
 
 def definitions(site):
-    yield site.patch("extract", name="fetch"), "list flow past page metrics"
+    yield site.patch("extract", name="fetch"), "list flow past page metrics drawing"
     yield site.patch("fetch", tags=["blue"]), "list graph flow past"
     yield site.patch("each", after=[]), "list graph flow"
     yield site.services.jobs.delete(ADMIN, "fetch"), "past page metrics"
