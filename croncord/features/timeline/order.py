@@ -1,7 +1,7 @@
 """Order and pagination of the timeline's jobs."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import Final
@@ -20,6 +20,8 @@ _FAR_FUTURE_MS: Final = 10**13
 _SCANNED_MAX: Final = 4000
 _SCANNED_PER_ROW: Final = 3
 _JOBS_AT_ONCE: Final = 50
+_Entry = tuple[str, str, Job]
+_Page = tuple[list[Job], str | None]
 
 
 def split_cursor(cursor: str, now: datetime) -> tuple[datetime, str]:
@@ -41,7 +43,7 @@ def join_cursor(ordered_at: datetime, position: str | None) -> str | None:
 
 async def page_of(
     jobs: Sequence[Job], query: TimelineQuery, position: str, plan: Plan, results: Results
-) -> tuple[list[Job], str | None]:
+) -> _Page:
     """Return the jobs after the position, and the next position."""
     paging = partial(page, descending=False, limit=query.limit, cursor=position)
     if query.sort == "name":
@@ -59,9 +61,20 @@ async def page_of(
     shown, following = paging(entries)
     if following or not others:
         return shown, following
+    return await _with_past(others, entries, paging, query.limit, results)
+
+
+async def _with_past(
+    others: Sequence[Job],
+    entries: list[_Entry],
+    paging: Callable[[list[_Entry]], _Page],
+    rows: int,
+    results: Results,
+) -> _Page:
+    """Fill the page with the other jobs, by their last run."""
     # A scan usually fills the page, and costs far less than a lookup for each job.
     most = min(len(others), _SCANNED_MAX)
-    for limit in sorted({min(_SCANNED_PER_ROW * query.limit, most), most}):
+    for limit in sorted({min(_SCANNED_PER_ROW * rows, most), most}):
         newest, has_more = await results.last_among_newest(limit)
         ran = (job for job in others if job.id in newest)
         scanned = [_past_entry(job, newest[job.id]) async for job in paced(ran)]
@@ -77,9 +90,9 @@ async def page_of(
     return paging(entries)
 
 
-def _past_entry(job: Job, last: datetime | None) -> tuple[str, str, Job]:
+def _past_entry(job: Job, last: datetime | None) -> _Entry:
     return _entry(_RAN, _FAR_FUTURE_MS - milliseconds(last), job) if last else _entry(_IDLE, 0, job)
 
 
-def _entry(group: int, rank: int, job: Job) -> tuple[str, str, Job]:
+def _entry(group: int, rank: int, job: Job) -> _Entry:
     return f"{group}{rank:014}{job.name}", job.id, job

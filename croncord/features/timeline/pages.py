@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, get_args
 
@@ -15,12 +16,13 @@ from croncord.errors import FieldError, Invalid
 from croncord.features.timeline import chart
 from croncord.features.timeline.operations import Sort, TimelineQuery, TimelineRow
 from croncord.features.timeline.service import JobTimelineService
-from croncord.features.timeline.window import BAR_BYTES, Window
+from croncord.features.timeline.window import Window
 from croncord.schedule import zone_info
 from croncord.schedule.relative import past_instant
 from croncord.service.filters import values_of
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
+from croncord.web.pages.kept import Inputs
 from croncord.web.pages.paging import POSITION, shown
 from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.query import address
@@ -96,7 +98,6 @@ class SchedulePage:
         scale = {
             "since": _url_time(start),
             "until": _url_time(window.end),
-            "zone": zone,
             "grid": "".join(f"M{x} -16v32" for x, _ in axis),
             "now_x": chart.position(window, now) if start <= now < window.end else None,
         }
@@ -118,18 +119,20 @@ class SchedulePage:
         scale: dict[str, Any],
     ) -> list[Markup]:
         """Render the table rows, each only if its drawing has changed."""
-        cache, linked, texts = self._frame.services.cache, chart.linked_runs(rows), []
-        async for row in paced(rows):
-            key = (window.cache_key("row", row.id), scale["zone"])
-            stamp = (scale, chart.track_stamp(window, row, linked))
-            text: Markup | None = cache.find(key, stamp)
-            if text is None:
-                context = {**scale, "it": chart.track(window, row, linked)}
-                text = Markup(await self._frame.render(request, "schedule_row.html", context))  # noqa: S704 - rendered with autoescape
-                size = len(text) + BAR_BYTES * (len(row.runs) + len(row.planned))
-                cache.put(key, stamp, text, size)
-            texts.append(text)
-        return texts
+        kept, linked = self._frame.kept(request), chart.linked_runs(rows)
+
+        async def inputs(row: TimelineRow) -> Inputs:
+            return {**scale, "it": chart.track(window, row, linked)}
+
+        return [
+            await kept.by_stamp(
+                "schedule_row.html",
+                window.cache_key("row", row.id),
+                (scale, chart.track_stamp(window, row, linked)),
+                partial(inputs, row),
+            )
+            async for row in paced(rows)
+        ]
 
 
 def _url_time(at: datetime) -> str:

@@ -27,6 +27,7 @@ from croncord.web.pages.jobs.detail import JOB_CARDS, JOB_LINKS
 from croncord.web.pages.paging import shown
 from croncord.web.pages.runs.start_form import needs_values, retry_message
 from croncord.web.query import address, job_path, local_path
+from croncord.web.request_origin import visit_of
 
 _PAGE_SIZE: Final = 20
 _SUGGESTIONS_MAX: Final = 500
@@ -172,6 +173,7 @@ class WorkflowPage:
         cache, run = self._services.cache, inputs["selected"]
         key = (
             "workflow graph",
+            visit_of(request).root,
             request.path,
             run and run.run,
             inputs["may_add"],
@@ -182,8 +184,7 @@ class WorkflowPage:
             # The layout of many long edges would block the event loop.
             graph = await asyncio.to_thread(draw, inputs["steps"], run.steps if run else {})
             context = inputs | {"graph": graph}
-            text = await self._frame.render(request, "workflow_graph.html", context)
-            html = Markup(text)  # noqa: S704 - rendered with autoescape
+            html = await self._frame.render(request, "workflow_graph.html", context)
             cache.put(key, inputs, html, 2 * len(html))
         return html
 

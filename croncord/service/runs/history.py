@@ -57,7 +57,7 @@ async def _first_page(cache: Cache, ledger: RunHistory, where: RunFilter, limit:
     rows: list[Run] | None = cache.find(key, stamp)
     if rows is None:
         rows = await ledger.paced_page(where, limit=limit)
-        if len(rows) <= _KEPT_RECORDS_MAX:
+        if len(rows) <= _KEPT_RECORDS_MAX or limit >= SAME_TIME_MAX:  # a whole run group
             cache.put(key, stamp, rows, size_of(rows) + sys.getsizeof(where.job_ids))
     return rows
 

@@ -148,14 +148,14 @@ class RunService:
         reported = self._progress()
         return RunPage(
             items=[
-                self._list_item(cluster_state, _with_progress(run, reported))
+                self.list_item(cluster_state, _with_progress(run, reported))
                 async for run in paced(shown)
             ],
             next_cursor=next_cursor,
             skipped=[series_view(each) for each in series],
         )
 
-    def _list_item(self, state: ClusterState, run: Run) -> RunView:
+    def list_item(self, state: ClusterState, run: Run) -> RunView:
         """Return the view of a redacted run, which is its own stamp."""
         versions = None if run.business_date else state.versions.stamp(run.job_id)
         return self._cache.get(

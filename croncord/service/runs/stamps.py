@@ -27,8 +27,7 @@ def workflow_stamp(state: ClusterState, ledger: RunHistory, flow_id: str) -> Has
         _active_stamp(state, state.runs_of_flow(flow_id)),
         state.has_finished_run(flow_id),  # the state can have a first run that the history lacks
         state.definitions_stamp,
-        state.versions.digest,
-        state.deleted_jobs.digest,
+        state.definitions_digest,
     )
 
 

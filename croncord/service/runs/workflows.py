@@ -30,7 +30,6 @@ from croncord.service.auth.visibility import sees_all, sees_job_id, visibility_k
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
 from croncord.service.runs.stamps import runs_bytes, workflow_stamp
-from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.runs.workflow_records import WorkflowRecords, workflow_records, workflow_runs
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
@@ -88,7 +87,7 @@ class WorkflowService:
                 redact_run(self._state_client.state, self._ledger, caller, run)
                 async for run in paced(outline.listed.get(part.job_id, ()))
             ]
-            views = [run_view(with_business_date(state, run)) async for run in paced(runs)]
+            views = [self._runs.list_item(state, run) async for run in paced(runs)]
             text = part.text
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
                 text = self._waits(self._state_client.state, caller, waiting)

@@ -17,8 +17,9 @@ from croncord.logs.history import run_history
 from croncord.metrics import exposition
 from croncord.operations.failures import FailureChange, FailureSelection
 from croncord.operations.jobs import JobQuery
-from croncord.operations.runs import RunRead
+from croncord.operations.runs import RunRead, RunsQuery
 from croncord.service import Caller
+from croncord.service.runs import history as history_pages
 from croncord.service.runs.context import RunContextService
 from croncord.web.pages.runs.group_progress import group_progress
 from tests.support.backend.past_runs import record_run
@@ -195,13 +196,18 @@ async def test_the_pages_of_a_large_group_read_few_records(site, monkeypatch):
     await backend.end_all()
     await backend.ledger.flush()
     item = backend.runs("each")[-1].id
-    paths = [f"/runs/{item}", f"/flows/{item}", "/workflows", "/workflows/each"]
+    paths = [f"/runs/{item}", f"/flows/{item}", "/workflows", "/workflows/each", "/jobs/each"]
     for path in paths:
         await site.pages.text(path)
     await backend.ran("other")
+    monkeypatch.setattr(history_pages, "_KEPT_RECORDS_MAX", 30)
     read, unpack = [], run_history.unpack_run
     monkeypatch.setattr(run_history, "unpack_run", lambda it: read.append(it) or unpack(it))
     for path in paths:
         read.clear()
         await site.pages.text(path)
         assert len(set(read)) <= 6, path
+    for _ in range(2):
+        read.clear()
+        await site.services.runs.list(ADMIN, RunsQuery(job="each", limit=5))
+    assert read == []
