@@ -15,8 +15,8 @@ from pathlib import Path
 from croncord.domain.auth.credentials import User
 from croncord.raft.replica import RaftReplica
 from croncord.state.auth.users import PutUser
-from croncord.tls.certificate import Identity, TlsFiles
 from croncord.tls.node_certificate import NodeTls
+from croncord.tls.node_files import Identity, TlsFiles
 
 
 def command(number: int, size: int) -> PutUser:

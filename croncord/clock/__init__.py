@@ -19,9 +19,16 @@ class Clock(Protocol):
         """Sleep. A zero or negative duration returns immediately."""
 
 
+def next_step(clock: Clock, period_seconds: float) -> float:
+    """Return the next monotonic time that is a multiple of the period.
+
+    Periodic checks that run at these times share one wakeup of the process.
+    """
+    return (clock.monotonic() // period_seconds + 1) * period_seconds
+
+
 async def sleep_in_step(clock: Clock, period_seconds: float) -> None:
-    """Sleep until the next multiple of the period, so that periodic checks share one wakeup."""
-    await clock.sleep(period_seconds - clock.monotonic() % period_seconds)
+    await clock.sleep(next_step(clock, period_seconds) - clock.monotonic())
 
 
 def to_milliseconds(instant: datetime) -> datetime:

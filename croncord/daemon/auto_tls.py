@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir
+from croncord.daemon.stored_ca import CA_FILE, has_ca, store_ca
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.errors import ConfigError, StoreError
 from croncord.net.addresses import is_wildcard, split_address
@@ -36,31 +37,15 @@ from croncord.tls.authority import (
     read_authority,
     spelling,
 )
-from croncord.tls.certificate import TlsFiles, needs_renewal, read_ca_files, stored_certificates
+from croncord.tls.certificate import needs_renewal, read_ca_files, stored_certificates
+from croncord.tls.node_files import TlsFiles
 
 log = logging.getLogger(__name__)
 
 VALID_DAYS: Final = 90
 RENEW_DAYS: Final = 30
 """A certificate is renewed when it expires within this many days."""
-_CA_FILE: Final = "ca.encrypted"
 _IMPORTED: Final = ("ca.pem", "ca.key")
-
-
-def store_ca(node_dir: DataDir, vault: SecretVault, pem: str) -> None:
-    """Store the key and the certificate of the CA, encrypted with the cluster secret."""
-    node_dir.tls_dir.mkdir(mode=0o700, exist_ok=True)
-    write_private(node_dir.tls_dir / _CA_FILE, vault.seal(CA_SECRET_NAME, pem))
-
-
-def has_ca(node_dir: DataDir) -> bool:
-    """Whether the data directory holds the key of a CA."""
-    return (node_dir.tls_dir / _CA_FILE).exists()
-
-
-def encrypted_ca(node_dir: DataDir) -> bytes:
-    """Return what `store_ca` stored; empty if there is no CA."""
-    return (node_dir.tls_dir / _CA_FILE).read_bytes() if has_ca(node_dir) else b""
 
 
 def configured_ca(settings: Settings, at: datetime) -> Authority | None:
@@ -77,11 +62,11 @@ def load_ca(settings: Settings, node_dir: DataDir, vault: SecretVault) -> Author
         if (directory / "ca.key").exists():
             return read_authority(*((directory / name).read_bytes() for name in _IMPORTED))
         if has_ca(node_dir):
-            pem = vault.open(CA_SECRET_NAME, (directory / _CA_FILE).read_bytes()).encode()
+            pem = vault.open(CA_SECRET_NAME, (directory / CA_FILE).read_bytes()).encode()
             return read_authority(pem, pem)
     except StoreError:
         raise ConfigError(
-            f"tls_auto: cannot decrypt the CA in {directory / _CA_FILE} with this node's cluster secret",
+            f"tls_auto: cannot decrypt the CA in {directory / CA_FILE} with this node's cluster secret",
             hint="If you changed the cluster secret, start the node once with the previous secret in "
             "--accept-secret-file. If the file is damaged, copy it from another member.",
         ) from None
@@ -99,7 +84,7 @@ def load_ca(settings: Settings, node_dir: DataDir, vault: SecretVault) -> Author
         raise ConfigError(
             f"tls_auto is set, but {directory} has no CA, and all members must use the same one",
             hint="Set tls_ca and tls_ca_key on each member to the certificate and the key of one CA, such "
-            f"as ca.pem and ca.key from `croncord cluster init-tls`. Or, if another member has {_CA_FILE} "
+            f"as ca.pem and ca.key from `croncord cluster init-tls`. Or, if another member has {CA_FILE} "
             "in that directory, copy it.",
         )
     return None

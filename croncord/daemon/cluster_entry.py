@@ -11,9 +11,9 @@ from croncord import __version__
 from croncord.clock import Clock
 from croncord.config.node_identity import NodeIdentity
 from croncord.config.settings import Settings
-from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import ClusterRecord, DataDir, cluster_secret
 from croncord.daemon.joining import Joiner, cluster_id_at
+from croncord.daemon.stored_ca import store_ca
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import NodeRole
 from croncord.domain.notifications.model import NotifySettings

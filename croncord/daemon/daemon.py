@@ -13,7 +13,7 @@ import signal
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from croncord import __version__
 from croncord.clock import SystemClock
@@ -22,7 +22,6 @@ from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
 from croncord.config.worker_token import current_worker_token, read_worker_token
 from croncord.daemon.audit_writer import AuditWriter
-from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.background import BackgroundTasks
 from croncord.daemon.bootstrap import (
     NodeRegistration,
@@ -69,7 +68,7 @@ from croncord.logs.history.audit_sync import AuditSync
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
-from croncord.net.addresses import split_address
+from croncord.net.addresses import spelling, split_address
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.execution import build_execution
 from croncord.node.host.capability_checks import checks_for, watch_capabilities
@@ -101,7 +100,6 @@ from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.cluster.worker_orders import members_of
 from croncord.storage.heap import keep_returning_free_memory
-from croncord.tls.authority import spelling
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
 from croncord.web.app import create_app
@@ -109,6 +107,9 @@ from croncord.web.listen import listen
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.peer_routes import cluster_id_route, join_route, peer_routes
 from croncord.web.worker_routes import WorkerEndpoint
+
+if TYPE_CHECKING:
+    from croncord.daemon.auto_tls import AutoTls
 
 log = logging.getLogger(__name__)
 
@@ -229,7 +230,7 @@ class Daemon(BackgroundTasks):
         await self._join_group()
         self._start_background_tasks(self._start_log_maintenance())
         await self._start_http_server()
-        self._replica.watch_event_loop()
+        self._in_background("loop-watch", self._replica.watch_event_loop())
         self.liveness.serving(self._services.cluster.status_summary)
         self._in_background("introduction", self._introduce(), endless=False)
         self._in_background("free-memory", keep_returning_free_memory())
@@ -251,6 +252,8 @@ class Daemon(BackgroundTasks):
         settings = self._settings
         watch = watch_certificate(settings, received_ca_file=self._node_dir.authority_file)
         if settings.tls_auto:
+            from croncord.daemon.auto_tls import AutoTls  # noqa: PLC0415  # only with TLS
+
             self._auto_tls = AutoTls(settings, self._node_dir, self._vault, self._clock.now())
             self._tls = load_tls(settings, self._auto_tls.files, self._clock)
         else:
@@ -389,7 +392,10 @@ class Daemon(BackgroundTasks):
             "audit log": lambda: self._audit.failure,
         }
         disk_check = DiskCheck(
-            replica=replica, clock=clock.machine, stores=stores, no_room=local.budget.shortage
+            replica=replica,
+            clock=clock.machine,
+            stores=stores,
+            no_room=local.budget.recent_shortage,
         )
         instance = instance_id(settings.data_dir)
         identity = MemberIdentity(

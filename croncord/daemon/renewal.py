@@ -10,19 +10,21 @@ import signal
 from collections.abc import Callable, Iterable
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from croncord.clock import Clock
 from croncord.config.settings import Settings
-from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.errors import ConfigError, CronCordError
 from croncord.metrics import Family, gauge
-from croncord.tls.certificate import Identity, TlsFiles, check_pair
 from croncord.tls.file_watch import FileWatch, log_failed_reload
 from croncord.tls.node_certificate import WARN_SECONDS, NodeTls
+from croncord.tls.node_files import Identity, TlsFiles
+
+if TYPE_CHECKING:
+    from croncord.daemon.auto_tls import AutoTls
 
 log = logging.getLogger(__name__)
 
@@ -40,6 +42,8 @@ def node_tls(settings: Settings, clock: Clock, *, received_ca_file: Path) -> Nod
         return None
     authority = settings.tls_ca or (received_ca_file if received_ca_file.exists() else None)
     if authority is None:
+        from croncord.tls.certificate import check_pair  # noqa: PLC0415  # only with TLS
+
         check_pair(settings.tls_cert, settings.tls_key, _identity(settings), clock.now())
         return None
     files = TlsFiles(cert=settings.tls_cert, key=settings.tls_key, ca=authority)
@@ -100,7 +104,7 @@ class Renewal:
         self._reread = reread
         self._clock = clock
 
-    def track_certificate(self, tls: NodeTls | None, auto: AutoTls | None = None) -> None:
+    def track_certificate(self, tls: NodeTls | None, auto: "AutoTls | None" = None) -> None:
         """Reload this certificate from now on, and renew it if it is automatic."""
         self._tls, self._auto = tls, auto
         write_cli_ca(self._data_dir, tls)

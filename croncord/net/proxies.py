@@ -6,23 +6,15 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
-from urllib.parse import unquote, unquote_to_bytes
+from urllib.parse import unquote_to_bytes
 
 from yarl import URL
 
 from croncord.errors import ConfigError
 from croncord.net.addresses import is_loopback
 from croncord.net.connection_errors import connection_error_text
+from croncord.net.proxy_variables import split_proxy
 
-PROXY_VARIABLES: Final = (
-    "https_proxy",
-    "HTTPS_PROXY",
-    "http_proxy",
-    "HTTP_PROXY",
-    "no_proxy",
-    "NO_PROXY",
-)
-_SCHEME: Final = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _HOST_AND_PORT: Final = re.compile(r"(\[.*\]|[^:]*):([0-9]{1,5})")
 
 
@@ -93,35 +85,14 @@ def proxy_for(url: URL, environment: Mapping[str, str]) -> Proxy | None:
     )
 
 
-def has_credentials(value: str) -> bool:
-    """Return whether the value of a proxy variable contains a user name or password."""
-    return "@" in value
-
-
-def without_passwords(text: str, environment: Mapping[str, str]) -> str:
-    """Return the text with the proxy passwords of the environment masked."""
-    for name in PROXY_VARIABLES:
-        if password := _split(environment.get(name, "").strip())[1].partition(":")[2]:
-            text = text.replace(password, "***").replace(unquote(password), "***")
-    return text
-
-
 def _lookup(name: str, environment: Mapping[str, str]) -> tuple[str, str]:
     """Return the variable in effect and its value. As in curl, the lowercase name has priority."""
     variable = name if environment.get(name, "").strip() else name.upper()
     return variable, environment.get(variable, "").strip()
 
 
-def _split(value: str) -> tuple[str, str, str]:
-    """Return scheme, credentials and address. Unlike a URL parser, allow / and # in a password."""
-    prefix = _SCHEME.match(value)
-    scheme, rest = (prefix[1].lower(), value[prefix.end() :]) if prefix else ("http", value)
-    credentials, _, address = rest.rpartition("@")
-    return scheme, credentials, address
-
-
 def _parse(variable: str, value: str) -> Proxy | None:
-    scheme, credentials, address = _split(value)
+    scheme, credentials, address = split_proxy(value)
     try:
         url = URL(f"{scheme}://{address}").origin()
         is_valid = scheme in ("http", "https") and bool(url.port) and " " not in address

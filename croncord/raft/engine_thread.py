@@ -124,7 +124,7 @@ class EngineThread:
         )
         self._engine: Engine | None = None
         self._began_at = 0.0
-        self.loop_watch = LoopWatch(self._call_on_loop)
+        self.loop_watch = LoopWatch()
 
     # Lifecycle
 
@@ -230,9 +230,7 @@ class EngineThread:
                 while self._posted:
                     self._posted.popleft()(engine)
                     engine.note_work()
-                # Without peers, no other node could take over from a stalled event loop.
-                lag_seconds = self.loop_watch.lag_seconds(engine.now()) if engine.peers else 0.0
-                engine.loop_lag_seconds = lag_seconds
+                engine.loop_lag_seconds = self.loop_watch.lag_seconds(engine.now())
                 engine.doTick(engine.wait_seconds())
         except DuplicateMember:
             # The other process votes and acknowledges under this name, and this disk has no record of it.

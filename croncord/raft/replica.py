@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from croncord.clock import SystemClock
 from croncord.domain.divergence import superseded_check
 from croncord.domain.node_model import NodeRole
 from croncord.errors import (
@@ -151,9 +152,9 @@ class RaftReplica:
     def metric_families(self) -> Iterable[Family]:
         return self._engine.metric_families()
 
-    def watch_event_loop(self) -> None:
-        """From now on, give up leadership when the event loop stalls. Call it when startup is over."""
-        self._engine.loop_watch.is_enabled = True
+    async def watch_event_loop(self) -> None:
+        """Until cancelled, give up leadership when the event loop stalls. Start it after startup."""
+        await self._engine.loop_watch.run(SystemClock())
 
     def is_working(self, within_seconds: float) -> bool:
         """Check that the consensus thread is alive and has ticked within that time."""

@@ -12,7 +12,6 @@ column. Movements to other lines are ignored.
 
 import re
 from functools import lru_cache
-from html import escape
 from itertools import groupby
 from types import MappingProxyType
 from typing import Final, NamedTuple
@@ -36,6 +35,8 @@ _CONTROL = MappingProxyType(
     # Bidirectional control characters could be used to disguise the text of a line.
     | dict.fromkeys((*range(8234, 8239), *range(8294, 8298)), "�")
 )
+_HTML = MappingProxyType(_CONTROL | {ord("&"): "&amp;", ord("<"): "&lt;", ord(">"): "&gt;"})
+"""In place of `html.escape`, whose module would cost every worker a table of all entities."""
 _FLAGS = MappingProxyType({1: "b", 2: "d", 3: "i", 4: "u", 7: "r", 9: "s"})
 _OFF = MappingProxyType({22: "bd", 23: "i", 24: "u", 27: "r", 29: "s"})
 _FOREGROUNDS: MappingProxyType[int, int | None] = MappingProxyType(
@@ -209,7 +210,7 @@ def _visible(line: str) -> str:
 
 
 def _span(text: str, style: _Style) -> str:
-    html = escape(text.translate(_CONTROL), quote=False)
+    html = text.translate(_HTML)
     classes = style.classes()
     return f'<span class="{classes}">{html}</span>' if classes else html
 

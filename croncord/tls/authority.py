@@ -23,6 +23,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from croncord.net.addresses import spelling
+
 AUTHORITY_DAYS: Final = 3650
 OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 """Every node also accepts connections from its own host."""
@@ -178,15 +180,6 @@ def _key_identifier(authority: x509.Certificate) -> bytes:
 def with_own_hosts(hosts: Sequence[str]) -> tuple[str, ...]:
     """Return the normalized hosts and the loopback hosts, without duplicates."""
     return tuple(dict.fromkeys([*map(spelling, hosts), *OWN_HOSTS]))
-
-
-def spelling(host: str) -> str:
-    """Normalize a host: lower case, without brackets or a trailing dot."""
-    bare = host.strip().removeprefix("[").removesuffix("]").lower()
-    try:
-        return str(ipaddress.ip_address(bare))
-    except ValueError:
-        return bare.removesuffix(".")
 
 
 def hosts_of(certificate: x509.Certificate) -> tuple[str, ...]:

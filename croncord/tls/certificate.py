@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
 
-import msgspec
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from croncord.errors import ConfigError, StartBlocked
+from croncord.net.addresses import spelling
 from croncord.storage.file_modes import check_private, chown_hint
 from croncord.tls.authority import (
     Authority,
@@ -19,27 +19,11 @@ from croncord.tls.authority import (
     hosts_of,
     is_signed_by,
     nodes_of,
-    spelling,
     with_own_hosts,
 )
+from croncord.tls.node_files import Identity, TlsFiles
 
 _RENEW = "Renew it on the host that has the CA key: croncord cluster init-tls --renew --name "
-
-
-class TlsFiles(msgspec.Struct, frozen=True, kw_only=True):
-    """Paths of a node's certificate, private key and CA certificate."""
-
-    cert: Path
-    key: Path
-    ca: Path
-
-
-class Identity(msgspec.Struct, frozen=True, kw_only=True):
-    """The identity that the certificate must match."""
-
-    name: str
-    host: str
-    """The node's advertised HTTP host; empty for a worker, which accepts no connections."""
 
 
 def check_files(files: TlsFiles, identity: Identity, at: datetime) -> x509.Certificate:

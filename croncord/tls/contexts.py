@@ -8,7 +8,7 @@ import msgspec
 from croncord.errors import ConfigError
 from croncord.tls import UNTRUSTED_CODES
 from croncord.tls.caller import calling_context
-from croncord.tls.certificate import TlsFiles
+from croncord.tls.node_files import TlsFiles
 from croncord.tls.trust import with_common_rules
 
 _WRONG_PURPOSE: Final = 26

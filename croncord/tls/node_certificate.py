@@ -1,14 +1,15 @@
-"""This node's active certificate, which can be reloaded while connections are open."""
+"""This node's active certificate, which can be reloaded while connections are open.
+
+Reading certificates takes over 1 MB of modules. They are imported when the certificate is loaded at
+startup, and never on a node without TLS.
+"""
 
 import re
 from datetime import datetime
 from typing import Final
 
-from cryptography import x509
-
-from croncord.tls.authority import nodes_of
-from croncord.tls.certificate import Identity, TlsFiles, check_files
 from croncord.tls.contexts import Contexts, make_contexts
+from croncord.tls.node_files import Identity, TlsFiles
 
 WARN_SECONDS: Final = 14 * 86400
 """Warn this long before a certificate expires."""
@@ -41,6 +42,8 @@ class NodeTls:
 
     def reload(self, at: datetime) -> None:
         """Reload the files. On ConfigError, the previous certificate stays in use."""
+        from croncord.tls.certificate import check_files  # noqa: PLC0415  # see above
+
         certificate = check_files(self.files, self._identity, at)
         authority = self.files.ca.read_text(encoding="ascii", errors="replace")
         self.contexts = make_contexts(self.files)
@@ -54,4 +57,8 @@ class NodeTls:
 
 def names_in(certificate_der: bytes) -> frozenset[str]:
     """Return the node names in an already verified certificate."""
+    from cryptography import x509  # noqa: PLC0415  # see above
+
+    from croncord.tls.authority import nodes_of  # noqa: PLC0415  # likewise
+
     return nodes_of(x509.load_der_x509_certificate(certificate_der))

@@ -9,8 +9,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from croncord.tls.authority import Authority, issue, new_authority
-from croncord.tls.certificate import Identity, TlsFiles
 from croncord.tls.node_certificate import NodeTls
+from croncord.tls.node_files import Identity, TlsFiles
 
 NOW = datetime.now(UTC)
 AUTHORITY = new_authority(NOW)

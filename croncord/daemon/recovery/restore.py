@@ -22,7 +22,6 @@ from croncord.cli.progress import Progress
 from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.data_files import REPLACED_PREFIX
 from croncord.config.settings import Settings
-from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.disk_space import explaining_file_errors
 from croncord.daemon.recovery.replacement import is_interrupted, roll_back, transaction
@@ -40,6 +39,7 @@ from croncord.daemon.recovery.restore_plan import (
 from croncord.daemon.recovery.unpack import Unpacking, check_backup, open_backup
 from croncord.daemon.setup.ownership import service_user
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, editing, inspecting
+from croncord.daemon.stored_ca import store_ca
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.node_model import Node

@@ -15,7 +15,6 @@ from croncord.cli.format import plural, size
 from croncord.config.loading import configured_data_dir, load_settings
 from croncord.config.node_identity import NodeIdentity, StoredIdentity
 from croncord.config.settings import Settings, read_secret
-from croncord.daemon.auto_tls import encrypted_ca
 from croncord.daemon.data_dir import DataDir, new_cluster_secret
 from croncord.daemon.recovery.replacement import (
     check_empty,
@@ -24,6 +23,7 @@ from croncord.daemon.recovery.replacement import (
 )
 from croncord.daemon.setup.ownership import checked_place_of
 from croncord.daemon.setup.stopped_node import config_file
+from croncord.daemon.stored_ca import encrypted_ca
 from croncord.domain.backup_format import CA_SECRET_NAME, Header
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, StoreError

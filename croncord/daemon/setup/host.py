@@ -17,7 +17,7 @@ from croncord.config.file import read_config_file
 from croncord.config.loading import load_settings
 from croncord.config.local_files import default_data_dir
 from croncord.config.settings import Settings
-from croncord.daemon.auto_tls import certificate_hosts, has_ca
+from croncord.daemon.auto_tls import certificate_hosts
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of
 from croncord.daemon.renewal import node_tls
@@ -26,6 +26,7 @@ from croncord.daemon.setup.file_transfer import FileTransfer, NodeFiles, check_t
 from croncord.daemon.setup.ownership import acting_as, owner_of
 from croncord.daemon.setup.stopped_node import SERVICE_CONFIG
 from croncord.daemon.setup.systemd_service import SystemdService
+from croncord.daemon.stored_ca import has_ca
 from croncord.errors import ConfigError, Conflict
 from croncord.storage.private_file import write_private
 from croncord.text.files import read_text

@@ -10,7 +10,7 @@ from typing import Final
 
 from croncord.config.settings import Settings
 from croncord.errors import NodeRemoved
-from croncord.net.proxies import PROXY_VARIABLES, has_credentials
+from croncord.net.proxy_variables import PROXY_VARIABLES, has_credentials
 from croncord.tls.trust import CA_VARIABLES
 
 OPTION: Final = "--print-unit"

@@ -23,8 +23,9 @@ from croncord.protocol.peers import Peers
 from croncord.protocol.shrink import ShrinkRequest, ShrinkStatus
 from croncord.storage.private_file import write_private
 from croncord.tls.authority import issue
-from croncord.tls.certificate import Identity, TlsFiles, read_ca_files
+from croncord.tls.certificate import read_ca_files
 from croncord.tls.node_certificate import NodeTls
+from croncord.tls.node_files import Identity, TlsFiles
 
 POLL_SECONDS: Final = 1.0
 UNDRAIN_SECONDS: Final = 20.0

@@ -21,7 +21,8 @@ from croncord.errors import ConfigError
 from croncord.features.sources import git_tunnel
 from croncord.features.sources.git_errors import GitError, explain, unexplained
 from croncord.features.sources.git_remote import Remote, parse_repository
-from croncord.net.proxies import Proxy, proxy_for, without_passwords
+from croncord.net.proxies import Proxy, proxy_for
+from croncord.net.proxy_variables import without_passwords
 from croncord.storage.memory_file import create_memory_file
 from croncord.tls.trust import CA_VARIABLES
 

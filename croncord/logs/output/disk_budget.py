@@ -5,6 +5,7 @@ oldest days before the limit is reached. If that is not enough, because the newe
 large or other programs fill the disk, new log data is dropped. Writers never wait for space.
 """
 
+import math
 import os
 import time
 from typing import Final
@@ -19,6 +20,7 @@ FREE_FRACTION: Final = 0.01
 FREE_BYTES: Final = 512 * 1024 * 1024
 """The smaller of the two stays free. A node with less free space stops claiming runs."""
 LOOK_SECONDS: Final = 1.0
+REPORT_SECONDS: Final = 10.0
 
 
 class Budget:
@@ -29,7 +31,7 @@ class Budget:
         self._disk = disk
         self._bytes_max = bytes_max
         self._shortage = ""
-        self._next_check_at = 0.0
+        self._checked_at = -math.inf
 
     @property
     def bytes_max(self) -> int:
@@ -38,15 +40,22 @@ class Budget:
 
     def shortage(self) -> str:
         """Return why there is no space for logs, or "" if there is. Cached for one second."""
+        return self._shortage_within(LOOK_SECONDS)
+
+    def recent_shortage(self) -> str:
+        """Like `shortage`, for health checks: an idle node need not list its logs every second."""
+        return self._shortage_within(LOOK_SECONDS if self._shortage else REPORT_SECONDS)
+
+    def _shortage_within(self, seconds: float) -> str:
         now = time.monotonic()
-        if now >= self._next_check_at:
+        if now >= self._checked_at + seconds:
             self._shortage = self._check()
-            self._next_check_at = now + LOOK_SECONDS
+            self._checked_at = now
         return self._shortage
 
     def invalidate_cache(self) -> None:
         """Invalidate the cached result after a deletion."""
-        self._next_check_at = 0.0
+        self._checked_at = -math.inf
 
     def _check(self) -> str:
         stats = os.statvfs(self._disk.root)

@@ -1,6 +1,7 @@
 """Sends this node's heartbeat to the leader every second and receives all nodes' reports.
 
-A new leader gets a report immediately, because it assigns no runs to a node until it has one.
+A new leader gets a report immediately, because it assigns no runs to a node until it has one. In an
+idle cluster, every second report is omitted, which is still within the leader's timeouts.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from croncord.clock import Clock
+from croncord.clock import Clock, next_step
 from croncord.errors import CronCordError
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.peers import Peers
@@ -48,6 +49,8 @@ class Reporter:
         self._reached_leader = True
         self._last_leader: str | None = None
         """The leader that the last report was addressed to."""
+        self._reported_index: int | None = None
+        """The applied index in the previous report; None if that was omitted or did not arrive."""
         self._new_leader = asyncio.Event()
         self._report_timeout: asyncio.Timeout | None = None
         """Timeout of the report in progress."""
@@ -57,12 +60,25 @@ class Reporter:
         unwatch = self._replica.on_status_change(self._on_status)
         try:
             while True:
-                next_at = self._clock.monotonic() + PERIOD_SECONDS
-                await self._report()
+                next_at = next_step(self._clock, PERIOD_SECONDS)
+                if self._can_omit():
+                    self._reported_index = None
+                else:
+                    await self._report()
                 while await self._leader_changes_before(next_at):
                     await self._report()
         finally:
             unwatch()
+
+    def _can_omit(self) -> bool:
+        """Check that nothing has happened since the previous report, and nothing waits for the next."""
+        status, state = self._replica.status(), self._replica.state
+        if status.applied_index != self._reported_index or status.leader != self._last_leader:
+            return False
+        # A worker's reports travel with those of its member.
+        return not state.open_runs and all(
+            node.up and node.role != "worker" for node in state.nodes.values()
+        )
 
     def _on_status(self, status: ReplicaStatus) -> None:
         if status.leader not in (None, self._last_leader):
@@ -80,6 +96,7 @@ class Reporter:
 
     async def _report(self) -> None:
         self._new_leader.clear()
+        self._reported_index = None
         status = self._replica.status()
         # A node with a failing disk loses its leader, but must still report the failure.
         self._last_leader = status.leader or (self._last_leader if status.refusal else None)
@@ -88,6 +105,7 @@ class Reporter:
         vitals = msgspec.structs.replace(vitals, is_caught_up=self._is_caught_up())
         if status.role == "leader":
             self._reports.record(vitals)
+            self._reported_index = status.applied_index
             return
         leader = state.nodes.get(self._last_leader or "")
         if leader is None or self._peers is None:
@@ -106,5 +124,6 @@ class Reporter:
             self._reached_leader = False
         else:
             self._reached_leader = True
+            self._reported_index = status.applied_index
         finally:
             self._report_timeout = None

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from croncord.node.host.daemon_process import restore_open_files
+from croncord.node.shim import MESSAGE_BYTES
 from croncord.node.shim.rundir import StartRefused
-from croncord.node.shim.zygote import MESSAGE_BYTES
 
 log = logging.getLogger(__name__)
 

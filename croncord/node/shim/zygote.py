@@ -28,18 +28,17 @@ import select
 import signal
 import socket
 import sys
-from typing import Any, Final
+from typing import Any
 
 if not __package__:  # run as a script, so the package is not on sys.path
     sys.path.append(os.path.abspath(os.path.join(__file__, "../../../..")))
 
+from croncord.node.shim import MESSAGE_BYTES
 from croncord.node.shim.cgroup import make_group
 from croncord.node.shim.cgroup_fork import fork_into
 from croncord.node.shim.kill import boot_id
 from croncord.node.shim.spawn import IGNORED, close_from
 from croncord.node.shim.supervisor import Shim, become_shim
-
-MESSAGE_BYTES: Final = 16 * 1024
 
 
 class Zygote:

@@ -37,7 +37,17 @@ def test_a_member_starts_without_the_system_cas_and_optional_libraries(tmp_path)
     modules, certificates = json.loads(output)
     assert "aiohttp" in modules
     assert set(certificates) == {0}
-    assert {"jwt", "markdown_it", "icalendar", "sqlite3", "yaml"} & {*modules} == set()
+    optional = {"cryptography.x509", "jwt", "markdown_it", "icalendar", "sqlite3", "yaml"}
+    assert optional & {*modules} == set()
+
+
+@pytest.mark.heavy
+def test_a_worker_starts_without_the_modules_of_members_and_shims():
+    code = "import sys, croncord.daemon.serve, croncord.daemon.worker; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert "croncord.node.process.forker" in modules
+    unneeded = {"aiohttp", "cryptography", "html", "lmdb", "yarl", "croncord.node.shim.supervisor"}
+    assert unneeded & {*modules} == set()
 
 
 class CountingClock(ManualClock):

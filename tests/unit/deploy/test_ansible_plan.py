@@ -9,7 +9,8 @@ import tomlkit
 
 from croncord.config.loading import load_settings
 from croncord.tls.authority import issue, new_authority, read_authority
-from croncord.tls.certificate import Identity, TlsFiles, check_files
+from croncord.tls.certificate import check_files
+from croncord.tls.node_files import Identity, TlsFiles
 from tests.support.ansible_role import plugin
 
 PLAN, SURVEY = plugin("action", "plan"), plugin("action", "survey")

@@ -11,8 +11,8 @@ from croncord.config.settings import read_secret
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.errors import ConfigError
 from croncord.storage.file_modes import chown_hint
-from croncord.tls.certificate import Identity
 from croncord.tls.node_certificate import NodeTls
+from croncord.tls.node_files import Identity
 from tests.support.certificates import write_files
 
 

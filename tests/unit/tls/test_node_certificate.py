@@ -6,8 +6,8 @@ import pytest
 
 from croncord.errors import ConfigError
 from croncord.tls.authority import issue
-from croncord.tls.certificate import Identity
 from croncord.tls.node_certificate import NodeTls, names_in
+from croncord.tls.node_files import Identity
 from tests.support.certificates import AUTHORITY, NOW, OUTSIDER, expired, node_tls, write_files
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from croncord.clock.bounded_process import TimedOut, run_bounded
 from croncord.features.notifications.channels.webhook import DeliveryError
-from croncord.net.proxies import PROXY_VARIABLES, without_passwords
+from croncord.net.proxy_variables import PROXY_VARIABLES, without_passwords
 from croncord.tls.trust import CA_VARIABLES
 
 TIMEOUT_SECONDS: Final = 30.0

@@ -14,11 +14,11 @@ import pytest
 
 from croncord.__main__ import main
 from croncord.config.node_identity import NodeIdentity
-from croncord.daemon.auto_tls import encrypted_ca, store_ca
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.recovery import replacement, restore, restore_plan
 from croncord.daemon.setup import cluster_init
+from croncord.daemon.stored_ca import encrypted_ca, store_ca
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.errors import ConfigError
 from croncord.node.vault import SecretVault

@@ -15,7 +15,7 @@ import pytest
 
 from croncord.features.sources.git import GitCache, GitError, Limits, Remote
 from croncord.jobfiles.reader import FileError
-from croncord.net.proxies import PROXY_VARIABLES
+from croncord.net.proxy_variables import PROXY_VARIABLES
 from tests.support.servers.git_servers import (
     COMMITTED_AT,
     HOST,

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from unittest import mock
 
 import pytest
 
@@ -73,3 +74,14 @@ async def test_a_disk_that_others_have_filled_leaves_a_part_free(small, monkeypa
     monkeypatch.setattr("croncord.logs.output.disk_budget.FREE_BYTES", 2**60)
     monkeypatch.setattr("croncord.logs.output.disk_budget.FREE_FRACTION", 1.0)
     assert "MiB free" in small.budget.shortage()
+
+
+async def test_health_checks_list_the_logs_only_while_there_is_a_shortage(small):
+    with mock.patch.object(small.disk, "file_bytes", return_value=0) as file_bytes:
+        small.budget.invalidate_cache()
+        assert [small.budget.recent_shortage() for _ in range(3)] == [""] * 3
+        assert file_bytes.call_count == 1
+        file_bytes.return_value = 10**9
+        assert small.budget.shortage() == small.budget.recent_shortage() != ""
+        file_bytes.return_value = 0
+        assert small.budget.recent_shortage() == ""

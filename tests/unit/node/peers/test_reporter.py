@@ -1,13 +1,20 @@
 """A node's word to the leader, about once a second and whenever there is another one."""
 
 import asyncio
+from functools import partial
+from types import SimpleNamespace
 
 import msgspec
+import pytest
 
 from croncord.clock import SystemClock
+from croncord.domain.model import JobSpec
+from croncord.errors import Unreachable
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
 from croncord.state.cluster.nodes import PutNode
+from croncord.state.jobs import PutJob
+from croncord.state.runs.manual import TriggerRun
 from tests.support.backend.solo_replica import SoloReplica
 from tests.support.builders import NOON, node, vitals
 from tests.support.waiting import HANG_SECONDS
@@ -78,4 +85,58 @@ async def test_a_new_leader_is_told_at_once_and_the_old_one_is_not_waited_for(mo
     assert mailbox.asked.empty()
     reporting.cancel()
     await asyncio.wait([reporting])
+    await replica.stop()
+
+
+async def reports_in_six_periods(replica, *, each_period=None, is_reachable=True):
+    sent, periods = [], iter(range(6))
+
+    async def send_vitals(_leader_http, report):
+        sent.append(report)
+        if not is_reachable:
+            raise Unreachable("n1 is not responding")
+        return ()
+
+    async def next_period(_monotonic):
+        if next(periods) == 5:
+            raise asyncio.CancelledError
+        if each_period:
+            await each_period()
+        return False
+
+    follower, clock = Follower(replica), SystemClock()
+    follower.leader = "n1"
+    reporter = Reporter(
+        name="n3",
+        replica=follower,
+        clock=clock,
+        book=NodeReports(clock),
+        peers=SimpleNamespace(send_vitals=send_vitals),
+        measure=measure,
+        is_caught_up=lambda: True,
+    )
+    reporter._leader_changes_before = next_period
+    with pytest.raises(asyncio.CancelledError):
+        await reporter.run()
+    return len(sent)
+
+
+async def test_every_second_report_is_omitted_only_in_an_idle_and_healthy_cluster():
+    replica = SoloReplica("n3")
+    await replica.start()
+    register = partial(replica.propose, PutNode(at=NOON, node=node("n1")))
+    await register()
+    assert await reports_in_six_periods(replica) == 3
+    assert await reports_in_six_periods(replica, each_period=register) == 6
+    assert await reports_in_six_periods(replica, is_reachable=False) == 6
+
+    for unusual in ({"role": "worker"}, {"up": False}):
+        replica.state.nodes["n2"] = msgspec.structs.replace(node("n2"), **unusual)
+        assert await reports_in_six_periods(replica) == 6
+    del replica.state.nodes["n2"]
+
+    spec = JobSpec(name="job", script="true")
+    await replica.propose(PutJob(at=NOON, job_id="job", spec=spec, next_due=None))
+    await replica.propose(TriggerRun(at=NOON, job_id="job", run_id="run"))
+    assert await reports_in_six_periods(replica) == 6
     await replica.stop()
