@@ -27,6 +27,8 @@ PART_BYTES_MIN: Final = 400
 """A shorter part continues past the next boundary, because each hash is sent with each request."""
 PARTS_MAX: Final = 400
 """A long page has longer parts, so that its hashes fit into a header."""
+_KEEP_SECONDS: Final = 15
+"""An open tab refreshes more often than this."""
 
 _BOUNDARY: Final = re.compile(
     rb"<(?:tr\b|/tbody|div\b|section\b|nav\b|dialog\b|svg class=\"axis|a\n)"
@@ -73,7 +75,7 @@ async def _parts_of(request: web.Request, page: bytes) -> list[Part]:
     if parts is None:
         await checkpoint()
         parts = split(page)
-        cache.put(key, page, parts, 3 * len(page))
+        cache.put(key, page, parts, 3 * len(page), seconds=_KEEP_SECONDS)
     return parts
 
 

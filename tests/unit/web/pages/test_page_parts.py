@@ -74,6 +74,15 @@ async def test_another_member_continues_with_the_parts_that_the_tab_has(backend,
     assert (await page_client.post("/preferences")).status == 303
 
 
+async def test_tabs_on_an_unchanged_page_split_it_once(page_client, monkeypatch):
+    pages, split = [], parts.split
+    monkeypatch.setattr(parts, "split", lambda page: pages.append(page) or split(page))
+    await page_client.sign_in()
+    for _ in range(3):
+        await Tab("/jobs").refresh(page_client)
+    assert len(pages) == 1
+
+
 async def test_errors_stay_pages_and_unknown_hashes_are_ignored(page_client):
     await page_client.sign_in()
     answer = await page_client.get("/jobs/missing", headers=REFRESH | {parts.PARTS_HEADER: "-"})
