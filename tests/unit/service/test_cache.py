@@ -1,5 +1,7 @@
 """The cache returns a value only for its stamp, and stays within its size."""
 
+import asyncio
+
 from croncord.service.cache import Cache
 
 
@@ -36,3 +38,13 @@ def test_a_very_large_value_displaces_nothing():
     cache.put("large", 1, "old", 10)
     assert cache.get("large", 2, lambda: "new", 99_000) == "new"
     assert (cache.find("small", ()), cache.find("large", 1)) == ("kept", None)
+
+
+async def test_a_value_with_a_lifetime_frees_its_memory_but_not_its_successor():
+    cache = Cache()
+    for key in ("page", "replaced"):
+        cache.put(key, 1, "old", 1000, seconds=1e-9)
+    cache.put("replaced", 2, "new", 0)
+    while cache.find("page", 1):
+        await asyncio.sleep(0)
+    assert (cache.find("replaced", 2), cache.bytes_used) == ("new", 400)

@@ -184,7 +184,7 @@ async def read(client, path, cookie):
 
 
 @pytest.mark.parametrize(
-    "seed", [1, 2, *(pytest.param(it, marks=pytest.mark.slow) for it in range(3, 30))]
+    "seed", [1, *(pytest.param(it, marks=pytest.mark.slow) for it in range(2, 20))]
 )
 async def test_a_cached_response_equals_an_uncached_one(seed, monkeypatch):
     rng = random.Random(seed)
@@ -199,8 +199,8 @@ async def test_a_cached_response_equals_an_uncached_one(seed, monkeypatch):
         job_ids = list(backend.state.jobs)
         reads = [
             (path, rng.choice(job_ids), user, rng.choice(["UTC", "UTC", "Asia%2FTokyo"]))
-            for path in rng.sample(PATHS, 10)
-            for user in rng.sample(list(USERS), 2)
+            for path in PATHS
+            for user in rng.sample(list(USERS), 1 if "api" in path else 2)
         ]
         done = []
         for change in rng.sample([*NAMES, *["start", "end"] * 5], len(NAMES) + 10):
