@@ -1,9 +1,9 @@
 """Per-job metrics about recent runs, for a limited number of jobs."""
 
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import RunEntry
@@ -11,7 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
-from croncord.metrics import Family, Sample, gauge
+from croncord.metrics import Family, Labels, Sample, gauge
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visible_job_ids
@@ -21,20 +21,15 @@ from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000
 """Maximum jobs with their own series, oldest first. The others are only counted."""
-_JOBS_AT_ONCE: Final = 10
 _SAMPLES_BYTES: Final = 1600
-_GAUGES: Final = {
-    "croncord_job_last_success_timestamp_seconds": "Unix time at which the job last finished "
-    "successfully on all of its nodes; absent until the first success",
-    "croncord_job_last_duration_seconds": "Duration of the job's latest finished run",
-    "croncord_job_consecutive_failures": "Number of consecutive unsuccessful runs of the job, up to "
-    "its latest run; at least the number of nodes on which its latest run failed",
-    "croncord_job_open_failures": "Number of the job's failures that are neither fixed nor "
-    "acknowledged",
-    "croncord_job_paused": "1 if the job is paused",
-}
-_Samples = list[Sample | None]
-"""One job's sample for each of `_GAUGES`."""
+
+
+class _Samples(NamedTuple):
+    succeeded_at: Sample | None
+    duration: Sample | None
+    failures: Sample | None
+    open_failures: Sample | None
+    is_paused: Sample | None
 
 
 class JobMetrics:
@@ -48,41 +43,70 @@ class JobMetrics:
         """Yield the metrics of the jobs that the caller can see."""
         job_ids = visible_job_ids(state, caller)
         oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
-        shown = [*islice(oldest_first, JOBS_MAX)]
+        shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
         omitted = len(oldest_first) - len(shown)
-        by_job: list[_Samples] = []
-        async for start in paced(range(0, len(shown), _JOBS_AT_ONCE)):
-            by_job += self._kept_samples(state, shown[start : start + _JOBS_AT_ONCE])
-        for index, (name, about) in enumerate(_GAUGES.items()):
-            yield Family(name, "gauge", about, [it for row in by_job if (it := row[index])])
+        rows = [self._kept(state, job, {"job_name": job.name}) async for job in paced(shown)]
+        yield Family(
+            "croncord_job_last_success_timestamp_seconds",
+            "gauge",
+            "Unix time at which the job last finished successfully on all of its nodes; absent until "
+            "the first success",
+            [it.succeeded_at for it in rows if it.succeeded_at],
+        )
+        yield Family(
+            "croncord_job_last_duration_seconds",
+            "gauge",
+            "Duration of the job's latest finished run",
+            [it.duration for it in rows if it.duration],
+        )
+        yield Family(
+            "croncord_job_consecutive_failures",
+            "gauge",
+            "Number of consecutive unsuccessful runs of the job, up to its latest run; at least the "
+            "number of nodes on which its latest run failed",
+            [it.failures for it in rows if it.failures],
+        )
+        yield Family(
+            "croncord_job_open_failures",
+            "gauge",
+            "Number of the job's failures that are neither fixed nor acknowledged",
+            [it.open_failures for it in rows if it.open_failures],
+        )
+        yield Family(
+            "croncord_job_paused",
+            "gauge",
+            "1 if the job is paused",
+            [it.is_paused for it in rows if it.is_paused],
+        )
         yield gauge(
             "croncord_jobs_omitted",
             f"Number of jobs left out of the per-job metrics, which cover at most {JOBS_MAX} jobs",
             omitted,
         )
 
-    def _kept_samples(self, state: ClusterState, job_ids: Sequence[str]) -> Iterator[_Samples]:
-        """Yield the samples of those jobs that still exist."""
-        scopes = (state.level, state.nodes.digest, state.secrets.digest)
-        for job in filter(None, map(state.jobs.get, job_ids)):
-            key, open_failures = ("metrics", job.id), unacknowledged_count(state, job)
-            stamp = (
-                scopes,
-                open_failures,
-                state.jobs.stamp(job.id),
-                state.results.stamp(job.id),
-                state.recent.stamp(job.id),
-                state.watches.stamp(job.id),
-                self._ledger.revision(job.id),
-            )
-            samples: _Samples | None = self._cache.find(key, stamp)
-            if samples is None:
-                samples = self._samples(state, job, open_failures)
-                self._cache.put(key, stamp, samples, _SAMPLES_BYTES)
-            yield samples
+    def _kept(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
+        key, open_failures = ("metrics", job.id), unacknowledged_count(state, job)
+        stamp = (
+            job,
+            open_failures,
+            state.level,
+            state.nodes.digest,
+            state.secrets.digest,
+            state.results.stamp(job.id),
+            state.recent.stamp(job.id),
+            state.watches.stamp(job.id),
+            self._ledger.revision(job.id),
+        )
+        samples: _Samples | None = self._cache.find(key, stamp)
+        if samples is None:
+            samples = self._samples(state, job, labels, open_failures)
+            self._cache.put(key, stamp, samples, _SAMPLES_BYTES)
+        return samples
 
-    def _samples(self, state: ClusterState, job: Job, open_failures: int) -> _Samples:
-        result, labels = state.result_of(job.id), {"job_name": job.name}
+    def _samples(
+        self, state: ClusterState, job: Job, labels: Labels, open_failures: int
+    ) -> _Samples:
+        result = state.result_of(job.id)
         values = (
             _timestamp(result.succeeded_at or self._earlier_success(state, job.id)),
             _duration(state.recent.get(job.id, ())),
@@ -90,7 +114,7 @@ class JobMetrics:
             open_failures,
             job.spec.paused,
         )
-        return [None if value is None else Sample(value, labels) for value in values]
+        return _Samples(*(None if value is None else Sample(value, labels) for value in values))
 
     def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:
         """Return a last success from before feature level 4, which the job's result may lack."""
