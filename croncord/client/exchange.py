@@ -1,24 +1,23 @@
-"""One HTTP/1.1 request and its response (RFC 9112), on a connection of their own.
+"""One HTTP/1.1 request and its response, on a connection of their own.
 
-This does not use aiohttp, whose import takes longer than all the rest of a command.
+This uses h11 and not aiohttp, whose import takes longer than all the rest of a command.
 """
 
 import asyncio
-import re
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager
 from typing import Final, NamedTuple
 
+import h11
 from multidict import CIMultiDict
 from yarl import URL
 
 from croncord.client.bodies import PIECE_BYTES, Body
 from croncord.text.os_errors import os_error_text
 
-_STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})(?: .*)?")
-_CHUNK_SIZE: Final = re.compile(rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?")
-_HEADERS_MAX: Final = 256
+_HEAD_BYTES_MAX: Final = 64 * 1024
+_START: Final = b"HTTP/1."
 _GZIP: Final = zlib.MAX_WBITS | 16
 _CLOSED: Final = "the other side closed the connection"
 _NOT_HTTP: Final = "the response is not valid HTTP"
@@ -64,14 +63,16 @@ class Response(NamedTuple):
 
 @asynccontextmanager
 async def exchange(
-    channel: Channel, head: bytes, body: Body | None, quiet_seconds: float
+    channel: Channel, head: h11.Request, body: Body | None, quiet_seconds: float
 ) -> AsyncIterator[Response]:
     """Send a request and yield the response. Raises ResponseLost, and the errors of the body.
 
     Once the request is sent, the server may be silent for at most `quiet_seconds` at a time.
     """
-    sending = asyncio.create_task(_send(channel.writer, head, body))
-    receiving = asyncio.create_task(read_head(channel.reader))
+    http = h11.Connection(h11.CLIENT, _HEAD_BYTES_MAX)
+    channel.writer.write(http.send(head))
+    sending = asyncio.create_task(_send(http, channel.writer, body))
+    receiving = asyncio.create_task(_read_head(http, channel.reader))
     try:
         # A refusal can arrive before the server has read the whole request.
         await asyncio.wait((sending, receiving), return_when=asyncio.FIRST_COMPLETED)
@@ -79,7 +80,7 @@ async def exchange(
             sending.result()
         async with _at_most(quiet_seconds):
             status, headers = await receiving
-        framed = _framed(channel.reader, status, headers, quiet_seconds)
+        framed = _read_body(http, channel.reader, quiet_seconds)
         is_gzip = headers.get("Content-Encoding", "").lower() == "gzip"
         async with aclosing(framed), aclosing(_gunzipped(framed) if is_gzip else framed) as pieces:
             yield Response(status, headers, pieces)
@@ -89,11 +90,12 @@ async def exchange(
         await asyncio.gather(sending, receiving, return_exceptions=True)
 
 
-def request_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {it}" for name, it in headers.items())]
-    if any("\r" in line or "\n" in line for line in lines):
-        raise ValueError("a request header contains a line break")
-    return "\r\n".join((*lines, "", "")).encode()
+def request_head(method: str, target: str, headers: Mapping[str, str]) -> h11.Request:
+    fields = [(name.encode(), value.strip(" \t").encode()) for name, value in headers.items()]
+    try:
+        return h11.Request(method=method, target=target, headers=fields)
+    except h11.LocalProtocolError:  # its message quotes the value, which may be a token
+        raise ValueError("a request header contains a line break or a control character") from None
 
 
 def standard_headers(method: str, url: URL, body: Body | None) -> dict[str, str]:
@@ -112,94 +114,55 @@ def standard_headers(method: str, url: URL, body: Body | None) -> dict[str, str]
     return headers | {"Content-Length": str(body.size)}
 
 
-async def _send(writer: asyncio.StreamWriter, head: bytes, body: Body | None) -> None:
-    writer.write(head)
+async def _send(http: h11.Connection, writer: asyncio.StreamWriter, body: Body | None) -> None:
     if body is None:
         return
-    is_chunked = body.size is None
     async with aclosing(body.pieces()) as pieces:
         async for piece in pieces:
-            writer.write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
+            writer.write(http.send(h11.Data(piece)))
             try:
                 await writer.drain()
             except OSError:
                 return  # the reader gets the same error, or the response that explains it
-    if is_chunked:
-        writer.write(b"0\r\n\r\n")
+    writer.write(http.send(h11.EndOfMessage()))
 
 
-async def read_head(reader: Reader) -> tuple[int, CIMultiDict[str]]:
+async def _read_head(http: h11.Connection, reader: Reader) -> tuple[int, CIMultiDict[str]]:
     """Return the status and headers of the final response. Raises ResponseLost."""
-    while True:
-        status = _STATUS_LINE.fullmatch(await _line(reader))
-        if not status:
-            raise ResponseLost(_NOT_HTTP)
-        headers: CIMultiDict[str] = CIMultiDict()
-        while line := await _line(reader):
-            if len(headers) == _HEADERS_MAX:
-                raise ResponseLost(_NOT_HTTP)
-            name, _, value = line.decode(errors="replace").partition(":")
-            headers.add(name, value.strip())
-        if int(status[1]) >= 200:
-            return int(status[1]), headers
+    # h11 would wait for a blank line, which a server of another protocol never sends.
+    start = await reader.read(len(_START))
+    if not _START.startswith(start):
+        raise ResponseLost(_NOT_HTTP)
+    http.receive_data(start)
+    while not isinstance(event := await _next_event(http, reader), h11.Response):
+        if not isinstance(event, h11.InformationalResponse):
+            raise reader.lost()
+    fields = ((name.decode(), value.decode(errors="replace")) for name, value in event.headers)
+    return event.status_code, CIMultiDict(fields)
 
 
-async def _framed(
-    reader: Reader, status: int, headers: CIMultiDict[str], seconds: float
+async def _read_body(
+    http: h11.Connection, reader: Reader, seconds: float
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the body up to the end that its headers define."""
-    if status in (204, 304):
-        return
-    if "Transfer-Encoding" in headers:
-        if ",".join(headers.getall("Transfer-Encoding")).lower() != "chunked":
-            raise ResponseLost(_NOT_HTTP)
-        while left := await _chunk_size(reader, seconds):
-            while left:
-                yield (piece := await _piece(reader, left, seconds))
-                left -= len(piece)
-            async with _at_most(seconds):
-                if await _line(reader):
-                    raise ResponseLost(_NOT_HTTP)
-    elif "Content-Length" in headers:
-        left = _length(headers)
-        while left:
-            yield (piece := await _piece(reader, left, seconds))
-            left -= len(piece)
-    else:
-        while piece := await _piece(reader, PIECE_BYTES, seconds, may_end=True):
-            yield piece
+    while True:
+        async with _at_most(seconds):
+            event = await _next_event(http, reader)
+        if not isinstance(event, h11.Data):
+            return
+        yield bytes(event.data)
 
 
-def _length(headers: CIMultiDict[str]) -> int:
-    length = ",".join(set(headers.getall("Content-Length")))
-    if not re.fullmatch(r"[0-9]{1,19}", length):
-        raise ResponseLost(_NOT_HTTP)
-    return int(length)
-
-
-async def _chunk_size(reader: Reader, seconds: float) -> int:
-    async with _at_most(seconds):
-        size = _CHUNK_SIZE.fullmatch(await _line(reader))
-    if not size:
-        raise ResponseLost(_NOT_HTTP)
-    return int(size[1], 16)
-
-
-async def _piece(reader: Reader, at_most: int, seconds: float, *, may_end: bool = False) -> bytes:
-    async with _at_most(seconds):
-        piece = await reader.read(at_most)
-    if not piece and (reader.failure or not may_end):
-        raise reader.lost()
-    return piece
-
-
-async def _line(reader: Reader) -> bytes:
+async def _next_event(http: h11.Connection, reader: Reader) -> object:
     try:
-        return (await reader.readuntil(b"\n")).removesuffix(b"\n").removesuffix(b"\r")
-    except asyncio.IncompleteReadError:
-        raise reader.lost() from None
-    except asyncio.LimitOverrunError:
-        raise ResponseLost(_NOT_HTTP) from None
+        while (event := http.next_event()) is h11.NEED_DATA:
+            data = await reader.read(PIECE_BYTES)
+            if not data and reader.failure:
+                raise reader.lost()
+            http.receive_data(data)
+    except h11.RemoteProtocolError:
+        _, is_closed = http.trailing_data
+        raise (reader.lost() if is_closed else ResponseLost(_NOT_HTTP)) from None
+    return event
 
 
 @asynccontextmanager

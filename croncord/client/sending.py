@@ -18,7 +18,6 @@ from croncord.client.exchange import (
     Response,
     ResponseLost,
     exchange,
-    read_head,
     request_head,
     standard_headers,
 )
@@ -97,10 +96,10 @@ async def _connect_through(
     if url.scheme == "https":
         address = f"{url.host_subcomponent}:{url.port}"
         headers = {"Host": address, **_USER_AGENT, **proxy.credentials}
-        channel.writer.write(request_head("CONNECT", address, headers))
-        status, _ = await read_head(channel.reader)
-        if status != 200:
-            raise ProxyError(proxy_refusal(proxy, url, status))
+        head = request_head("CONNECT", address, headers)
+        async with exchange(channel, head, None, TUNNEL_SECONDS) as response:
+            if response.status != 200:
+                raise ProxyError(proxy_refusal(proxy, url, response.status))
         async with asyncio.timeout(CONNECT_SECONDS):
             await channel.writer.start_tls(tls or tls_context(), server_hostname=_tls_name(url))
         resources.callback(_abort, channel.writer.transport)

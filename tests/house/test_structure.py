@@ -49,6 +49,7 @@ LIBRARIES = {
     "aiohttp.web": ("croncord.web", "croncord.features"),
     "aiohttp_jinja2": ("croncord.web",),
     "markdown_it": ("croncord.web.manual.markdown",),
+    "h11": ("croncord.client.exchange",),
     "jwt": ("croncord.features.sso.id_token",),
     "cryptography": ("croncord.raft", "croncord.node.vault", "croncord.tls"),
 }

@@ -110,14 +110,13 @@ async def test_status_204_has_no_body():
         (OK + b"Content-Length: -1\r\n\r\n", "not valid HTTP"),
         (OK + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nab", "not valid HTTP"),
         (OK + b"Transfer-Encoding: gzip\r\n\r\n", "not valid HTTP"),
-        (OK + b"A: b\r\n" * 300 + b"\r\n", "not valid HTTP"),
         (OK + b"A" * 70_000, "not valid HTTP"),
         (CHUNKED + b"-4\r\nbody\r\n0\r\n\r\n", "not valid HTTP"),
         (CHUNKED + b"3\r\nbody\r\n0\r\n\r\n", "not valid HTTP"),
         (GZIP + b"body", "cannot be decompressed"),
         (GZIP + gzip.compress(b"body")[:-1], "cannot be decompressed"),
     ],
-    ids=range(14),
+    ids=range(13),
 )
 async def test_an_incomplete_or_invalid_response_is_never_a_success(response, cause):
     async with server(sending(response)) as url:
