@@ -9,6 +9,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import jobs as ops
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import visibility_key
 from croncord.service.cache import size_of
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
@@ -33,7 +34,7 @@ class TagService:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
         cache, now = self._state_client.cache, self._state_client.now()
-        key = ("tags", caller.granted_tags, query.sort, values_of(query.tag))
+        key = ("tags", visibility_key(caller), query.sort, values_of(query.tag))
         # An acknowledged failure stops counting after a time.
         has_expiry = any(state.failures.acknowledged_counts.values()) or state.acknowledgments
         index = self._state_client.replica.status().applied_index

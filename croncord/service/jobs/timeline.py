@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 from croncord.operations import timeline as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import visibility_key
 from croncord.service.cache import size_of
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
@@ -93,7 +94,7 @@ class TimelineService:
         state, now = self._state_client.state, self._state_client.now()
         job_ids = job_ids_with_tags(state, caller, values_of(query.tag))
         minute = _floor(now, 1)
-        key = ("coming", caller.granted_tags, values_of(query.tag))
+        key = ("coming", visibility_key(caller), values_of(query.tag))
         stamp = (minute, state.jobs.digest, state.calendars.digest, state.open_runs.digest)
         found: ops.Coming | None = self._cache.find(key, stamp)
         if found is None:
@@ -110,7 +111,7 @@ class TimelineService:
     ) -> T:
         """Return counts that are refreshed after a while, and at once if the stamp changes."""
         tags = values_of(query.tag)
-        key = ("timeline", count.__name__, caller.granted_tags, frozenset(tags))
+        key = ("timeline", count.__name__, visibility_key(caller), frozenset(tags))
         new = partial(CachedValue, self._state_client, partial(count, caller, tags))
         value: CachedValue[T] = self._cache.get(key, stamp, new, _COUNTS_BYTES)
         return await value.get()

@@ -32,6 +32,7 @@ from croncord.schedule import after_end_seconds, zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import visibility_key
 from croncord.service.cluster.service import ClusterService, Peer
 from croncord.text.manual import reason_link
 from croncord.text.printable import printable
@@ -277,6 +278,7 @@ class Frame:
             "kept": self.kept(request),
             "relative": lambda when: format.relative(when, now),
             "caller": caller,
+            "visibility": caller and visibility_key(caller),
             "may_run": lambda job_id: caller and self.services.runs.may_start(caller, job_id),
             "may_kill": lambda run_id: caller and self.services.runs.may_kill(caller, run_id),
             "has_hidden_upstream": lambda job_id: (

@@ -18,7 +18,7 @@ from croncord.schedule import zone_info
 from croncord.service import Caller
 from croncord.service.adoption_status import handover_text
 from croncord.service.alert_routing import recipients
-from croncord.service.auth.visibility import sees_all
+from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
@@ -181,7 +181,7 @@ class JobPage:
         commits = VERSION_COMMITS.of(state).stamp(job_id)
         stamp = (page, state.versions.stamp(job_id), commits, upstream)
         return await kept.by_stamp(
-            "job_versions.html", (job_id, caller.granted_tags), stamp, inputs
+            "job_versions.html", (job_id, visibility_key(caller)), stamp, inputs
         )
 
     async def _warnings(self, caller: Caller, job_id: str) -> list[str]:
