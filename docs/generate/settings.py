@@ -4,7 +4,7 @@ from typing import Final
 
 from croncord.config.setting_table import SETTING_GROUPS, Setting
 from croncord.config.settings import Settings
-from croncord.net.proxies import PROXY_VARIABLES
+from croncord.net.proxy_variables import PROXY_VARIABLES
 from croncord.tls.trust import CA_VARIABLES
 from docs.generate.cli import command_parser, option_text
 from docs.generate.markdown import Page, code, codes, link, require_all, see, sentence, table
