@@ -38,7 +38,9 @@ def _all_nouns() -> dict[str, Noun]:
         extensions.append(
             (
                 "cluster",
-                Extension("croncord.daemon.recovery.recover", "init recover restore shrink"),
+                Extension(
+                    "croncord.daemon.recovery.recover", ("init", "recover", "restore", "shrink")
+                ),
             )
         )
     for name, extension in extensions:

@@ -29,13 +29,13 @@ NOUNS: Nouns = {
         "croncord.cli.jobs.commands",
         "create, edit and run jobs: schedules, retries, timeouts",
         extensions=(
-            Extension("croncord.cli.jobs.edit", "create add edit update"),
-            Extension("croncord.cli.jobs.lifecycle", "pause resume"),
-            Extension("croncord.cli.jobs.run", "run why"),
-            Extension("croncord.cli.jobs.trying", "try"),
-            Extension("croncord.cli.jobs.versions", "versions"),
-            Extension("croncord.cli.jobs.history", "history runs logs log kill"),
-            Extension("croncord.cli.jobs.apply", "export plan apply schema"),
+            Extension("croncord.cli.jobs.edit", ("create", "add", "edit", "update")),
+            Extension("croncord.cli.jobs.lifecycle", ("pause", "resume")),
+            Extension("croncord.cli.jobs.run", ("run", "why")),
+            Extension("croncord.cli.jobs.trying", ("try",)),
+            Extension("croncord.cli.jobs.versions", ("versions",)),
+            Extension("croncord.cli.jobs.history", ("history", "runs", "logs", "log", "kill")),
+            Extension("croncord.cli.jobs.apply", ("export", "plan", "apply", "schema")),
         ),
     ),
     "run": Noun(
@@ -132,7 +132,7 @@ def whole_parser(nouns: Nouns, *, only: Mapping[str, str] | None = None) -> Pars
 def _add_command(nouns: Verbs[Any], noun: Noun, prefix: str) -> None:
     verbs = importlib.import_module(noun.module).add_parser(nouns)
     for module, names in noun.extensions:
-        if not names or any(it.startswith(prefix) for it in names.split()):
+        if not names or any(it.startswith(prefix) for it in names):
             importlib.import_module(module).add_verbs(verbs)
 
 

@@ -7,8 +7,8 @@ class Extension(NamedTuple):
     """A module whose `add_verbs` adds subcommands. It is imported only if one of them is needed."""
 
     module: str
-    verbs: str = ""
-    """Their names, including hidden aliases, separated by spaces. Without any, it is always imported."""
+    verbs: tuple[str, ...] = ()
+    """Their names, including hidden aliases. Without any, it is always imported."""
 
 
 class Noun(NamedTuple):

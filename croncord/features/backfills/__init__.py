@@ -2,4 +2,4 @@
 
 from croncord.protocol.cli_noun import Extension
 
-VERBS = {"job": Extension("croncord.features.backfills.cli", "backfill")}
+VERBS = {"job": Extension("croncord.features.backfills.cli", ("backfill",))}

@@ -2,4 +2,4 @@
 
 from croncord.protocol.cli_noun import Extension
 
-VERBS = {"cluster": Extension("croncord.features.backups.cli", "backup")}
+VERBS = {"cluster": Extension("croncord.features.backups.cli", ("backup",))}

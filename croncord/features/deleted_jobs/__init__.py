@@ -2,4 +2,8 @@
 
 from croncord.protocol.cli_noun import Extension
 
-VERBS = {"job": Extension("croncord.features.deleted_jobs.cli", "delete rm deleted restore purge")}
+VERBS = {
+    "job": Extension(
+        "croncord.features.deleted_jobs.cli", ("delete", "rm", "deleted", "restore", "purge")
+    )
+}

@@ -2,4 +2,4 @@
 
 from croncord.protocol.cli_noun import Extension
 
-VERBS = {"run": Extension("croncord.features.search.cli", "search")}
+VERBS = {"run": Extension("croncord.features.search.cli", ("search",))}

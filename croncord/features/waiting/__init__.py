@@ -2,4 +2,4 @@
 
 from croncord.protocol.cli_noun import Extension
 
-VERBS = {"run": Extension("croncord.features.waiting.cli", "release")}
+VERBS = {"run": Extension("croncord.features.waiting.cli", ("release",))}

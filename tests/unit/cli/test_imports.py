@@ -112,4 +112,4 @@ def test_each_extension_names_exactly_its_subcommands(name):
         return {*verbs_of(verbs_of(noun_parser(NOUNS[name]._replace(extensions=extensions)))[name])}
 
     for extension in NOUNS[name].extensions:
-        assert verbs(extension) - verbs() == {*extension.verbs.split()}, extension.module
+        assert verbs(extension) - verbs() == {*extension.verbs}, extension.module
