@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import psutil
 import pytest
-from harness import Client
+from harness import Client, FleetNode, each_at_once, wait_for
 from page_clients import AS_BROWSER
 
 from tests import ROOT
@@ -24,7 +24,7 @@ BASELINE = next(it for it in releases() if it.version.startswith(BASELINE_NAME))
 REST_SHARE = 0.1
 """Processes are at rest when they use less than this share of a core."""
 STARVED_SHARE = 0.8
-REST_SECONDS_MAX = 1200
+WAIT_SECONDS_MAX = 1200
 
 
 class UnavailableError(Exception):
@@ -173,18 +173,29 @@ def wait_for_rest(pid: int, seconds: float = 0.5) -> None:
 
     On an overloaded host, a busy process also gets little CPU time, but it keeps waiting for a core.
     """
-    deadline = time.monotonic() + REST_SECONDS_MAX
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
     while time.monotonic() < deadline:
         before, began = _queued_seconds(pid), time.monotonic()
         (percent,) = core_percent([pid], seconds)
         is_starved = _queued_seconds(pid) - before > STARVED_SHARE * (time.monotonic() - began)
         if percent < 100 * REST_SHARE and not is_starved:
             return
-    raise TimeoutError(f"process {pid} was not at rest within {REST_SECONDS_MAX} s")
+    raise TimeoutError(f"process {pid} was not at rest within {WAIT_SECONDS_MAX} s")
 
 
 def _queued_seconds(pid: int) -> float:
     return int(Path(f"/proc/{pid}/schedstat").read_text().split()[1]) / 1e9
+
+
+def start_jobs(node: FleetNode, jobs: list[str]) -> None:
+    def start(client: Client, job: str) -> None:
+        client.raw("POST", f"/api/v1/jobs/{job}/run", {})
+
+    each_at_once(node, 4, jobs, start)
+
+
+def wait_for_runs(node: FleetNode) -> None:
+    wait_for(lambda: not node.get("/api/v1/cluster")["open_runs"], WAIT_SECONDS_MAX, "the runs")
 
 
 def request_ms(pid: int, request: Callable[[], object]) -> float:

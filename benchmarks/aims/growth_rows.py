@@ -10,16 +10,19 @@ from functools import partial
 from pathlib import Path
 
 from comparing import (
+    WAIT_SECONDS_MAX,
     Row,
     Setup,
     UnrelatedRuns,
     core_percent,
     family_cpu_ms,
     in_turns,
+    start_jobs,
     wait_for_rest,
+    wait_for_runs,
 )
 from decisions import Leader, state_of_nodes
-from harness import AS_ADMIN, Client, FleetNode, each_at_once, fleet, wait_for
+from harness import AS_ADMIN, Client, FleetNode, fleet, wait_for
 from page_clients import AS_BROWSER
 
 from tests.support.servers.git_servers import Repository
@@ -31,7 +34,6 @@ WAIT_COUNTS = (10, 100, 1000)
 WAIT_SECONDS = 15
 """Three periods of the check for files."""
 GIT_FILES, JOBS_PER_FILE = 90, 10
-RUNS_SECONDS_MAX = 600
 
 
 def workflows(_setup: Setup) -> Iterator[Row]:
@@ -55,21 +57,11 @@ def _run_workflows(node: FleetNode, count: int) -> FleetNode:
     ]
     node.post("/api/v1/jobs:apply", {"jobs": jobs})
     for _ in range(count):
-        _start(node, [f"flow{flow}-0" for flow in range(WORKFLOWS)])
-        _wait_for_runs(node)
+        start_jobs(node, [f"flow{flow}-0" for flow in range(WORKFLOWS)])
+        wait_for_runs(node)
     last = node.get(f"/api/v1/runs?job=flow0-{STEPS - 1}&state=succeeded")["items"]
     assert len(last) == count, f"the last step succeeded {len(last)} of {count} times"
     return node
-
-
-def _start(node: FleetNode, jobs: list[str]) -> None:
-    each_at_once(
-        node, 4, jobs, lambda client, job: client.raw("POST", f"/api/v1/jobs/{job}/run", {})
-    )
-
-
-def _wait_for_runs(node: FleetNode) -> None:
-    wait_for(lambda: not node.get("/api/v1/cluster")["open_runs"], RUNS_SECONDS_MAX, "the runs")
 
 
 def _pages(node: FleetNode) -> Callable[[str], float]:
@@ -88,8 +80,8 @@ def item_page(_setup: Setup) -> Iterator[Row]:
             node.post(
                 "/api/v1/jobs", {"name": name, "script": "true", "for_each": {"items": items}}
             )
-            _start(node, [name])
-            _wait_for_runs(node)
+            start_jobs(node, [name])
+            wait_for_runs(node)
             runs = node.get(f"/api/v1/runs?job={name}&state=succeeded&limit=1000")["items"]
             assert len(runs) == size, f"{len(runs)} of {size} items succeeded"
             paths[name] = iter([f"/runs/{run['id']}" for run in runs[:: size // 10]])
@@ -114,7 +106,7 @@ def file_waits(_setup: Setup) -> Iterator[Row]:
             jobs = {f"shop{it}": [{"file": f"{directory}/shop{it}-*.csv"}] for it in range(count)}
             specs = [{"name": it, "script": "true", "wait_for": wait} for it, wait in jobs.items()]
             node.post("/api/v1/jobs:apply", {"jobs": specs})
-            _start(node, list(jobs))
+            start_jobs(node, list(jobs))
         time.sleep(6)
         shares = core_percent([node.process.pid for node in nodes], WAIT_SECONDS)
         waiting = tuple(node.get("/api/v1/cluster")["open_runs"] for node in nodes)
@@ -176,7 +168,7 @@ def _sync() -> tuple[float, float, float]:
 
         def add_source() -> None:
             node.change("PUT", path, source | {"every_seconds": 86_400})
-            wait_for(is_synced, RUNS_SECONDS_MAX, "the first sync")
+            wait_for(is_synced, WAIT_SECONDS_MAX, "the first sync")
 
         return sync_ms(files, add_source), sync_ms({"README": "new"}, sync), sync_ms(edited, sync)
 

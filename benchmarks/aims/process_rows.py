@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-import at_once
 from comparing import (
     BASELINE,
     BASELINE_NAME,
@@ -21,7 +20,8 @@ from comparing import (
     compile_sources,
     core_percent,
     in_turns,
-    wait_for_rest,
+    start_jobs,
+    wait_for_runs,
 )
 from harness import (
     AS_ADMIN,
@@ -127,9 +127,10 @@ def _is_up(member: FleetNode, worker: FleetNode) -> bool:
 
 def _use(nodes: GrowingFleet) -> None:
     member = nodes.nodes[0]
-    witness, _ = at_once.schedule(member, nodes.directory, RUNS)
-    names = [start.job for start in at_once.all_starts(witness, RUNS)]
-    wait_for_rest(member.process.pid)
+    names = [f"job-{number}" for number in range(RUNS)]
+    member.post("/api/v1/jobs:apply", {"jobs": [{"name": it, "script": "date"} for it in names]})
+    start_jobs(member, names)
+    wait_for_runs(member)
     browser = Client(member, AS_ADMIN | AS_BROWSER)
     for name in names[:20]:
         for path in ("/", "/jobs", "/runs", "/nodes", f"/jobs/{name}"):

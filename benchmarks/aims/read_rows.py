@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from comparing import (
     BASELINE_NAME,
-    REST_SECONDS_MAX,
+    WAIT_SECONDS_MAX,
     Member,
     Row,
     Setup,
@@ -40,6 +40,8 @@ TAB_SECONDS = 20
 TAB_LOAD_SECONDS = 11
 """Not counted, like the page itself: the first update, due within 9 s, has all parts of the page."""
 RELAY_ADDRESS = "127.0.0.2"
+_MARKUP_OF_ROWS = "rows => rows.map(it => it.innerHTML.replace(/>[^<]*</g, '><'))"
+"""Without text, because relative times also change without an update."""
 
 
 def reader_mix(setup: Setup) -> Iterator[Row]:
@@ -91,7 +93,7 @@ def _read(member: Member, seed: str, seconds: float) -> Counter[str]:
         for group in (ADMINS, VIEWERS)
         for number, user in enumerate(group[:10])
     }
-    return browse(member.url, users, REST_SECONDS_MAX)
+    return browse(member.url, users, WAIT_SECONDS_MAX)
 
 
 @contextlib.contextmanager
@@ -171,16 +173,18 @@ async def _watch(
         await asyncio.sleep(TAB_LOAD_SECONDS)
         before, began = [relay.there + relay.back for _, relay in tabs], time.monotonic()
         seen: list[set[str]] = [set() for _ in tabs]
+        looks = 0
         while time.monotonic() - began < TAB_SECONDS:
+            looks += 1
             await asyncio.sleep(1)
             for (page, _), versions in zip(tabs, seen, strict=True):
                 rows = page.locator("tr", has_text=job)
-                versions.update(await rows.evaluate_all("rows => rows.map(it => it.innerHTML)"))
+                versions.update(await rows.evaluate_all(_MARKUP_OF_ROWS))
         minutes = (time.monotonic() - began) / 60
         counts = [len(versions) for versions in seen]
         # A tab that has stopped updating would look cheap.
-        is_right = min(counts) >= TAB_SECONDS / 3 if is_shown else max(counts) == 0
-        assert is_right, f"the tabs showed {counts} versions of the row in {TAB_SECONDS} s"
+        is_right = min(counts) > max(1, looks / 3) if is_shown else max(counts) == 0
+        assert is_right, f"the tabs showed {counts} versions of the row in {looks} looks"
         return [
             (relay.there + relay.back - then) / 1000 / minutes
             for (_, relay), then in zip(tabs, before, strict=True)
