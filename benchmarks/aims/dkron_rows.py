@@ -47,7 +47,7 @@ class Read(NamedTuple):
 
     what: str
     paths: tuple[str, str]
-    count: int | None
+    items: int | None
     """How many items the response must have."""
     aim: float | None = None
 
@@ -145,7 +145,7 @@ def _reads(sides: Sequence[Side]) -> Iterator[Row]:
         ]
         for read in READS
     }
-    sizes = {read: [_size(get(), read.count) for get in pair] for read, pair in requests.items()}
+    sizes = {read: [_size(get(), read.items) for get in pair] for read, pair in requests.items()}
     used: dict[Read, list[list[float]]] = {read: [] for read in READS}
     for _ in range(READ_ROUNDS):
         time.sleep(1.2 - time.time() % 1)  # after the next run, whose cost must not be counted
