@@ -314,7 +314,9 @@ class TranscriptRunner:
         name = leader.name if leader is not None else None
         if name != self._leader and (self._leader is None or self._fault(self._leader)):
             lines.append("a new leader is elected" if name else "no node leads")
-        self._leader = name
+            self._leader = name
+        else:  # an election without a fault is not told, even if a command ends in the middle of it
+            self._leader = name or self._leader
         return "\n".join(lines)
 
     def _events(self):
