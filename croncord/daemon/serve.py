@@ -6,7 +6,8 @@ import faulthandler
 import gc
 import os
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,7 +29,6 @@ from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocke
 from croncord.node.host.daemon_process import raise_open_files
 from croncord.state.tables.digest_check import check_digest_encoding
 from croncord.storage.heap import use_one_arena
-from croncord.tls.trust import without_ca_file
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """GC threshold. The default of 700 repeatedly scans the short-lived objects of a burst of runs."""
@@ -181,10 +181,27 @@ def _entry_point(settings: Settings, node_dir: DataDir) -> Callable[..., Corouti
         check_worker(settings)
         return serve_worker
     # aiohttp would load the system's CAs twice, into default contexts that no request uses.
-    with without_ca_file():
+    with _without_ca_file():
         from croncord.daemon.daemon import serve  # noqa: PLC0415  # likewise
 
     return serve
+
+
+@contextmanager
+def _without_ca_file() -> Iterator[None]:
+    """Keep the contexts that are created inside from loading the system's CA file, 1 MB each.
+
+    It changes the environment, so no other thread may be running.
+    """
+    before = os.environ.get("SSL_CERT_FILE")
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    try:
+        yield
+    finally:
+        if before is None:
+            del os.environ["SSL_CERT_FILE"]
+        else:
+            os.environ["SSL_CERT_FILE"] = before
 
 
 def _check_config(args: argparse.Namespace) -> int:

@@ -4,8 +4,9 @@ from abc import ABC, abstractmethod
 from typing import ClassVar
 
 from croncord.clock import Clock
+from croncord.clock.changes import next_change
 from croncord.errors import CronCordError
-from croncord.state.port import ReplicaStatus, ReplicatedState, next_change
+from croncord.state.port import ReplicaStatus, ReplicatedState
 
 
 class LeaderTask(ABC):

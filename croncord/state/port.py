@@ -4,7 +4,6 @@ All methods are called on the event loop thread. `ClusterState` changes only on 
 awaits, so a function that does not await sees a consistent state.
 """
 
-import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol
 
@@ -146,18 +145,6 @@ class ReplicatedState(Protocol):
 
         This node never sees the run records that the skipped commands finalized.
         """
-
-
-async def next_change(replica: ReplicatedState) -> None:
-    """Wait until a command or a snapshot changes the state, so that an idle loop need not poll."""
-    changed = asyncio.Event()
-    unsubscribe = replica.subscribe(lambda *_: changed.set())
-    unwatch = replica.on_restored(changed.set)
-    try:
-        await changed.wait()
-    finally:
-        unsubscribe()
-        unwatch()
 
 
 class Replica(ReplicatedState, Protocol):

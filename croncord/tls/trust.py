@@ -1,9 +1,6 @@
 """Certificate verification for outgoing connections, with the same rules on every Python version."""
 
-import os
 import ssl
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
@@ -23,23 +20,6 @@ def client_context(ca_file: Path | None = None, *, system_cas: bool = True) -> s
     if ca_file is not None:
         context.load_verify_locations(ca_file)
     return with_common_rules(context)
-
-
-@contextmanager
-def without_ca_file() -> Iterator[None]:
-    """Keep the contexts that are created inside from loading the system's CA file, 1 MB each.
-
-    It changes the environment, so no other thread may be running.
-    """
-    before = os.environ.get("SSL_CERT_FILE")
-    os.environ["SSL_CERT_FILE"] = os.devnull
-    try:
-        yield
-    finally:
-        if before is None:
-            del os.environ["SSL_CERT_FILE"]
-        else:
-            os.environ["SSL_CERT_FILE"] = before
 
 
 def with_common_rules(context: ssl.SSLContext) -> ssl.SSLContext:

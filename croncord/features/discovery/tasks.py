@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.clock.changes import next_change
 from croncord.clock.pacing import paced
 from croncord.config.settings import Settings
 from croncord.domain.model import Job
@@ -24,7 +25,7 @@ from croncord.service.supervisor import Tasks, report_failure
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.state.leader_task import LeaderTask
-from croncord.state.port import ReplicaStatus, next_change
+from croncord.state.port import ReplicaStatus
 
 _log = logging.getLogger(__name__)
 

@@ -11,12 +11,13 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from croncord.clock import Clock
+from croncord.clock.changes import next_change
 from croncord.domain.runs.log_replicas import confirmed
 from croncord.errors import CronCordError
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import LogKey
-from croncord.state.port import Replica, next_change
+from croncord.state.port import Replica
 
 LOOK_SECONDS: Final = 1.0
 AT_ONCE: Final = 500

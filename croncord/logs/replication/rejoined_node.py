@@ -14,13 +14,14 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.clock.changes import next_change
 from croncord.domain.runs.record import LogInfo, Run
 from croncord.errors import CronCordError
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import output_prefix_sha256
 from croncord.logs.replication.required_copies import Follower
 from croncord.protocol.ports import LogKey
-from croncord.state.port import Replica, next_change
+from croncord.state.port import Replica
 from croncord.state.runs.logs import CloseLogs, LogClosure
 
 LOOK_SECONDS: Final = 2.0

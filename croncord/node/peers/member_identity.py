@@ -6,13 +6,14 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
+from croncord.clock.changes import next_change
 from croncord.domain.divergence import foreign_check, unproven_check
 from croncord.domain.health import HealthCheck
 from croncord.domain.node_model import Node
 from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
 from croncord.state.cluster.workers import TakeIdentity
 from croncord.state.envelope import REQUEST_ID_BYTES
-from croncord.state.port import Replica, next_change
+from croncord.state.port import Replica
 
 log = logging.getLogger(__name__)
 

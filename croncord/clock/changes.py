@@ -1,0 +1,25 @@
+"""Waiting for a change of the replicated state, so that an idle loop need not poll."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Protocol
+
+
+class Changing(Protocol):
+    """The part of `ReplicatedState` that announces changes."""
+
+    def subscribe(self, listener: Callable[..., None], /) -> Callable[[], None]: ...
+
+    def on_restored(self, listener: Callable[[], None], /) -> Callable[[], None]: ...
+
+
+async def next_change(replica: Changing) -> None:
+    """Wait until a command or a snapshot changes the state."""
+    changed = asyncio.Event()
+    unsubscribe = replica.subscribe(lambda *_: changed.set())
+    unwatch = replica.on_restored(changed.set)
+    try:
+        await changed.wait()
+    finally:
+        unsubscribe()
+        unwatch()
