@@ -28,7 +28,7 @@ WAIT_SECONDS_MAX = 1200
 
 
 class UnavailableError(Exception):
-    """Something that a group needs is not installed."""
+    """The host lacks something that a group needs."""
 
 
 class Row(NamedTuple):

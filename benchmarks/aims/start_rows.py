@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import at_once
-from comparing import Row, Setup, wait_for_rest
+from comparing import Row, Setup, UnavailableError
+from comparison import becomes_calm
 from fault_rows import distant_fleet, every_second
 from harness import fleet
 
@@ -38,8 +39,8 @@ def burst(_setup: Setup) -> Iterator[Row]:
         for number in range(BURST_ROUNDS):
             place = nodes.directory / f"burst{number}"
             place.mkdir()
-            for node in nodes.nodes:
-                wait_for_rest(node.process.pid)
+            if not becomes_calm():
+                raise UnavailableError("the host is busy, which would slow down the control")
             bare = at_once.bare(place, BURST_JOBS)
             ours = at_once.croncord(nodes, place, BURST_JOBS)
             pairs.append([max(start.late_ms for start in it) / 1000 for it in (ours, bare)])

@@ -207,7 +207,8 @@ class Table:
             ratios, bares = [], self._bares.setdefault(count, [])
             for _ in range(self._wanted.rounds):
                 place = self._fresh()
-                _wait_until_calm()
+                if not becomes_calm():
+                    echo("the host is not idle, so the next ratio will be too low")
                 bares.append(_last(at_once.bare(place, count)))
                 ratios.append(_last(burst(place, count)) / bares[-1])
             row = f"Time to start {count:,} jobs that are due at once, relative to a bare spawn"
@@ -248,12 +249,9 @@ class Table:
         return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
-def _wait_until_calm() -> None:
+def becomes_calm() -> bool:
     """Let the results of the last burst be written: a bare spawn beside that would flatter the next."""
-    for _ in range(CALM_SECONDS_MAX):
-        if psutil.cpu_percent(1) < CALM_PERCENT:
-            return
-    echo("the host is not idle, so the next ratio will be too low")
+    return any(psutil.cpu_percent(1) < CALM_PERCENT for _ in range(CALM_SECONDS_MAX))
 
 
 def _last(found: Sequence[Start]) -> float:
