@@ -51,7 +51,7 @@ class Client:
         self._headers = {**headers, "Content-Type": "application/json"}
 
     def raw(self, method: str, path: str, body: object = None) -> bytes:
-        """Ask, and return the body of an answer that is neither an error nor a redirect."""
+        """Ask, and return the body of an answer that is neither an error nor a request to log in."""
         data = None if body is None else json.dumps(body).encode()
         try:
             self._connection.request(method, path, data, self._headers)
@@ -60,7 +60,7 @@ class Client:
             self._connection.request(method, path, data, self._headers)
         answer = self._connection.getresponse()
         content = answer.read()
-        if answer.status >= 300:
+        if answer.status >= 400 or answer.getheader("Location", "").startswith("/login"):
             message = f"{method} {path}: {answer.status} {content[:300]!r}"
             raise RuntimeError(message)
         return content

@@ -13,7 +13,8 @@ from typing import Any
 
 import aiohttp
 
-AS_BROWSER = {"Accept-Encoding": "gzip, deflate, br, zstd"}
+AS_BROWSER = {"Accept-Encoding": "gzip, deflate"}
+"""What browsers accept over plain HTTP. Over HTTPS they also accept zstd."""
 READER_WEIGHTS = {
     "/": 4,
     "/jobs": 3,
