@@ -60,10 +60,11 @@ class Client:
             self._connection.request(method, path, data, self._headers)
         answer = self._connection.getresponse()
         content = answer.read()
-        if answer.status >= 400 or answer.getheader("Location", "").startswith("/login"):
+        location = answer.getheader("Location", "")
+        if answer.status >= 400 or location.startswith("/login"):
             message = f"{method} {path}: {answer.status} {content[:300]!r}"
             raise RuntimeError(message)
-        return content
+        return self.raw("GET", location) if answer.status == 303 else content
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Ask, and return the JSON."""
