@@ -8,7 +8,6 @@ A page holds the token beside reflected input, so the size of a compressed page 
 (BREACH). Each response therefore masks the token with new random bytes.
 """
 
-import base64
 import hashlib
 import hmac
 import secrets
@@ -20,7 +19,7 @@ from aiohttp import web
 from croncord.domain.feature_level import Rule
 from croncord.errors import Forbidden, NotReady, Unauthenticated
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.sessions import SESSION_SECONDS
+from croncord.service.auth.sessions import SESSION_SECONDS, derive
 from croncord.web.app_keys import SERVICES
 from croncord.web.forms import form_of
 from croncord.web.request_origin import visit_of
@@ -32,7 +31,8 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 TOKEN_CHARACTERS_MAX = 512
 FORMS = ("application/x-www-form-urlencoded", "multipart/form-data")
 _CALLER: web.RequestKey[Caller] = web.RequestKey("caller", Caller)
-_MASK: web.RequestKey[bytes] = web.RequestKey("csrf_mask", bytes)
+_NONCE: web.RequestKey[str] = web.RequestKey("csrf_nonce", str)
+_NONCE_CHARACTERS = 12
 
 
 def caller(request: web.Request) -> Caller:
@@ -113,8 +113,10 @@ async def check_csrf(request: web.Request) -> None:
     if sent is None and request.content_type in FORMS:
         field = (await form_of(request)).get(CSRF_FIELD)
         sent = field if isinstance(field, str) else None
-    token, given = found.csrf.encode(), (sent or "").encode(errors="replace")
-    if not hmac.compare_digest(given if len(given) == len(token) else _unmasked(given), token):
+    given = (sent or "").encode(errors="replace").decode()
+    is_plain = len(given) == len(found.csrf)
+    expected = found.csrf if is_plain else _masked(found.csrf, given[:_NONCE_CHARACTERS])
+    if not hmac.compare_digest(given.encode(), expected.encode()):
         raise Forbidden(
             "the CSRF token is missing or belongs to another session",
             hint="Reload the page and try again.",
@@ -132,11 +134,9 @@ def page_token(request: web.Request, reader: Caller | None) -> str:
     state = request.app[SERVICES].replica.state
     if not reader.csrf or reader.session is None or not state.has(Rule.MASKED_CSRF_TOKENS):
         return reader.csrf
-    token = reader.csrf.encode()
-    if _MASK not in request:
-        request[_MASK] = secrets.token_bytes(len(token))
-    mask = request[_MASK]
-    return base64.urlsafe_b64encode(mask + _xor(mask, token)).decode().rstrip("=")
+    if _NONCE not in request:
+        request[_NONCE] = secrets.token_urlsafe(_NONCE_CHARACTERS * 3 // 4)
+    return _masked(reader.csrf, request[_NONCE])
 
 
 def has_unmasked_token(request: web.Request, body: bytes) -> bool:
@@ -145,18 +145,9 @@ def has_unmasked_token(request: web.Request, body: bytes) -> bool:
     return found is not None and bool(found.csrf) and found.csrf.encode() in body
 
 
-def _unmasked(given: bytes) -> bytes:
-    """Return the token in a masked one; empty if it is malformed."""
-    try:
-        data = base64.urlsafe_b64decode(given + b"==")
-    except ValueError:
-        return b""
-    half = len(data) // 2
-    return _xor(data[:half], data[half:]) if len(data) == 2 * half else b""
-
-
-def _xor(left: bytes, right: bytes) -> bytes:
-    return (int.from_bytes(left) ^ int.from_bytes(right)).to_bytes(len(left))
+def _masked(token: str, nonce: str) -> str:
+    """Sign a nonce with the token. This is shorter than an XOR mask, and a page has many forms."""
+    return nonce + derive(token.encode(), "page", nonce)
 
 
 def cookie_name(request: web.Request) -> str:

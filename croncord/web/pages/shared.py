@@ -67,7 +67,7 @@ class SharedPages:
         anyone = replace(caller, name=self._name, address="", csrf=self._csrf, session=None)
         key = self._key(request, anyone)
         rendering: _Rendering = self._cache.get(key, (), _Rendering, len(request.path_qs))
-        arrived_at = self._services.clock.monotonic()
+        arrived_at = self._services.clock.now().timestamp()
         index = _index_asked_for(request)
         if index is None and (rendering.body or rendering.lock.locked()):
             await self._services.state_client.read()  # to show changes made through other nodes
@@ -134,7 +134,7 @@ class SharedPages:
             case _:
                 rendering.body = b""
         rendering.log_index, rendering.stamp = index, stamp
-        rendering.finished_at = self._services.clock.monotonic()
+        rendering.finished_at = self._services.clock.now().timestamp()
         self._cache.put(key, (), rendering, len(rendering.body), seconds=2 * SHARED_SECONDS)
 
     def _personal(self, request: web.Request, caller: Caller, body: bytes) -> bytes:

@@ -22,7 +22,7 @@ async def _jobs(backend):
 
 
 def listed(page):
-    return set(re.findall(r'<a id="n\d+" href="[^"]+">(\w+)</a>', page))
+    return set(re.findall(r'<a id="n\w+" href="[^"]+">(\w+)</a>', page))
 
 
 def hidden_fields(page, prefix):

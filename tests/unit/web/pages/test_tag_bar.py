@@ -103,7 +103,7 @@ async def test_with_1000_tags_the_bar_keeps_failures_and_links_to_the_rest(page_
 )
 async def test_search_excludes_tags_and_selects_owners(page_client, search, names):
     page = await page_client.text(f"/jobs?q={search}")
-    assert re.findall(r'<a id="n\d+"[^>]*>(\w+)', page) == names
+    assert re.findall(r'<a id="n\w+"[^>]*>(\w+)', page) == names
 
 
 @pytest.mark.parametrize("level", [3, 4])
