@@ -48,6 +48,9 @@ class _Rendering:
     """The page shows at least the changes up to this index."""
     stamp: object = None
     finished_at: float = 0.0
+    starts: int = 0
+    number: int = 0
+    """The value of `starts` when the rendering of `body` began."""
 
 
 class SharedPages:
@@ -69,12 +72,15 @@ class SharedPages:
         rendering: _Rendering = self._cache.get(key, (), _Rendering, len(request.path_qs))
         arrived_at = self._services.clock.now().timestamp()
         index = _index_asked_for(request)
-        if index is None and (rendering.body or rendering.lock.locked()):
+        may_reuse = bool(rendering.body) or rendering.lock.locked()
+        if may_reuse and index is None and self._services.cluster.freshness().has_leader:
             await self._services.state_client.read()  # to show changes made through other nodes
-        body = b""
+        body, earlier_starts = b"", rendering.starts
         with contextlib.suppress(CronCordError):  # rendered again below, with the caller's name
             async with rendering.lock:
-                if not self._is_current(rendering, arrived_at, index):
+                # One that began after this request arrived is as good as its own.
+                is_newer = rendering.number > earlier_starts
+                if not is_newer and not self._is_current(rendering, arrived_at, index):
                     await self._render(key, rendering, request, handler, anyone)
                 body = rendering.body
         # The state may have changed meanwhile, so that the caller now has a page of their own.
@@ -125,6 +131,7 @@ class SharedPages:
         anyone: Caller,
     ) -> None:
         await checkpoint()
+        rendering.starts += 1
         index, stamp = self._services.live.log_index(), self._stamp()
         with auth.acting_as(request, anyone):
             response = await handler(request)
@@ -133,7 +140,7 @@ class SharedPages:
                 rendering.body = body
             case _:
                 rendering.body = b""
-        rendering.log_index, rendering.stamp = index, stamp
+        rendering.log_index, rendering.stamp, rendering.number = index, stamp, rendering.starts
         rendering.finished_at = self._services.clock.now().timestamp()
         self._cache.put(key, (), rendering, len(rendering.body), seconds=2 * SHARED_SECONDS)
 

@@ -162,6 +162,30 @@ async def test_a_shared_page_has_the_name_and_the_message_of_its_reader(sign_in,
     assert "Job saved" not in await ada.text("/")
 
 
+async def test_readers_that_wait_during_constant_change_share_the_next_rendering(
+    backend, sign_in, rendered, monkeypatch
+):
+    browser, page, waiting = await sign_in("ada"), Frame.page, []
+    read = backend.services.state_client.read
+
+    async def counting_read(**options):
+        state = await read(**options)
+        waiting.append(asyncio.current_task())
+        return state
+
+    async def slow_page(self, *arguments, **options):
+        while len({*waiting}) < 5:
+            await asyncio.sleep(0)
+        await backend.job(f"job-{rendered.total()}")
+        return await page(self, *arguments, **options)
+
+    monkeypatch.setattr(backend.services.state_client, "read", counting_read)
+    monkeypatch.setattr(Frame, "page", slow_page)
+    pages = await asyncio.gather(*(browser.text("/jobs") for _ in range(5)))
+    assert rendered["jobs.html"] == 2
+    assert sorted("job-0" in it for it in pages) == [False, True, True, True, True]
+
+
 async def test_a_removed_user_gets_no_shared_page(backend, sign_in):
     ada, bo = await sign_in("ada"), await sign_in("bo")
     await ada.refresh()
