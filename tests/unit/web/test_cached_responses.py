@@ -21,6 +21,7 @@ from croncord.operations.failures import FailureChange, FailureSelection
 from croncord.operations.nodes import NodeRef
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller
+from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.runs.kills import RequestKill
 from croncord.web.pages.shared import SharedPages
 from tests.support.backend.planner import planner_backend
@@ -112,8 +113,9 @@ class Changes:
             await self._backend.do(RequestKill(at=self._backend.clock.now(), run_id=run.id))
 
     async def acknowledge(self):
-        change = FailureChange(body=FailureSelection(job=self._job()))
-        await self._services.failure_actions.acknowledge(ADMIN, change)
+        for job_id in list(jobs_with_failures(self._backend.state)):
+            change = FailureChange(body=FailureSelection(job=job_id))
+            await self._services.failure_actions.acknowledge(ADMIN, change)
 
     async def expire_record(self):
         await self._backend.ledger.delete([run.id for run in self._finished()])
@@ -151,6 +153,9 @@ async def fill(backend):
     for _ in range(3):
         await backend.start("extract")
         await backend.end_all()
+    await backend.job("broken", tags=["red", "blue"])
+    await backend.start("broken")
+    await backend.end("broken", "failed")
     cookies = {}
     for name, (role, team) in USERS.items():
         grants = (Grant(role=role, tags=(team,)),) if team else ()
