@@ -8,6 +8,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 from markupsafe import escape
@@ -37,6 +38,8 @@ SHARED_ROUTES: Final = _WITH_SAVED_VIEWS | {
     "/workflows",
     "/workflows/{job}",
 }
+_AGE_STEP_SECONDS: Final = 3
+"""Ages stay below this in a healthy cluster, where they would otherwise prevent all sharing."""
 _NOW: Final = re.compile(rb'data-now="\d+"')
 
 
@@ -109,11 +112,13 @@ class SharedPages:
 
     def _stamp(self) -> object:
         services = self._services
-        status = services.replica.status()
+        status, reports = services.replica.status(), services.state_client.node_reports()
+        age = status.contact_age_seconds // _AGE_STEP_SECONDS
         return (
-            (status.applied_index, status.leader, status.has_quorum, status.reachable),
+            msgspec.structs.replace(status, contact_age_seconds=age),
+            services.replica.state.digest(),
             services.ledger.revision(),
-            [report.vitals for report in services.state_client.node_reports()],
+            [(it.vitals, it.age_seconds // _AGE_STEP_SECONDS) for it in reports],
         )
 
     def _is_current(self, rendering: _Rendering, arrived_at: float, index: int | None) -> bool:

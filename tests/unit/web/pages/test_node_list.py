@@ -111,5 +111,4 @@ async def test_rows_have_a_version_only_if_the_versions_differ(page_client, back
     nodes = backend.replica.state.nodes
     for name, node in list(nodes.items()):
         nodes[name] = replace(node, version="0.2.0")
-    backend.services.cache.clear()  # no command made this change
     assert (await page_client.text("/nodes")).count("0.2.0") == 1
