@@ -101,8 +101,10 @@ async def test_after_back_and_after_a_lost_connection_each_line_is_there_once(de
 
 
 async def test_a_refresh_keeps_the_progress_until_the_run_ends(desk_tab, backend):
-    async def shown_after_a_refresh():
+    async def shown_after_a_refresh(zone):
         await backend.write(run, lines(1, 100))  # more than a refresh reads
+        # Only a region that has changed is replaced.
+        await desk_tab.run(f"document.cookie = 'croncord_zone={zone}; path=/'")
         await desk_tab.run("document.querySelector('h1').id = 'old'")
         await desk_tab.until(f"({refresh}, !document.getElementById('old'))")
         return await desk_tab.run(shown)
@@ -112,10 +114,10 @@ async def test_a_refresh_keeps_the_progress_until_the_run_ends(desk_tab, backend
     run = await started(backend)
     await backend.write(run, b"40%\n")
     await desk_tab.go(f"/runs/{run}")
-    assert await shown_after_a_refresh() == 40
+    assert await shown_after_a_refresh("Asia/Tokyo") == 40
     await backend.write(run, b"70%\n")
     await desk_tab.until(f"({shown}) === 70")
-    assert await shown_after_a_refresh() == 70
+    assert await shown_after_a_refresh("America/Lima") == 70
     await backend.finish(run)
     await desk_tab.until(f"({shown}) === null")
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from aiohttp import web
 
-from croncord.config import settings as node_settings
+from croncord.config import local_files
 from croncord.errors import FieldError, Invalid
 from croncord.node.secret_stores import vault_login
 from tests.support.certificates import write_files
@@ -198,7 +198,7 @@ async def test_unreadable_sink_needs_a_shared_group(configured, vault, monkeypat
     def deny(path):
         raise Invalid([FieldError(str(path), "cannot be read: Permission denied")])
 
-    monkeypatch.setattr(node_settings, "read_text", deny)
+    monkeypatch.setattr(local_files, "read_text", deny)
     monkeypatch.setattr(os, "geteuid", lambda: 12345)
     monkeypatch.setattr(os, "access", lambda *_, **__: False)
     reader = configured(vault_address=vault.url, vault_token_file=vault.token_file)
