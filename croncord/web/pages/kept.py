@@ -1,7 +1,7 @@
 """Rows and sections of pages that are rendered once for each change, for all users.
 
 A kept template gets only its inputs, the page's constants and `ui`. It cannot read the caller, the
-request or the clock, so its HTML is right for whoever presents equal inputs. The exception is
+request or the clock, so its HTML is correct for any reader with equal inputs. The exception is
 `relative`, whose results are recorded and compared before the HTML is used again.
 """
 

@@ -124,7 +124,7 @@ class SharedPages:
     def _is_current(self, rendering: _Rendering, arrived_at: float, index: int | None) -> bool:
         if rendering.finished_at < arrived_at - SHARED_SECONDS:
             return False
-        # An open page is told of later changes too, so all tabs share one rendering in a burst.
+        # Later changes cause another refresh, so all tabs can share one rendering in a burst.
         return rendering.stamp == self._stamp() if index is None else rendering.log_index >= index
 
     async def _render(
