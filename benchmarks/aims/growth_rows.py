@@ -34,6 +34,8 @@ WAIT_COUNTS = (10, 100, 1000)
 WAIT_SECONDS = 15
 """Three periods of the check for files."""
 GIT_FILES, JOBS_PER_FILE = 90, 10
+POLL_SECONDS = 4
+"""Long enough to make a commit between two polls."""
 
 
 def workflows(_setup: Setup) -> Iterator[Row]:
@@ -136,41 +138,40 @@ def every_node(_setup: Setup) -> Iterator[Row]:
 
 def commits(_setup: Setup) -> Iterator[Row]:
     """Sync a source with 900 jobs, then single commits. The time includes child processes."""
-    first, outside, one_job = map(statistics.median, zip(*(_sync() for _ in range(3)), strict=True))
     control = f"to the first sync of {GIT_FILES * JOBS_PER_FILE} jobs"
-    yield Row(f"A commit outside the source's path, {control}", outside, first, "ms", 0.1)
-    yield Row(f"A commit that changes one job, {control}", one_job, first, "ms", 0.15)
+    for how, aims in (("A commit", (0.1, 0.15)), ("`source sync` of a commit", (None, None))):
+        rounds = (_sync(is_polled=aims[0] is not None) for _ in range(3))
+        first, outside, one_job = map(statistics.median, zip(*rounds, strict=True))
+        yield Row(f"{how} outside the path, {control}", outside, first, "ms", aims[0])
+        yield Row(f"{how} of one job, {control}", one_job, first, "ms", aims[1])
 
 
-def _sync() -> tuple[float, float, float]:
+def _sync(*, is_polled: bool) -> tuple[float, float, float]:
+    """Return the CPU time of three syncs. A manual one plans all jobs, to list them."""
     with fleet(1) as nodes:
         node, path = nodes.leader(), "/api/v1/sources/shop"
         repository = Repository(nodes.directory / "repository")
-        source = {"repository": repository.url, "path": "jobs"}
+        seconds = POLL_SECONDS if is_polled else 86_400
+        source = {"repository": repository.url, "path": "jobs", "every_seconds": seconds}
 
         def sync_ms(files: dict[str, str], begin: Callable[[], object]) -> float:
+            def is_synced() -> bool:
+                time.sleep(0.5)  # each request adds to the result
+                status = node.get(path)
+                return (status["state"], status["commit"]) == ("synced", commit)
+
             commit = repository.commit(files)
             before = family_cpu_ms(node.process.pid)
             begin()
+            wait_for(is_synced, WAIT_SECONDS_MAX, "the sync")
             wait_for_rest(node.process.pid)
-            used = family_cpu_ms(node.process.pid) - before
-            status = node.get(path)
-            assert (status["state"], status["commit"]) == ("synced", commit), status["message"]
-            return used
+            return family_cpu_ms(node.process.pid) - before
 
         files = {f"jobs/{number}.toml": _job_file(number) for number in range(GIT_FILES)}
         edited = {"jobs/0.toml": _job_file(0).replace("echo", "echo edited", 1)}
-        sync = partial(node.post, f"{path}/sync")
-
-        def is_synced() -> bool:
-            time.sleep(0.5)  # each request adds to the control
-            return bool(node.get(path)["state"] != "pending")
-
-        def add_source() -> None:
-            node.change("PUT", path, source | {"every_seconds": 86_400})
-            wait_for(is_synced, WAIT_SECONDS_MAX, "the first sync")
-
-        return sync_ms(files, add_source), sync_ms({"README": "new"}, sync), sync_ms(edited, sync)
+        first = sync_ms(files, partial(node.change, "PUT", path, source))
+        sync = partial(time.sleep, 1) if is_polled else partial(node.post, f"{path}/sync")
+        return first, sync_ms({"README": "new"}, sync), sync_ms(edited, sync)
 
 
 def _job_file(number: int) -> str:

@@ -1,6 +1,5 @@
 """The clock interface and the system clock."""
 
-import asyncio
 import time
 from datetime import UTC, datetime
 from typing import Protocol
@@ -51,4 +50,6 @@ class SystemClock:
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
     async def sleep(self, seconds: float) -> None:
+        import asyncio  # noqa: PLC0415  # a fifth of the start time of a parser's subprocess
+
         await asyncio.sleep(max(0.0, seconds))

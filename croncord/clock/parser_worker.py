@@ -38,8 +38,10 @@ def main() -> None:
     _lower(resource.RLIMIT_CORE, 0)
     try:
         sys.stdout.buffer.writelines((parser(data) or b"", COMPLETE))
+        sys.stdout.buffer.flush()
     except (MemoryError, SystemError):  # C code reports some failed allocations as SystemError
         os._exit(1)
+    os._exit(0)  # freeing all objects would take a tenth of a short run
 
 
 def _lower(kind: int, limit: int) -> None:

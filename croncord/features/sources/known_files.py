@@ -6,7 +6,7 @@ Reading a job file depends only on its blob and those of its script files, and n
 from typing import Final, NamedTuple
 
 from croncord.features.sources.commit_files import CommitFiles, TreeEntry
-from croncord.features.sources.commit_reader import CommitJob, CommitJobs, valid_commit
+from croncord.features.sources.commit_reader import CommitJobs, valid_commit
 from croncord.jobfiles.reader import FileSummary
 from croncord.service.cache import Cache
 
@@ -27,23 +27,27 @@ class KnownFiles:
         self._cache = cache
         self._key = ("source files", source_id)
         self._entries = files.entries
-        self._jobs: list[CommitJob] = []
+        self._found = CommitJobs([], [], "")
         self.unchanged: dict[str, FileSummary] = {}
         kept: _Kept | None = cache.find(self._key, None)
         if kept is not None:
             changed = {path for path, it in kept.entries.items() if files.entries.get(path) != it}
-            self._jobs = kept.found.jobs
+            self._found = kept.found
             self.unchanged = {
                 file: it
                 for file, it in kept.found.summaries.items()
                 if file not in changed and changed.isdisjoint(it.scripts)
             }
 
+    def with_content(self, content: str) -> CommitJobs | None:
+        """Return the jobs of the kept commit if that is its content."""
+        return self._found if self._found.content == content else None
+
     def complete(self, found: CommitJobs) -> CommitJobs:
         """Add the jobs of the unchanged files to those of the others, in the order of a full read."""
         summaries = found.summaries
         skipped = summaries.keys() & self.unchanged.keys()
-        jobs = [*(it for it in self._jobs if it.file in skipped), *found.jobs]
+        jobs = [*(it for it in self._found.jobs if it.file in skipped), *found.jobs]
         jobs.sort(key=lambda it: (it.file not in summaries, it.file))
         return valid_commit(jobs, found.scripts, summaries)
 

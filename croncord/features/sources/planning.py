@@ -71,6 +71,10 @@ class CommitPlanner:
 
     async def _read(self, source: Source, files: CommitFiles) -> CommitJobs:
         known = KnownFiles(self._cache, source.id, files)
+        same = await self._memory.same_files(source, files)
+        if same and (found := known.with_content(same.content)):
+            await self._memory.remember_files(source, files, found.scripts, found.content)
+            return found
         found = await _read(source, files, known.unchanged)
         if not found.errors:
             found = known.complete(found)

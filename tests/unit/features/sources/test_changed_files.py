@@ -82,6 +82,16 @@ async def test_commit_of_one_job_reads_and_validates_only_that_job(backend):
     assert (find_times.call_count, admissions.call_count) == (0, 1)
 
 
+async def test_manual_sync_of_a_commit_outside_the_path_starts_no_parser(backend):
+    shop = await GitSource(backend).create()
+    await shop.poll()
+    commit = shop.repository.commit({"README": "new"})
+    with counting(planning, "parse_limited") as parse:
+        result = await shop.sync()
+    assert ([it.job for it in result.plan.items], parse.call_count) == (["report"], 0)
+    assert (await shop.show()).commit == commit
+
+
 async def test_size_limit_counts_unchanged_files(backend, monkeypatch):
     monkeypatch.setattr(tree, "SIZE_MAX", 1000)
     shop = await GitSource(backend).create()
