@@ -199,5 +199,6 @@ def _role(node: Node, status: ReplicaStatus) -> str:
     return "follower" if node.name in status.members else "observer"
 
 
-def _space(used: int, total: int) -> Space:
-    return Space(used_bytes=used, total_bytes=total)
+def _space(used: int, total: int) -> Space | None:
+    """Return None for a file system that reports no size, as some FUSE mounts do."""
+    return Space(used_bytes=used, total_bytes=total) if total else None
