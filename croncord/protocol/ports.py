@@ -241,7 +241,7 @@ class RunHistory(Protocol):
         """
 
     def revision(self, key: str = "") -> int:
-        """Return a number that changes with the records of a job or workflow run, or with any."""
+        """Return the number of the last change to a job's or workflow run's records, or to any."""
 
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace run records by ID. They are durable within the commit window."""

@@ -8,6 +8,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from contextvars import Context
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -35,6 +36,11 @@ class Cache:
         self.bytes_max = bytes_max
         self.bytes_used = 0
         self._entries: OrderedDict[Hashable, tuple[object, Any, int]] = OrderedDict()
+
+    @cached_property
+    def small(self) -> "Cache":
+        """A share for large values that are seldom read twice, so that they displace only each other."""
+        return Cache(self.bytes_max // 8)
 
     def get(
         self, key: Hashable, stamp: object, compute: Callable[[], T], size: int | Callable[[T], int]

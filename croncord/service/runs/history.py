@@ -53,13 +53,20 @@ async def run_page(
 async def _first_page(cache: Cache, ledger: RunHistory, where: RunFilter, limit: int) -> list[Run]:
     # A period such as "the last hour" moves, so it replaces its entry instead of adding one.
     key = ("run records", msgspec.structs.replace(where, since=None, until=None), limit)
-    stamp = (ledger.revision(where.job_id), where.since, where.until)
+    stamp = (_revision(ledger, where), where.since, where.until)
     rows: list[Run] | None = cache.find(key, stamp)
     if rows is None:
         rows = await ledger.paced_page(where, limit=limit)
         if len(rows) <= _KEPT_RECORDS_MAX or limit >= SAME_TIME_MAX:  # a whole run group
             cache.put(key, stamp, rows, size_of(rows) + sys.getsizeof(where.job_ids))
     return rows
+
+
+def _revision(ledger: RunHistory, where: RunFilter) -> int:
+    """Return a number that changes with the records of the filter's jobs."""
+    if where.job_id or where.job_ids is None:
+        return ledger.revision(where.job_id)
+    return max(map(ledger.revision, where.job_ids), default=0)
 
 
 def list_order(run: Run) -> tuple[datetime, datetime, str]:

@@ -34,7 +34,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
 from croncord.service.auth.visibility import sees_all, sees_job_id, tags_of, visible_job_ids
-from croncord.service.cache import size_of
+from croncord.service.cache import Cache, size_of
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import (
@@ -66,6 +66,8 @@ from croncord.state.state import ClusterState
 
 COPIES_SECONDS = 1.0
 KILL_GRACE_SECONDS_MAX = 3600
+_LONG_LIST = range(60, 250)
+"""More runs than a page shows, and fewer than those of a large run group."""
 Holders = list[str]
 _CURSOR = re.compile(r"[0-9a-v]{24}0?")
 
@@ -145,10 +147,10 @@ class RunService:
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
-        reported = self._progress()
+        reported, cache = self._progress(), self._cache_for(job, limit)
         return RunPage(
             items=[
-                self.list_item(cluster_state, _with_progress(run, reported))
+                _kept_view(cache, cluster_state, _with_progress(run, reported))
                 async for run in paced(shown)
             ],
             next_cursor=next_cursor,
@@ -156,14 +158,12 @@ class RunService:
         )
 
     def list_item(self, state: ClusterState, run: Run) -> RunView:
-        """Return the view of a redacted run, which is its own stamp."""
-        versions = None if run.business_date else state.versions.stamp(run.job_id)
-        return self._cache.get(
-            ("run", run.id),
-            (run, versions, run.job_id in state.jobs),
-            lambda: run_view(with_business_date(state, run)),
-            size_of,
-        )
+        """Return the view of a redacted run."""
+        return _kept_view(self._cache, state, run)
+
+    def _cache_for(self, job: str, limit: int) -> Cache:
+        """Keep a program that reads the history of many jobs from displacing what pages need."""
+        return self._cache.small if job and limit in _LONG_LIST else self._cache
 
     async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> RunView:
         """Return a run, with the nodes that report having its logs."""
@@ -418,10 +418,11 @@ class RunService:
         else:
             job_ids, where = [""], within(where, visible_job_ids(state, caller))
         found: list[Run] = []
+        cache = self._cache_for(job, limit)
         for job_id in job_ids:
             of_job = msgspec.structs.replace(where, job_id=job_id)
             found += await run_page(
-                state, self._ledger, of_job, limit=limit, before=before, cache=self._cache
+                state, self._ledger, of_job, limit=limit, before=before, cache=cache
             )
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
         if sees_all(caller):
@@ -490,6 +491,17 @@ class RunService:
                 return await self._peers.log_status(node.http, key)
         except (CronCordError, TimeoutError):
             return None  # an unreachable node is not listed as a holder
+
+
+def _kept_view(cache: Cache, state: ClusterState, run: Run) -> RunView:
+    """Return the view of a redacted run, which is its own stamp."""
+    versions = None if run.business_date else state.versions.stamp(run.job_id)
+    return cache.get(
+        ("run", run.id),
+        (run, versions, run.job_id in state.jobs),
+        lambda: run_view(with_business_date(state, run)),
+        size_of,
+    )
 
 
 def _no_run(run_id: str) -> NotFound:

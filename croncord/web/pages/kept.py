@@ -84,8 +84,9 @@ class KeptTemplates:
         self._times.clear()
         rendered = self._environment.get_template(template).render({**self._context, **inputs})
         text = Markup(rendered)  # noqa: S704 - rendered with autoescape
-        # The stamp can hold about as much as the HTML.
-        self._cache.put(key, stamp, _Html(text, tuple(self._times)), 2 * len(text))
+        # Inputs that serve as the stamp can hold about as much as the HTML.
+        size = len(text) * (2 if stamp is inputs else 1)
+        self._cache.put(key, stamp, _Html(text, tuple(self._times)), size)
         return text
 
     @cached_property

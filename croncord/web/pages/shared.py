@@ -23,7 +23,7 @@ from croncord.web.pages.frame import NOTE, UNDO, Frame
 from croncord.web.pages.live import INDEX_HEADER, ZONE_HEADER
 from croncord.web.request_origin import visit_of
 
-SHARED_SECONDS: Final = 1.0
+SHARED_SECONDS: Final = 3.0
 """A page also shows what changes without a stamp, such as the time."""
 
 _WITH_SAVED_VIEWS: Final = frozenset({"/jobs", "/runs"})
@@ -38,6 +38,19 @@ SHARED_ROUTES: Final = _WITH_SAVED_VIEWS | {
     "/workflows",
     "/workflows/{job}",
 }
+_WITH_GAUGES: Final = frozenset({"/nodes", "/cluster"})
+_GAUGES: Final = dict.fromkeys(
+    (
+        "at",
+        "cpu_percent",
+        "load_1m",
+        "memory_bytes",
+        "disk_bytes",
+        "uptime_seconds",
+        "clock_offset_ms",
+    )
+)
+"""These differ in every report of a node."""
 _AGE_STEP_SECONDS: Final = 3
 """Ages stay below this in a healthy cluster, where they would otherwise prevent all sharing."""
 _NOW: Final = re.compile(rb'data-now="\d+"')
@@ -83,7 +96,7 @@ class SharedPages:
             async with rendering.lock:
                 # One that began after this request arrived is as good as its own.
                 is_newer = rendering.number > earlier_starts
-                if not is_newer and not self._is_current(rendering, arrived_at, index):
+                if not is_newer and not self._is_current(rendering, request, arrived_at):
                     await self._render(key, rendering, request, handler, anyone)
                 body = rendering.body
         # The state may have changed meanwhile, so that the caller now has a page of their own.
@@ -110,22 +123,26 @@ class SharedPages:
         drawn_in = request.headers.get(ZONE_HEADER, "") if is_refresh(request) else None
         return "page", request.path_qs, anyone, choices, drawn_in, visit_of(request)
 
-    def _stamp(self) -> object:
-        services = self._services
+    def _stamp(self, request: web.Request) -> object:
+        services, ignored = self._services, {} if request.path in _WITH_GAUGES else _GAUGES
         status, reports = services.replica.status(), services.state_client.node_reports()
         age = status.contact_age_seconds // _AGE_STEP_SECONDS
         return (
             msgspec.structs.replace(status, contact_age_seconds=age),
             services.replica.state.digest(),
             services.ledger.revision(),
-            [(it.vitals, it.age_seconds // _AGE_STEP_SECONDS) for it in reports],
+            [msgspec.structs.replace(it.vitals, **ignored) for it in reports],
+            [it.age_seconds // _AGE_STEP_SECONDS for it in reports],
         )
 
-    def _is_current(self, rendering: _Rendering, arrived_at: float, index: int | None) -> bool:
+    def _is_current(self, rendering: _Rendering, request: web.Request, arrived_at: float) -> bool:
         if rendering.finished_at < arrived_at - SHARED_SECONDS:
             return False
+        index = _index_asked_for(request)
+        if index is None:
+            return rendering.stamp == self._stamp(request)
         # Later changes cause another refresh, so all tabs can share one rendering in a burst.
-        return rendering.stamp == self._stamp() if index is None else rendering.log_index >= index
+        return rendering.log_index >= index
 
     async def _render(
         self,
@@ -137,7 +154,7 @@ class SharedPages:
     ) -> None:
         await checkpoint()
         rendering.starts += 1
-        index, stamp = self._services.live.log_index(), self._stamp()
+        index, stamp = self._services.live.log_index(), self._stamp(request)
         with auth.acting_as(request, anyone):
             response = await handler(request)
         match response:
@@ -147,7 +164,7 @@ class SharedPages:
                 rendering.body = b""
         rendering.log_index, rendering.stamp, rendering.number = index, stamp, rendering.starts
         rendering.finished_at = self._services.clock.now().timestamp()
-        self._cache.put(key, (), rendering, len(rendering.body), seconds=2 * SHARED_SECONDS)
+        self._cache.put(key, (), rendering, len(rendering.body), seconds=SHARED_SECONDS + 1)
 
     def _personal(self, request: web.Request, caller: Caller, body: bytes) -> bytes:
         now = int(self._services.clock.now().timestamp() * 1000)

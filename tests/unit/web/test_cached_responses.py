@@ -23,7 +23,7 @@ from croncord.protocol.ports import RunFilter
 from croncord.service import Caller
 from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.runs.kills import RequestKill
-from croncord.web.pages.shared import SharedPages
+from croncord.web.pages.shared import SHARED_SECONDS, SharedPages
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN, PASSWORD, Backend
 from tests.support.web.page_client import pages_of
@@ -137,7 +137,7 @@ class Changes:
         await self._backend.views.put(Caller("user:bo", "admin", "::1"), view)
 
     async def wait(self):
-        await self._backend.clock.advance(self._rng.choice([1.5, 70, 200]))
+        await self._backend.clock.advance(self._rng.choice([SHARED_SECONDS + 0.5, 70, 200]))
 
 
 NAMES = sorted(name for name in vars(Changes) if not name.startswith("_"))

@@ -7,15 +7,18 @@ from collections import Counter
 
 import pytest
 from aiohttp.test_utils import TestClient
+from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.operations.auth import UserRef
 from croncord.operations.nodes import NodeRef
+from croncord.protocol.vitals import NodeReport
 from croncord.service import live_pages
 from croncord.web.pages import live, shared
 from croncord.web.pages.frame import Frame
 from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.builders import vitals
 from tests.support.web.page_client import PageClient, pages_of
 
 REFRESH = {"X-Croncord-Live": "1"}
@@ -151,6 +154,16 @@ async def test_an_old_rendering_is_not_shared(sign_in, rendered, monkeypatch):
     monkeypatch.setattr(shared, "SHARED_SECONDS", -1)
     await browser.refresh()
     assert rendered["overview.html"] == 2
+
+
+async def test_new_gauges_outdate_only_the_pages_that_show_them(backend, sign_in, rendered):
+    browser = await sign_in("ada")
+    for changed in ({}, {"cpu_percent": 73.0}, {"cpu_percent": 73.0, "pressure": "disk"}):
+        report = replace(vitals("n1", backend.clock.now()), **changed)
+        backend.node_reports = (NodeReport(vitals=report, age_seconds=0, clock_offset_ms=0),)
+        await browser.text("/jobs")
+        await browser.text("/nodes")
+    assert (rendered["jobs.html"], rendered["nodes.html"]) == (2, 3)
 
 
 async def test_a_shared_page_has_the_name_and_the_message_of_its_reader(sign_in, rendered):
