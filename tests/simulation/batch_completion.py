@@ -13,7 +13,7 @@ def has_succeeded(seen: Evidence, name: str, day: date, time: float) -> bool | N
     """Whether the job itself has succeeded for the date, and has no run to come."""
     job = seen.history.jobs[name]
     launches = _launches(seen, job, day, time)
-    if _is_due(job, day, time):
+    if _is_due(job, day, time, launches):
         return False
     if any(it.has_loss for it in launches):
         return None
@@ -53,7 +53,7 @@ def has_gap(seen: Evidence, name: str, day: date, time: float) -> bool | None:
 
 def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bool | None:
     launches = _launches(seen, job, day, time)
-    if _is_due(job, day, time):
+    if _is_due(job, day, time, launches):
         return False
     if any(it.has_loss for it in launches):
         return None
@@ -78,8 +78,10 @@ def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bo
     return None if problems or is_early else True
 
 
-def _is_due(job: BatchJob, day: date, time: float) -> bool:
-    return any(it > time and job.zone.date_at(it) == day for it in job.times)
+def _is_due(job: BatchJob, day: date, time: float, launches: list[Launch]) -> bool:
+    """Whether a time is still to come. The leader decides on it, and may skip it, a second early."""
+    decided = {it.first.nominal_time for it in launches if it.is_scheduled}
+    return any(it > time and job.zone.date_at(it) == day for it in {*job.times} - decided)
 
 
 def _launches(seen: Evidence, job: BatchJob, day: date, time: float) -> list[Launch]:
