@@ -61,12 +61,12 @@ def dependents_of_a_lost_run_are_forgotten(patch: Patch) -> None:
 @bug("after", "unexplained")
 def success_is_taken_for_always(patch: Patch) -> None:
     """Jobs that wait for a success run after a failure too."""
-    result_of = dependents.result_of
+    result_of = dependents.downstream_result
 
     def lenient(run):
         return "success" if run.state is RunState.FAILED else result_of(run)
 
-    patch(dependents, "result_of", lenient)
+    patch(dependents, "downstream_result", lenient)
 
 
 @bug("double", "extra", "inconsistent")
@@ -124,7 +124,13 @@ def a_plan_does_not_see_its_own_orders(patch: Patch) -> None:
 @bug("runaway")
 def what_a_leader_declares_is_no_failure(patch: Patch) -> None:
     """A job whose runs get lost is never paused."""
-    patch(endings, "_FAILURES", frozenset({RunState.FAILED, RunState.TIMED_OUT}))
+    count_result = endings.count_result
+
+    def lenient(state, job, run, *, is_correction):
+        is_counted = not is_correction and run.state is not RunState.LOST
+        return count_result(state, job, run, is_correction=not is_counted)
+
+    patch(endings, "count_result", lenient)
 
 
 @bug("ghost")

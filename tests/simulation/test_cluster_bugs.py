@@ -68,16 +68,15 @@ def found(name, seeds):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(KNOWN_SEEDS))
+@pytest.mark.parametrize("name", sorted(BUGS))
 def test_a_planted_bug_is_found(name):
-    first = KNOWN_SEEDS[name]
-    others = [seed for seed in range(SEEDS) if seed != first]
-    assert found(name, [first, *others]) is not None, f"{name}: {BUGS[name].about}"
+    seeds = sorted(range(SEEDS), key=lambda seed: seed != KNOWN_SEEDS.get(name))
+    assert found(name, seeds) is not None, f"{name}: {BUGS[name].about}"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(BUGS.keys() - KNOWN_SEEDS.keys()))
-def test_a_bug_that_shows_late_can_be_planted(name):
+@pytest.mark.parametrize("name", sorted(BUGS))
+def test_a_bug_can_be_planted(name):
+    """Fails at once when a name that the bug replaces has changed."""
     with planted(name) as bug:
         assert bug.kinds
 
@@ -92,9 +91,3 @@ def test_without_a_bug_nothing_is_found(seed):
 def test_without_its_bug_a_hunt_of_its_own_finds_nothing(name):
     _story, violations = run_scenario(search_plan(0, name))
     assert violations == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(BUGS))
-def test_a_planted_bug_is_found_from_scratch(name):
-    assert found(name, range(SEEDS)) is not None, f"{name}: {BUGS[name].about}"
