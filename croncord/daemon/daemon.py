@@ -499,6 +499,7 @@ class Daemon(BackgroundTasks):
         for module in feature_modules("tasks"):
             for name, task in module.tasks(self._services, settings):
                 self._supervise(name, task)
+        self._in_background("cache", self._services.cache.keep_dropping_unused(self._clock))
         self._in_background("audit-events", self._services.audit_events.run())
         shrinking = ShrinkService(
             self._services.state_client, settings.name, self._services.membership, self._peers

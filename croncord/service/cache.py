@@ -13,11 +13,16 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from croncord.clock import Clock
+
 T = TypeVar("T")
 
 CACHE_BYTES_MAX: Final = 32 * 2**20
 _ENTRY_BYTES: Final = 400
 """An estimate for an entry's key, stamp and bookkeeping."""
+_UNUSED_SECONDS: Final = 300
+_LAST_CALL: Final = object()
+"""The key of an entry that all entries follow that were used since `drop_unused`."""
 _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 
 
@@ -88,6 +93,19 @@ class Cache:
     def clear(self) -> None:
         self._entries.clear()
         self.bytes_used = 0
+
+    def drop_unused(self) -> None:
+        """Drop the entries that nobody has used since the last call."""
+        while _LAST_CALL in self._entries:
+            self._drop(next(iter(self._entries)))
+        self._entries[_LAST_CALL] = (None, None, 0)
+
+    async def keep_dropping_unused(self, clock: Clock) -> None:
+        """Until cancelled. Otherwise the rows of old runs would fill the cache of any member."""
+        while True:
+            self.drop_unused()
+            self.small.drop_unused()
+            await clock.sleep(_UNUSED_SECONDS)
 
     def _expire(self, key: Hashable, entry: object) -> None:
         if self._entries.get(key) is entry:

@@ -10,6 +10,7 @@ from croncord.features.sources.commit_reader import CommitJobs, valid_commit
 from croncord.jobfiles.reader import FileSummary
 from croncord.service.cache import Cache
 
+_KIND: Final = "source files"
 _JOB_BYTES: Final = 1200
 """An estimate for one job in memory, without its values."""
 
@@ -20,16 +21,21 @@ class _Kept(NamedTuple):
     """Of its job files and script files."""
 
 
+def kept_files(cache: Cache, source_id: str) -> _Kept | None:
+    kept: _Kept | None = cache.find((_KIND, source_id), None)
+    return kept
+
+
 class KnownFiles:
     """What the cache has of one commit of a source."""
 
     def __init__(self, cache: Cache, source_id: str, files: CommitFiles) -> None:
         self._cache = cache
-        self._key = ("source files", source_id)
+        self._key = (_KIND, source_id)
         self._entries = files.entries
         self._found = CommitJobs([], [], "")
         self.unchanged: dict[str, FileSummary] = {}
-        kept: _Kept | None = cache.find(self._key, None)
+        kept = kept_files(cache, source_id)
         if kept is not None:
             changed = {path for path, it in kept.entries.items() if files.entries.get(path) != it}
             self._found = kept.found

@@ -24,6 +24,7 @@ from croncord.errors import (
 )
 from croncord.features.sources.credentials import stored_remote
 from croncord.features.sources.git import CommitFiles, GitCache, GitError
+from croncord.features.sources.known_files import kept_files
 from croncord.features.sources.operations import SyncBody
 from croncord.features.sources.pending import moved_to
 from croncord.features.sources.planning import CommitPlanner, PlannedCommit, rejected_plan
@@ -113,6 +114,7 @@ class SourceSync:
 
     async def _poll(self, source: Source) -> None:
         options, inputs = SyncOptions(manual=source.spec.manual), self._memory.inputs()
+        kept_files(self._services.cache, source.id)  # unused, they would be gone by the next commit
         async with self._fetch(source) as files:
             pin = source.applied if await self._stays_pinned(source, files) else None
             commit, instead_of, skipped_content = files.commit.id, "", ""

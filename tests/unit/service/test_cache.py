@@ -32,6 +32,20 @@ def test_the_least_recently_used_entries_go_first():
     assert [it for it in range(100) if cache.find(it, ())] == [0, *range(92, 100)]
 
 
+def test_entries_that_nobody_used_for_a_period_are_dropped():
+    cache = Cache()
+    for key in ("read", "unused"):
+        cache.put(key, (), key, 1000)
+    cache.drop_unused()
+    assert cache.find("read", ())
+    cache.put("new", (), "new", 1000)
+    cache.drop_unused()
+    assert [cache.find(it, ()) for it in ("read", "unused", "new")] == ["read", None, "new"]
+    cache.drop_unused()
+    cache.drop_unused()
+    assert cache.bytes_used == 0
+
+
 def test_a_very_large_value_displaces_nothing():
     cache = Cache(100_000)
     cache.put("small", (), "kept", 10)

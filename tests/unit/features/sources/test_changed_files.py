@@ -65,6 +65,9 @@ async def test_commit_of_one_job_reads_and_validates_only_that_job(backend):
     shop = await GitSource(backend).create()
     shop.push(**{f"job{it}": f'schedule = "{it} 3 * * *"' for it in range(30)})
     await shop.poll()
+    for _ in range(2):
+        backend.services.cache.drop_unused()
+        await shop.poll()
     await backend.services.jobs.pause(ADMIN, "job3")
     shop.push(job7="nice = 5")
     with (
