@@ -324,12 +324,14 @@ class _Checker:
     def _is_done(self, task: Task) -> bool:
         """Whether it or a later script has succeeded for its time, or for its date on request."""
         run = task.run
+        # A rerun with other values is one more try at the work that it repeats.
+        values = {it.work.value for it in self._tasks.values() if it is task or task.repeats(it)}
         for it in dropwhile(lambda it: it is not task, self._tasks.values()):
             is_same_share = run.slot in ("", it.run.slot) or self._lacks_item(it.run, run)
             has_succeeded = it.run.state == "succeeded" and it.run.id not in self._unrepaired
             if it.job is task.job and has_succeeded and is_same_share:
                 is_for_date = it.is_date_given and it.day == task.day
-                has_values = it.work.value == task.work.value or it.repeats(task)
+                has_values = it.work.value in values or it.repeats(task)
                 if has_values and (it.run.nominal_time == run.nominal_time or is_for_date):
                     return True
         return False
