@@ -5,7 +5,7 @@
 Three node processes on loopback (journal synced, connections sealed) agree on commands proposed on
 all of them at a steady rate, while burners keep every core busy. Nothing is killed, so the first
 leader must lead to the end. Prints a line per minute and a verdict; exit status 1 when the term
-changed, when a command was not confirmed or when the states differ at the end.
+changed, when a command was not confirmed, when the files keep growing or when the states differ at the end.
 """
 
 # ruff: noqa: T201 - a tool talks to people on standard output
@@ -22,11 +22,14 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.soak.steady_hour import disk_kib
 from tests.unit.raft.raft_group import agree, group
 
 SAMPLE_SECONDS = 0.5
 REPORT_SECONDS = 60
 IN_FLIGHT = 16
+DISK_GROWTH = 1.5
+"""Of the largest size in the second half of the time, to that in the first. A leak gives 2."""
 
 
 @contextlib.contextmanager
@@ -90,17 +93,18 @@ async def watch(nodes, end, report) -> Counter:
 
 async def run(options: argparse.Namespace, directory: Path) -> int:
     """Run the soak; returns the exit status."""
-    begin, busy_shares, longest = time.monotonic(), [], Counter()
+    begin, busy_shares, sizes, longest = time.monotonic(), [], [], Counter()
 
     def report(seen: Counter, pauses: Counter, busy: float) -> None:
         nonlocal longest
         longest |= pauses
         busy_shares.append(busy)
+        sizes.append(disk_kib(directory))
         print(
             f"{(time.monotonic() - begin) / 60:5.1f} min, cores {busy:4.0%} busy, load "
             f"{os.getloadavg()[0]:5.1f}, longest silence of the leader "
             f"{pauses['silence'] * 1e3:4.0f} ms, longest sync {pauses['sync'] * 1e3:4.0f} ms, "
-            f"(leader, term) seen: {dict(seen)}",
+            f"{sizes[-1] / 1024:.0f} MiB on disk, (leader, term) seen: {dict(seen)}",
             flush=True,
         )
 
@@ -130,6 +134,10 @@ async def run(options: argparse.Namespace, directory: Path) -> int:
             f"(least in a minute {min(busy_shares):.0%}), longest silence of the leader "
             f"{longest['silence'] * 1e3:.0f} ms, longest sync {longest['sync'] * 1e3:.0f} ms"
         )
+    half = len(sizes) // 2
+    if half and max(sizes[half:]) > DISK_GROWTH * max(sizes[:half]):
+        print("the files keep growing")
+        return 1
     return 1 if broken else 0
 
 

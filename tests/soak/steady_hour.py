@@ -5,9 +5,10 @@
 Three `croncord serve` processes on loopback run short jobs that print a little, of which the last
 hundred runs are kept, while pages and API are asked a few times a second through each node. Once a
 minute every daemon's memory, descriptors and threads are noted, and what its data directory takes.
-In the first half hour and more caches and histories fill and the journal is cut for the first time. In
-the end everything has to have levelled off: exit status 1 when the last sixth of the time holds more
-than a twentieth above the one before it.
+Caches and histories fill in the first half hour. In the end everything has to have levelled off: exit
+status 1 when the last sixth of the time holds more than a twentieth above the one before it.
+
+The Raft journal is left out, because this load causes only one snapshot per hour. `raft_soak` checks its size.
 """
 
 # ruff: noqa: T201 - a tool talks to people on standard output
@@ -45,7 +46,7 @@ def sample(node: FleetNode) -> Sample:
         memory_kib=int(status["RssAnon"].split()[0]),
         descriptors=len(list((process / "fd").iterdir())),
         threads=int(status["Threads"]),
-        disk_kib=disk_kib(node.data_dir),
+        disk_kib=disk_kib(node.data_dir) - disk_kib(node.data_dir / "raft"),
     )
 
 
