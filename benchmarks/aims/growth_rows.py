@@ -22,7 +22,7 @@ from comparing import (
     wait_for_runs,
 )
 from decisions import Leader, state_of_nodes
-from harness import AS_ADMIN, Client, FleetNode, fleet, wait_for
+from harness import AS_ADMIN, Client, FleetNode, fleet
 from page_clients import AS_BROWSER
 
 from tests.support.servers.git_servers import Repository
@@ -155,22 +155,22 @@ def _sync(*, is_polled: bool) -> tuple[float, float, float]:
         source = {"repository": repository.url, "path": "jobs", "every_seconds": seconds}
 
         def sync_ms(files: dict[str, str], begin: Callable[[], object]) -> float:
-            def is_synced() -> bool:
-                time.sleep(0.5)  # each request adds to the result
-                status = node.get(path)
-                return (status["state"], status["commit"]) == ("synced", commit)
-
             commit = repository.commit(files)
             before = family_cpu_ms(node.process.pid)
             begin()
-            wait_for(is_synced, WAIT_SECONDS_MAX, "the sync")
-            wait_for_rest(node.process.pid)
-            return family_cpu_ms(node.process.pid) - before
+            for _ in range(WAIT_SECONDS_MAX):
+                time.sleep(1)
+                wait_for_rest(node.process.pid)
+                used = family_cpu_ms(node.process.pid) - before
+                status = node.get(path)
+                if (status["state"], status["commit"]) == ("synced", commit):
+                    return used
+            raise TimeoutError(status["message"])
 
         files = {f"jobs/{number}.toml": _job_file(number) for number in range(GIT_FILES)}
         edited = {"jobs/0.toml": _job_file(0).replace("echo", "echo edited", 1)}
         first = sync_ms(files, partial(node.change, "PUT", path, source))
-        sync = partial(time.sleep, 1) if is_polled else partial(node.post, f"{path}/sync")
+        sync = partial(time.sleep, 2) if is_polled else partial(node.post, f"{path}/sync")
         return first, sync_ms({"README": "new"}, sync), sync_ms(edited, sync)
 
 

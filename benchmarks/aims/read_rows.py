@@ -34,8 +34,9 @@ FULL_JOB = next(job.name for job in JOBS if job.period == QUARTER_HOURLY)
 """A job with as many runs as the retention keeps."""
 TEAM_JOBS = [[job.name for job in JOBS if team in job.tags][:10] for team in TEAMS]
 """The jobs whose pages are read."""
-TURNS = 4
-TURN_SECONDS = 3
+TURNS = 2
+TURN_SECONDS = 12
+"""Several times as long as a page is shared, because each turn begins without shared pages."""
 TAB_SECONDS = 20
 TAB_LOAD_SECONDS = 11
 """Not counted, like the page itself: the first update, due within 9 s, has all parts of the page."""
