@@ -41,7 +41,7 @@ def main() -> None:
         sys.stdout.buffer.flush()
     except (MemoryError, SystemError):  # C code reports some failed allocations as SystemError
         os._exit(1)
-    os._exit(0)  # freeing all objects would take a tenth of a short run
+    os._exit(0)  # without the time to free all objects
 
 
 def _lower(kind: int, limit: int) -> None:
