@@ -149,6 +149,8 @@ class Dependents(Watch):
         self._closed: set[str] = set()
         self.wanted: dict[tuple[str, str], bool] = {}
         """Ended run and dependent job, to whether that runs."""
+        self.only_on: dict[tuple[str, str], str] = {}
+        """Of those, the steps that continue on the node of the ended run, to that node."""
 
     def after(self, _command, outcome) -> Found:
         made = {}
@@ -179,12 +181,20 @@ class Dependents(Watch):
             rows = made.get((row.id, job.id), [])
             if runs or "success" in wishes:
                 self.wanted[row.id, job.id] = runs
+                if row.target and wishes != {"failure"} and _select_same_nodes(upstream, job):
+                    self.only_on[row.id, job.id] = row.target
                 if not rows:
                     yield "unexplained", f"{job.id} has no row after {told(row)}"
             for made_row in rows:
                 is_told = made_row.reason is Reason.DEPENDENCY_FAILED
                 if wishes and is_told is runs:
                     yield "after", f"{wishes} of {told(row)} made {told(made_row)}"
+
+
+def _select_same_nodes(*jobs: Job) -> bool:
+    first, second = (job.spec.target for job in jobs)
+    is_same = (first.labels, set(first.nodes)) == (second.labels, set(second.nodes))
+    return first.every_node and second.every_node and is_same
 
 
 class _Streak(NamedTuple):

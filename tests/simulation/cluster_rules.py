@@ -48,7 +48,11 @@ def dependents_follow_from_an_end(scenario) -> Found:
         if key not in account.dependents.wanted:
             yield "extra", f"it follows from no end: {told(runs[0])}"
         targets = [run.target for run in runs]
-        if len(set(targets)) != len(targets) or len(runs) not in {run.shard_count for run in runs}:
+        if node := account.dependents.only_on.get(key):
+            is_complete = targets == [node]
+        else:
+            is_complete = len(runs) in {run.shard_count for run in runs}
+        if len(set(targets)) != len(targets) or not is_complete:
             yield "double", f"{key} has rows {[told(run) for run in runs]}"
 
 

@@ -255,6 +255,8 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
             return "nodes match"
         case Reason.NO_CAPACITY if not is_limited(scenario):
             return "there is no limit"
+        case Reason.CALENDAR if row.state is RunState.MISSED and job and job.spec.calendars:
+            return ""  # a calendar that an edit added holds the runs that exist
         case Reason.CALENDAR if not any(it.calendars for it in _gating_specs(scenario, row)):
             return "it has no calendar"
         case Reason.OUTSIDE_DATES if not any(
