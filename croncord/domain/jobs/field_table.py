@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import inspect
 
+from croncord.domain.feature_level import field_level
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.field_text import command_text, wait_condition_text
 from croncord.domain.model import JobSpec
@@ -61,6 +62,11 @@ class JobField(NamedTuple):
     @property
     def typed(self) -> "Typed":
         return _typed(self.name)
+
+    @property
+    def level(self) -> int:
+        """The cluster feature level that the field needs."""
+        return _level(self.name)
 
 
 class Typed(NamedTuple):
@@ -521,6 +527,11 @@ def value_of(job: Mapping[str, Any], name: str) -> Any:
 @cache
 def _job_type() -> inspect.Type:
     return inspect.type_info(JobSpec)
+
+
+@cache
+def _level(name: str) -> int:
+    return field_level(JobSpec, name)
 
 
 @cache

@@ -289,6 +289,7 @@ class Frame:
             ),
             "csrf": auth.page_token(request, caller),
             "now": now,
+            "feature_level": self.services.replica.state.level,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "settings_links": self.settings_links,
             "choices": self.choices(request),

@@ -52,6 +52,7 @@ function rowOf(row, data) {
 function jobOf(form, fields) {
   const [job, data] = [{}, new FormData(form)];
   for (const [name, kind, standard, nullable] of fields) {
+    if (form.querySelector(`[name="${name}"]:disabled`)) continue;
     const raw = data.getAll(name).join(", ").replaceAll("\r\n", "\n");
     const text = ["script", "environment"].includes(name) ? raw : raw.trim();
     if (text === standard || !(text || nullable || kind === "tick")) continue;

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.capabilities import CONTAINERS
+from croncord.domain.feature_level import LEVEL
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.state.tables.job_versions import VERSIONS_KEPT
@@ -27,6 +28,7 @@ class FormFields(HTMLParser):
     def __init__(self, page):
         super().__init__()
         self.values, self._select, self._area = {}, "", ""
+        self._disabled_depth = 0
         check_html(page)
         main = page[: page.index("</main>")]
         self.feed(main[main.rindex("<form") :])
@@ -34,7 +36,9 @@ class FormFields(HTMLParser):
     def handle_starttag(self, tag, attrs):
         attrs = dict(attrs)
         name = attrs.get("name")
-        if not name and tag != "option":
+        if tag == "fieldset" and (self._disabled_depth or "disabled" in attrs):
+            self._disabled_depth += 1
+        if self._disabled_depth or (not name and tag != "option"):
             return
         if tag == "select":
             self._select = name
@@ -49,8 +53,10 @@ class FormFields(HTMLParser):
         if self._area:
             self.values[self._area] = data.removeprefix("\n")
 
-    def handle_endtag(self, _tag):
+    def handle_endtag(self, tag):
         self._area = ""
+        if tag == "fieldset" and self._disabled_depth:
+            self._disabled_depth -= 1
 
 
 @pytest.fixture
@@ -179,6 +185,20 @@ async def test_the_url_template_reports_errors_and_keeps_a_typed_script(admin, f
     )
     assert 'id="url-template" open' in page
     assert FormFields(page).values["script"] == saved(admin).script == "echo mine"
+
+
+@pytest.mark.parametrize("level", range(1, LEVEL))
+async def test_the_form_submits_no_field_that_an_earlier_member_would_ignore(admin, level):
+    await admin.backend.job(script="echo mine")
+    everything = await form_at(admin, EDIT)
+    before = saved(admin)
+    admin.backend.replica.state.level = level
+    form = await form_at(admin, EDIT)
+    withheld = everything.keys() - form.keys()
+    assert withheld >= {"call.url", "call.body", "container.args", "container.user", "recovery"}
+    assert ("container.image" in withheld) == (level < 4)
+    assert (await admin.post(EDIT, form | {"description": "new"})).status == 303
+    assert saved(admin) == replace(before, description="new")
 
 
 async def test_pickers_offer_only_what_the_user_may_see(page_client):
