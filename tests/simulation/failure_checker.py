@@ -93,6 +93,7 @@ class _Checker:
             self._tasks.pop(run.id, None)
         self._tasks[run.id] = task
         if run.id in self._unrepaired:
+            self._debts = [it for it in self._debts if it.task.run.id != run.id]
             self.report.counts["kept after a rerun with nothing to do"] += 1
         elif run.state == "succeeded":
             self._succeed(task)
@@ -113,7 +114,9 @@ class _Checker:
         processes = [it for it in self._history.executions if it.run_id == run.id]
         if run.state != "succeeded" or not processes or processes[-1].exit_code != NOTHING:
             return False
-        listed = (it.task for it in self._owed() if self._was_listed(it))
+        # A late result returns the failure that the lost rerun had replaced on the list.
+        lost = {it.work for it in self._owed() if it.task.run.id == run.id}
+        listed = (it.task for it in self._owed() if self._was_listed(it) or it.work in lost)
         own = [it.run for it in listed if task.repeats(it) and it.run.slot == run.slot]
         own = [it for it in own if it.id != run.id]
         has_broken = run.attempt > 1 or any(it.state in FAILED for it in own)
