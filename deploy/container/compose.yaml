@@ -1,7 +1,7 @@
 # A three-node cluster on one host; see docs/operate/container-image.md. Build the image from the Containerfile, then run in this directory:
 #   [ -e cluster.secret ] || (umask 077; head -c 32 /dev/urandom | base64 > cluster.secret)
 #   docker compose up --detach
-#   until docker compose exec n1 croncord setup-link; do sleep 2; done
+#   docker compose exec n1 sh -c 'until croncord setup-link; do sleep 2; done'
 name: croncord
 
 x-node: &node
