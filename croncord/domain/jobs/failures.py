@@ -235,11 +235,12 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at + AHEAD)
     last_due = max(due_times, default=new.last_due)
     is_older = new.run.nominal_time < known.run.nominal_time <= at + AHEAD
-    hides_cause = status(new.run).job == "dropped" and status(known.run).job == "failure"
-    # A rerun repeats the entry's run, which would not do the work of a later date.
-    is_same_date = new.business_date == known.business_date
-    if is_older or (hides_cause and is_same_date and known.acknowledgment is None):
-        if status(known.run).broke == "unknown" and known.before_loss is None:
+    if _is_cause(new, known):
+        is_older = False
+    if is_older or (_is_cause(known, new) and known.acknowledgment is None):
+        earlier = known.before_loss
+        is_next = earlier is None or earlier.nominal_time <= new.run.nominal_time
+        if status(known.run).broke == "unknown" and is_next:
             known = replace(known, before_loss=new.run)  # it is left if the lost run reconnects
         return replace(known, count=count, last_due=last_due, acknowledgment=None)
     before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
@@ -253,6 +254,14 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
         since=min(known.since, new.since),
         before_loss=before_loss,
     )
+
+
+def _is_cause(failed: OpenFailure, dropped: OpenFailure) -> bool:
+    """Whether the entry shows the first, because a dropped run would hide what went wrong."""
+    # A rerun repeats the entry's run, which would not do the work of a later date.
+    if failed.business_date != dropped.business_date:
+        return False
+    return status(failed.run).job == "failure" and status(dropped.run).job == "dropped"
 
 
 def worst_failure(failures: Iterable[OpenFailure]) -> OpenFailure:

@@ -133,6 +133,8 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         repeated = None if run.group and run.variant else table.of_run(run.rerun_of)
         found = filter(None, (own, repeated, *others))
         closed = {it.key: it for it in found if not it.is_overflow}
+        if run.did_work:
+            _close_behind_loss(state, done)
     for failure in closed.values():
         _remove(state, failure)
         is_same_date = run.is_date_given and run.business_date == failure.business_date
@@ -148,6 +150,13 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
                 closed[failure.key] = failure
                 _remove(state, failure)
     return bool(closed)
+
+
+def _close_behind_loss(state: ClusterState, done: OpenFailure) -> None:
+    """Forget a repaired failure that a lost run has replaced, or a reconnect would restore it."""
+    entry = state.failures.get(done.key)
+    if entry and entry.before_loss and entry.before_loss.flow == done.run.flow != entry.run.flow:
+        store(state, replace(entry, before_loss=None, count=1, since=entry.failed_at))
 
 
 def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator[OpenFailure]:

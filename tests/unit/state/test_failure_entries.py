@@ -140,3 +140,33 @@ async def test_a_reconnect_leaves_an_older_run_that_failed_after_the_loss(backen
     claims = (Claim(run_id=newer, attempt=1),)
     await backend.do(ReconnectRuns(at=backend.clock.now(), node=nodes[newer], claims=claims))
     assert [it.run for it in await failures(backend)] == [older]
+
+
+@pytest.mark.parametrize("is_rerun_successful", [False, True])
+async def test_a_reconnect_brings_back_only_a_failure_that_is_still_owed(
+    backend, is_rerun_successful
+):
+    await backend.job("load", overlap="allow")
+    first = await backend.start("load")
+    await backend.end("load", "failed")
+    await backend.services.reruns.rerun(ADMIN, first)
+    await backend.wait(1)
+    (rerun,) = backend.running()
+    newer = backend.state.open_runs[await backend.start("load")]
+    await backend.lose(newer.id)
+    await backend.finish(
+        rerun.id, "succeeded" if is_rerun_successful else "failed", node=rerun.node
+    )
+    claims = (Claim(run_id=newer.id, attempt=1),)
+    await backend.do(ReconnectRuns(at=backend.clock.now(), node=newer.node, claims=claims))
+    assert [it.run for it in await failures(backend)] == ([] if is_rerun_successful else [rerun.id])
+
+
+async def test_a_dropped_run_does_not_hide_an_older_run_that_fails_later(backend):
+    mode = {"name": "MODE", "default": "changes", "by_schedule": {"1,2 12 * * *": "full"}}
+    await backend.job("load", schedule=["1,2 12 * * *", "0 0 1 1 *"], parameters=[mode])
+    for _ in range(5):
+        await backend.wait(30)
+    assert [it.state for it in await failures(backend)] == ["skipped"]
+    await backend.end("load", "failed")
+    assert [(it.state, it.count) for it in await failures(backend)] == [("failed", 2)]
