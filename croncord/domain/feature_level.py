@@ -130,6 +130,7 @@ class Rule(Enum):
     JOB_IDENTITY = 5, "Deleted jobs and former names are kept, and a job can change its source"
     WORKER_TOKEN = 5, "A member withholds reserved labels from the workers of worker_token_file"
     MASKED_CSRF_TOKENS = 5, "Pages hold masked CSRF tokens, which every member accepts"
+    START_TIME_ZONES = 5, "Every member reads a start time in the time zone that its form names"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -203,6 +203,7 @@ class StartFormPage:
             "node": node,
             "when": when,
             "when_zone": when_zone,
+            "may_use_own_zone": state.has(Rule.START_TIME_ZONES),
             "day": day,
             "uses_dates": job_uses_dates(state, find_job(state, auth.caller(request), job.id).spec),
             "is_date": not day or _is_local_time(f"{day}T00:00"),
