@@ -235,9 +235,13 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at + AHEAD)
     last_due = max(due_times, default=new.last_due)
     is_older = new.run.nominal_time < known.run.nominal_time <= at + AHEAD
+    keeps_cause = _is_cause(known, new) and known.acknowledgment is None
+    # The success that closes a cause also closes the dropped runs behind it.
     if _is_cause(new, known):
-        is_older = False
-    if is_older or (_is_cause(known, new) and known.acknowledgment is None):
+        is_older, last_due = False, new.last_due or last_due
+    elif keeps_cause:
+        last_due = known.last_due or last_due
+    if is_older or keeps_cause:
         earlier = known.before_loss
         is_next = earlier is None or earlier.nominal_time <= new.run.nominal_time
         if status(known.run).broke == "unknown" and is_next:

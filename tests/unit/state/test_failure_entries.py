@@ -170,3 +170,5 @@ async def test_a_dropped_run_does_not_hide_an_older_run_that_fails_later(backend
     assert [it.state for it in await failures(backend)] == ["skipped"]
     await backend.end("load", "failed")
     assert [(it.state, it.count) for it in await failures(backend)] == [("failed", 2)]
+    (entry,) = backend.state.failures.values()
+    assert entry.last_due == entry.run.nominal_time
