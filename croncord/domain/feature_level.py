@@ -180,16 +180,9 @@ def needed_level(value: object) -> int:
     return needed
 
 
-def field_level(kind: type, path: str) -> int:
-    """Return the feature level that a field needs for any value but its default. Dots mean nesting."""
-    found, needed = inspect.type_info(kind), 1
-    for part in path.split("."):
-        assert isinstance(found, inspect.StructType)
-        found = next(field.type for field in found.fields if field.encode_name == part)
-        needed = max([needed, *(level for level, values in _marks(found) if not values)])
-        if isinstance(found, inspect.Metadata):
-            found = found.type
-    return needed
+def field_level(kind: inspect.Type) -> int:
+    """Return the feature level that a field of this type needs for any value but its default."""
+    return max((level for level, values in _marks(kind) if not values), default=1)
 
 
 def drop_unset(value: msgspec.Struct, fields: dict[str, Any]) -> None:

@@ -529,21 +529,30 @@ def _job_type() -> inspect.Type:
     return inspect.type_info(JobSpec)
 
 
+def _types_along(name: str) -> list[inspect.Type]:
+    """Return the annotated type of each part of a dotted name."""
+    path, holder = [], _job_type()
+    for part in name.split("."):
+        assert isinstance(holder, inspect.StructType)
+        path.append(next(field.type for field in holder.fields if field.encode_name == part))
+        holder = _without_metadata(path[-1])
+    return path
+
+
+def _without_metadata(kind: inspect.Type) -> inspect.Type:
+    return kind.type if isinstance(kind, inspect.Metadata) else kind
+
+
 @cache
 def _level(name: str) -> int:
-    return field_level(JobSpec, name)
+    return max(map(field_level, _types_along(name)))
 
 
 @cache
 def _typed(name: str) -> Typed:
     if name in {"script", "schedule", "after", "parameters", "wait_for", *ARGUMENT_LISTS}:
         return Typed(Kind.OWN)
-    found: inspect.Type = _job_type()
-    for part in name.split("."):
-        assert isinstance(found, inspect.StructType)
-        found = next(field.type for field in found.fields if field.encode_name == part)
-        if isinstance(found, inspect.Metadata):
-            found = found.type
+    found = _without_metadata(_types_along(name)[-1])
     may_be_none = isinstance(found, inspect.UnionType)
     if isinstance(found, inspect.UnionType):
         found, *others = (each for each in found.types if not isinstance(each, inspect.NoneType))
