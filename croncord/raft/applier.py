@@ -29,7 +29,9 @@ from croncord.state.tables.packed_table import Store, in_memory
 
 _log = logging.getLogger(__name__)
 
-SNAPSHOT_ENTRIES = 10_000
+SNAPSHOT_ENTRIES = 2_500
+"""A restart replays about this many entries at most, and serves nothing meanwhile. Each run that
+an entry finishes counts as another entry, because one entry can finish hundreds."""
 SNAPSHOT_SHARE = 4
 """A snapshot writes every row of every table, so it is due only after one entry per four rows.
 Snapshots then cost an eighth of the apply time at any state size, and a restart spends about as
@@ -61,6 +63,7 @@ class Applier:
         self.applied_index = 0
         self.last_digest: tuple[int, str] | None = None
         """Index and value of the latest state digest, for comparison with other nodes."""
+        self._runs_since_snapshot = 0
         self._digests: dict[int, str] = {}
         self._expected: dict[int, str] = {}
         self._requests = AppliedRequests()
@@ -126,6 +129,7 @@ class Applier:
         self._check_level(index)
         audited = self._with_audit_entries(index, command, outcome)
         self._requests.remember(request_id, encode_outcome(outcome))
+        self._runs_since_snapshot += len(outcome.rows)
         self.advance(index)
         if index % DIGEST_EVERY == 0:
             self._note_digest(index)
@@ -241,6 +245,7 @@ class Applier:
     def restore(self, index: int, restored: Restored) -> None:
         """Replace the state with a snapshot, which includes the outcomes of skipped entries."""
         self.state, self._requests = restored
+        self._runs_since_snapshot = 0
         self._check_level(index)
         self._digests.clear()
         self._expected = {i: d for i, d in self._expected.items() if i > index}
@@ -261,11 +266,12 @@ class Applier:
 
     def is_snapshot_due(self, index: int) -> bool:
         """Check whether enough entries were applied since the snapshot at `index`."""
-        entries = self.applied_index - index
+        entries = self.applied_index - index + self._runs_since_snapshot
         return entries >= SNAPSHOT_ENTRIES and entries * SNAPSHOT_SHARE >= self.state.rows()
 
     def capture(self) -> Callable[[], Iterable[bytes]]:
-        """Copy the state (takes milliseconds). Return a function that encodes it on any thread."""
+        """Copy the state for a snapshot. Return a function that encodes it on any thread."""
+        self._runs_since_snapshot = 0
         copy, requests = copy_state(self.state), self._requests.copy()
         outcomes = self._requests.copy_outcomes()
         return lambda: encode_image(copy, requests, outcomes)

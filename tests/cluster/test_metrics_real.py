@@ -57,7 +57,7 @@ def test_a_node_tells_all_that_rules_and_dashboard_ask_for(tmp_path):
         success = "croncord_job_last_success_timestamp_seconds", frozenset({("job_name", "backup")})
         for each in fleet.nodes:
             wait_for(lambda each=each: success in page(each), what="a success on each node")
-        # A node writes its first snapshot after 10,000 commands.
+        # A node writes its first snapshot after thousands of commands.
         asked_for = wanted() - {"croncord_snapshot_timestamp_seconds"}
         # A node shows the others' vitals when it has heard of them.
         wait_for(lambda: asked_for <= {name for name, _ in page(node)}, what="every figure")

@@ -18,6 +18,7 @@ from croncord.state.envelope import request_id_of, seal, unseal
 from croncord.state.image import decode_image
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import Outcome
 from tests.support.state.snapshots import through_snapshot
 
@@ -50,6 +51,22 @@ def test_the_larger_the_state_the_rarer_its_snapshots(monkeypatch):
         if applier.is_snapshot_due(taken[-1]):
             taken.append(index)
     assert taken == [0, 10, 20, 40, 80]
+
+
+def test_finished_runs_count_toward_the_next_snapshot(monkeypatch):
+    monkeypatch.setattr(applier_module, "SNAPSHOT_ENTRIES", 20)
+    applier = Applier()
+    spec = JobSpec(name="job", script="true", overlap="queue_all")
+    commands = [PutJob(at=AT, job_id="j", spec=spec, next_due=None)]
+    commands += [TriggerRun(at=AT, job_id="j", run_id=f"r{number}") for number in range(10)]
+    commands += [DeleteJob(at=AT, job_id="j")]  # skips all ten
+    due = []
+    for index, command in enumerate(commands, 1):
+        applier.apply(index, seal(request(index), encode_command(command)))
+        due.append(applier.is_snapshot_due(0))
+    assert due == [False] * 11 + [True]
+    applier.capture()
+    assert not applier.is_snapshot_due(0)
 
 
 async def test_s16_a_repeated_request_is_applied_once():
