@@ -126,9 +126,9 @@ def what_a_leader_declares_is_no_failure(patch: Patch) -> None:
     """A job whose runs get lost is never paused."""
     count_result = endings.count_result
 
-    def lenient(state, job, run, *, is_correction):
-        is_counted = not is_correction and run.state is not RunState.LOST
-        return count_result(state, job, run, is_correction=not is_counted)
+    def lenient(state, job, run, *, counts_failure):
+        is_counted = counts_failure and run.state is not RunState.LOST
+        return count_result(state, job, run, counts_failure=is_counted)
 
     patch(endings, "count_result", lenient)
 

@@ -22,6 +22,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.command import Command
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.holds import EDITED
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 from tests.simulation.cluster_descriptions import told
@@ -249,6 +250,8 @@ class Failures(Watch):
         if row.state is RunState.SUCCEEDED:
             self._possible[job.id] = {_Streak(), *(possible if is_per_node else ())}
         elif row.state in _FAILED and row.id not in self._closed:
+            if row.detail.endswith(EDITED):
+                return  # the definition that failed was replaced
             is_shared = is_per_node and row.shard_count > 1
             trigger = (row.flow_id, row.inherited.generation) if is_shared else None
             self._possible[job.id] = {it.with_failure(trigger) for it in possible}

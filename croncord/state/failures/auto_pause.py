@@ -15,7 +15,7 @@ COUNTED_TRIGGERS = FeatureTable("counted_triggers", tuple[str, ...])
 """By ID of an every-node job, the workflow runs whose failure is already counted."""
 
 
-def count_result(state: ClusterState, job: Job, run: Run, *, is_correction: bool) -> int:
+def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: bool) -> int:
     """Return `Job.failures` after a run. The runs of one trigger on all nodes count once."""
     is_per_node = state.has(Rule.FAILURES_PER_TRIGGER) and job.spec.target.every_node
     counted = COUNTED_TRIGGERS.of(state)
@@ -24,7 +24,7 @@ def count_result(state: ClusterState, job: Job, run: Run, *, is_correction: bool
             return job.failures
         counted.pop(job.id, None)
         return 0
-    if status(run).broke == "no" or is_correction:
+    if status(run).broke == "no" or not counts_failure:
         return job.failures
     if is_per_node and run.shard_count > 1:
         known, trigger = counted.get(job.id, ()), f"{run.flow_id}/{run.inherited.generation}"

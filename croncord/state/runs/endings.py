@@ -45,7 +45,9 @@ CLUSTER = "cluster"
 """The actor recorded when a job is paused after too many failures."""
 
 
-def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
+def end_run(
+    state: ClusterState, row: Run, command: Command, *, counts_failures: bool = True
+) -> list[Run]:
     """Store a final run record. Return it and the records that it finalized in turn."""
     rows: list[Run] = []
     results = 0
@@ -67,7 +69,8 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             return_unused_file(state, row)
             row = result  # from here on, one record stands for a whole run group
             results += 1
-            todo += _count_failures(state, row, command, is_correction=is_correction)
+            is_counted = counts_failures and not is_correction
+            todo += _count_failures(state, row, command, counts_failure=is_counted)
             if notified is not None:
                 notify_run_finished(
                     state, notified, command.at, is_tolerated=is_tolerated, repairs=repairs
@@ -191,7 +194,8 @@ def update_held_runs(
             detail = f"{', '.join(names)} {EDITED}"
             pause = pause_of(state, run) or Reason.PAUSED  # the edit may have resumed the job
             ended = not_launched(run, RunState.MISSED, pause, command, detail)
-            rows += end_run(state, ended, command)
+            # A failure of the replaced definition must not pause the job that was just repaired.
+            rows += end_run(state, ended, command, counts_failures=False)
         else:
             if changed_fields(state, run, job.spec, CODE):
                 unproven.add(run.group)
@@ -217,13 +221,13 @@ def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
 
 
 def _count_failures(
-    state: ClusterState, row: Run, command: Command, *, is_correction: bool
+    state: ClusterState, row: Run, command: Command, *, counts_failure: bool
 ) -> list[Run]:
     """Count consecutive failures. Return the runs that are skipped if the job is auto-paused."""
     job = state.jobs.get(row.job_id)
     if job is None:
         return []
-    failures = count_result(state, job, row, is_correction=is_correction)
+    failures = count_result(state, job, row, counts_failure=counts_failure)
     if failures == job.failures:
         return []
     job = msgspec.structs.replace(job, failures=failures)

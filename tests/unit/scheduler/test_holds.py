@@ -219,6 +219,17 @@ def test_one_edit_can_fix_the_script_and_resume():
     assert [run.script_sha256 for run in started(cluster, due)] == [script_sha256("fixed\n")]
 
 
+def test_a_retry_that_a_fix_ends_does_not_pause_the_job_again():
+    cluster = Cluster()
+    cluster.add_job(schedule=ONCE, pause_after_failures=1, **RETRIED)
+    cluster.finish(*started(cluster, 60), RunState.FAILED)
+    pause_job(cluster, paused=True)
+    edit(cluster, paused=False, script="fixed\n")
+    job = cluster.state.job_named("job")
+    assert [row.state for row in cluster.rows] == ["failed"]
+    assert (job.spec.paused, job.failures) == (False, 0)
+
+
 def test_held_runs_that_do_not_fit_an_edit_become_open_failures(pause):
     cluster = Cluster()
     cluster.add_job(schedule=ONCE, **ITEMS)
