@@ -58,6 +58,7 @@ class Soak:
         """One fault and its repair; then wait until scheduling is back."""
         hit = self.some()
         names = " ".join(node.name for node in hit)
+        assigned_until = time.time() + HORIZON_SECONDS
         if self.rng.random() < 0.5:
             seconds = self.rng.choice([0.0, 2.0, 8.0])
             what = f"kill -9 {names}, back after {seconds:g} s"
@@ -76,14 +77,17 @@ class Soak:
             time.sleep(seconds)
             for node in hit:
                 node.signal(signal.SIGCONT)
-        self.recoveries.append((what, self.until_launching()))
+        self.recoveries.append((what, self.until_launching(assigned_until)))
 
-    def until_launching(self) -> float | None:
-        """Seconds until a tick that came after this moment has begun; None after a minute."""
+    def until_launching(self, assigned_until: float) -> float | None:
+        """Seconds until a tick that came after this moment has begun; None after a minute.
+
+        A tick that was assigned before the fault does not count: it starts even with all nodes dead.
+        """
         healed = time.time()
         while time.time() < healed + 60:
             begun = (line for line in read_witness(self.witness) if line.kind == "begin")
-            fresh = [line.at for line in begun if line.nominal > healed]
+            fresh = [line.at for line in begun if line.nominal > max(healed, assigned_until)]
             if fresh:
                 seconds = min(fresh) - healed
                 self.echo(f"  scheduling is back after {seconds:.1f} s")
