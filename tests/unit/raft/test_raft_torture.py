@@ -124,14 +124,16 @@ async def test_failover_after_the_death_of_the_leader(tmp_path, kind):
             begin = time.monotonic()
             answer = await other.ask("put", 12, id=f"failover-{trial}")
             took.append(time.monotonic() - begin)
-            assert answer["ok"]
+            assert answer["ok"], (trial, answer, other.last_words())
             await leader.kill()
             await leader.start()
             assert await leader.ready
             if leader in loads:
                 await loads[leader]
                 loads[leader] = asyncio.create_task(leader.ask("load", 3700, **steady))
-            await leader.ask("barrier", 20)
+            # The next trial needs this node for its majority.
+            caught_up = await leader.ask("barrier", 120, timeout_seconds=110, jobs=False)
+            assert caught_up["ok"], (trial, caught_up, leader.last_words())
         for task in loads.values():
             task.cancel()
         for node in nodes.values():  # with an hour of load before them they do not end by asking
