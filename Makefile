@@ -32,7 +32,7 @@ ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
-        pages slow linearizability go soaks test-containers test-kubernetes ansible-lint helm-lint chromium browser-tools client-tools \
+        pages slow seeds linearizability go soaks test-containers test-kubernetes ansible-lint helm-lint chromium browser-tools client-tools \
         wheel wheelhouse deb rpm clean help
 
 help:  ## show this list
@@ -53,11 +53,15 @@ test-integration: $(VENV)/.fuzzing browser-tools client-tools  ## all other dete
 	$(PYTEST) -m '$(INTEGRATION)' $(ALONE)
 
 # `slow` reports the Kubernetes tests as skipped, because they run only inside their cluster.
-test-long: slow soaks test-containers $(if $(CRONCORD_TEST_KUBERNETES),test-kubernetes)  ## random seeds, fuzzing, planted bugs, packages, soaks and containers: hours
+test-long: slow seeds soaks test-containers $(if $(CRONCORD_TEST_KUBERNETES),test-kubernetes)  ## random seeds, fuzzing, planted bugs, packages, soaks and containers: hours
 	$(PYTEST) $(PARALLEL) --hypothesis-profile=fresh -m hypothesis
 
 slow: $(VENV)/.fuzzing browser-tools go
-	$(PYTEST) -m slow
+	$(PYTEST) -m slow -k 'not thousands_of_seeds'
+
+# These need five CPU hours and no real time, so they use every core.
+seeds: $(VENV)/.tested
+	$(PYTEST) -n $$(nproc) -m slow -k thousands_of_seeds tests/simulation
 
 linearizability: $(VENV)/.tested go
 	$(PYTEST) -m slow -raP tests/linearizability

@@ -19,8 +19,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The soaks take almost three hours, so they have their own job and time limit.
-        arguments: [test-long --old-file=soaks, soaks]
+        # The seeds and the soaks take hours, so each has its own job and time limit.
+        arguments: [test-long --old-file=seeds --old-file=soaks, seeds, soaks]
     steps:
       - name: Install the programs that the tests need
         env:
