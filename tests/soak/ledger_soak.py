@@ -86,7 +86,9 @@ class Soak:
         """
         healed = time.time()
         while time.time() < healed + 60:
-            begun = (line for line in read_witness(self.witness) if line.kind == "begin")
+            # Parsing every line would take half a core from the nodes that are starting.
+            lines = read_witness(self.witness, newest=1000)
+            begun = (line for line in lines if line.kind == "begin")
             fresh = [line.at for line in begun if line.nominal > max(healed, assigned_until)]
             if fresh:
                 seconds = min(fresh) - healed

@@ -40,10 +40,10 @@ class Verdict:
         self.broken[kind].append(text)
 
 
-def read_witness(path: Path) -> list[Line]:
-    """Read what the scripts wrote; times become seconds since 1970."""
+def read_witness(path: Path, newest: int = 0) -> list[Line]:
+    """Read what the scripts wrote, or its newest lines; times become seconds since 1970."""
     boot = time.time() - float(Path("/proc/uptime").read_text().split()[0])
-    return parse_witness(path.read_text().splitlines(), boot)
+    return parse_witness(path.read_text().splitlines()[-newest:], boot)
 
 
 def parse_witness(texts: Iterable[str], boot: float) -> list[Line]:
