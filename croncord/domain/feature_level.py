@@ -98,6 +98,7 @@ class Rule(Enum):
     SORTED_DIGEST = 5, "The state digest does not depend on the layout of structs"
     OPEN_FAILURES = 5, "A failure stays open until the same work succeeds"
     FAILURES_PER_TRIGGER = 5, "The runs of a trigger on all nodes count as one failure"
+    OVERLAP_BY_OWN_SCOPE = 5, "A result skips only the deferred runs that waited for its run"
     JOINS_MERGE_ONCE = 5, "A join merges the results of all nodes at once"
     RERUNS_USE_FILES = 5, "A file that a rerun waits for is not new to other runs"
     GROUPS_CONTINUE_ONCE = 5, "A request with an outdated run history cannot continue a group"

@@ -71,6 +71,21 @@ def test_a_report_proves_an_overlap_while_the_script_runs(seconds, expected):
     assert skips(cluster) == expected
 
 
+def test_a_run_from_before_a_job_ran_on_every_node_skips_none_of_their_runs():
+    cluster, first = with_first_run()
+    spec = msgspec.structs.replace(
+        cluster.state.jobs[first.job_id].spec, target=Target(every_node=True)
+    )
+    cluster.do(cluster.put_job(spec, first.job_id))
+    cluster.run_until(at(20))
+    per_node = cluster.claim_all()
+    cluster.run_until(at(31))
+    finish(cluster, first, 10, 31)
+    for run in per_node:
+        finish(cluster, run, 20, 21)
+    assert (skips(cluster), active(cluster)) == ([], [30] * 3)
+
+
 def test_a_deferred_run_is_skipped_after_30_seconds_with_what_was_late():
     cluster, first = with_first_run()
     cluster.run_until(at(50))
