@@ -59,7 +59,7 @@ test-long: slow seeds soaks test-containers $(if $(CRONCORD_TEST_KUBERNETES),tes
 slow: $(VENV)/.fuzzing browser-tools go
 	$(PYTEST) -m slow -k 'not thousands_of_seeds'
 
-# These need five CPU hours and no real time, so they use every core.
+# These need hours of CPU time and no real time, so they use every core.
 seeds: $(VENV)/.tested
 	$(PYTEST) -n $$(nproc) -m slow -k thousands_of_seeds tests/simulation
 

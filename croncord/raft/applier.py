@@ -30,8 +30,8 @@ from croncord.state.tables.packed_table import Store, in_memory
 _log = logging.getLogger(__name__)
 
 SNAPSHOT_ENTRIES = 2_500
-"""A restart replays about this many entries at most, and serves nothing meanwhile. Each run that
-an entry finishes counts as another entry, because one entry can finish hundreds."""
+"""Low, because a restart serves nothing while it replays the entries after the snapshot. Each run
+that an entry finishes counts as another entry, because one entry can finish hundreds."""
 SNAPSHOT_SHARE = 4
 """A snapshot writes every row of every table, so it is due only after one entry per four rows.
 Snapshots then cost an eighth of the apply time at any state size, and a restart spends about as
