@@ -101,6 +101,8 @@ class Account:
         self.deleted: dict[str, float] = {}
         self.given_up: set[str] = set()
         """Runs of which an attempt was taken for lost, also when the truth about it came later."""
+        self.retried_under: dict[LogKey, int] = {}
+        """The job version that allowed a further attempt after each one. An edit can follow."""
         self.raised: dict[str, float] = {}
         """When each node that is up came to be so."""
         self.definitions: dict[tuple[str, int], Job] = {}
@@ -204,6 +206,9 @@ class Account:
             for run in state.open_runs.values():
                 if self.seen.get(run.id) is not run:
                     self.seen[run.id] = run
+                    for attempt in run.attempts:
+                        key = LogKey(run.id, attempt.number)
+                        self.retried_under.setdefault(key, run.job_version)
                     if any(attempt.state is RunState.LOST for attempt in run.attempts):
                         self.given_up.add(run.id)
         if isinstance(command, DecideTicks):

@@ -11,7 +11,9 @@ from itertools import pairwise
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
+from croncord.protocol.ports import LogKey
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
@@ -147,9 +149,10 @@ def attempts_have_a_cause(scenario) -> Found:
         run = account.seen.get(run_id_)
         if run is None:
             continue
-        spec = account.definition_of(run)
         failed = 0
         for attempt in run.attempts:
+            version = account.retried_under.get(LogKey(run.id, attempt.number), run.job_version)
+            spec = account.definitions[run.job_id, version].spec
             lost = attempt.state is RunState.LOST
             failed += not lost
             if lost and spec.delivery == "at_most_once":
@@ -491,7 +494,9 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        return "" if run.reason is Reason.NO_TARGET or full else "missed"
+        # While it waits for a matching node, a calendar or the run before it can end it first.
+        is_unmatched = not any(matches(spec.target, it) for it in account.state.nodes.values())
+        return "" if run.reason is Reason.NO_TARGET or full or is_unmatched else "missed"
     if run.state is RunState.LOST:
         return "lost"
     queues = spec.overlap in ("queue_one", "queue_all", "replace")
