@@ -35,7 +35,7 @@ EXCEPTIONS_MAX: Final = 50
 """Members forward the status reports of all their workers in one bounded message."""
 
 
-class FileQuery(msgspec.Struct, frozen=True, kw_only=True):
+class FileQuery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     key: int
     """See `status_key`."""
     path: str
@@ -54,7 +54,7 @@ class RunWatch(msgspec.Struct, frozen=True):
     queries: tuple[FileQuery, ...]
 
 
-class JobWatch(msgspec.Struct, frozen=True, kw_only=True):
+class JobWatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The files that one node checks for one version of a job."""
 
     job_id: str

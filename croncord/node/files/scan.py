@@ -1,8 +1,9 @@
 """The child process that lists files as a job's user. It starts without site packages.
 
-Each input line is a batch, a JSON list of `[number, JobWatch]`, which reads each directory once. Each
-output line is a list of `[number, [Listing, ...]]`. A batch gets more threads while it is not done,
-so a mount that hangs stops only the jobs that use it.
+Each input line is a batch, a JSON list of `[number, JobWatch]`, which reads each directory once.
+Fields that have their default value are left out. Each output line is a list of
+`[number, [Listing, ...]]`. A batch gets more threads while it is not done, so a mount that hangs
+stops only the jobs that use it.
 """
 
 # pathlib would normalize paths, which must keep the form of their pattern.
@@ -17,6 +18,7 @@ import traceback
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator
+from functools import cached_property
 from itertools import islice
 from queue import SimpleQueue
 from typing import Any, Final
@@ -68,27 +70,45 @@ def _status_of(error: OSError) -> str:
     return "denied" if isinstance(error, PermissionError) else "io_error"
 
 
+class _UsedFiles:
+    """The files that a job's earlier runs have received."""
+
+    def __init__(self, watch: dict[str, Any]) -> None:
+        self.newest = set(map(tuple, watch.get("used", ())))
+        self._until = tuple(watch.get("used_until", ()))
+        limits = watch.get("used_until_in_directories", ())
+        self._until_in = {directory_of(it[1]): tuple(it) for it in limits}
+        self._returned = set(map(tuple, watch.get("returned", ())))
+
+    def is_too_old(self, file: tuple[int, str]) -> bool:
+        until = max(self._until, self._until_in.get(directory_of(file[1]), ()))
+        return file <= until and file not in self._returned
+
+
 class _Scan:
     """The check of one job."""
 
     def __init__(self, watch: dict[str, Any], directories: Directories) -> None:
-        self._used = set(map(tuple, watch["used"]))
-        self._used_until = tuple(watch["used_until"] or ())
-        limits = watch["used_until_in_directories"]
-        self._used_until_in = {directory_of(it[1]): tuple(it) for it in limits}
-        self._returned = set(map(tuple, watch["returned"]))
+        self._watch = watch
         self._directories = directories
         self._problems: set[str] = set()
 
+    @cached_property
+    def _used(self) -> _UsedFiles:
+        """Built at the first match, because most checks find nothing."""
+        return _UsedFiles(self._watch)
+
     def listing(self, query: dict[str, Any], limit: int) -> tuple[list[object], str]:
         self._problems = {"missing"}
-        is_literal = query["is_literal"] or "*" not in query["path"]
+        is_literal = query.get("is_literal") or "*" not in query["path"]
         files: list[_File] = []
         for path in [query["path"]] if is_literal else self._paths(query["path"]):
             try:
                 files += self._file(path, query)
             except OSError as error:
                 self._problems.add(_status_of(error))
+        if not files and len(self._problems) == 1:
+            return [], "missing"
         status = min(self._problems, key=_MOST_USEFUL_FIRST.index)
         return [(*it, os.access(it[1], os.R_OK)) for it in sorted(files)[:limit]], status
 
@@ -98,22 +118,18 @@ class _Scan:
         file = max(own.st_ctime_ns, info.st_ctime_ns), path
         if not stat.S_ISREG(info.st_mode):
             self._problems.add("not_a_file")
-        elif query["is_new"] and file in self._used:
+        elif query.get("is_new") and file in self._used.newest:
             self._problems.add("no_new")
-        elif query["is_new"] and self._is_too_old(file):
+        elif query.get("is_new") and self._used.is_too_old(file):
             self._problems.add("too_old")
-        elif query["ctime_ns"] not in (None, file[0]):
+        elif query.get("ctime_ns") not in (None, file[0]):
             self._problems.add("other_file")
         elif path.encode(errors="replace").decode() != path:
             self._problems.add("bad_name")
-        elif info.st_size < query["min_bytes"]:
+        elif info.st_size < query.get("min_bytes", 0):
             self._problems.add("too_small")
         else:
             yield *file, info.st_size, info.st_mtime_ns
-
-    def _is_too_old(self, file: tuple[int, str]) -> bool:
-        until = max(self._used_until, self._used_until_in.get(directory_of(file[1]), ()))
-        return file <= until and file not in self._returned
 
     def _paths(self, pattern: str) -> list[str]:
         start = directory_of(pattern.partition("*")[0])
