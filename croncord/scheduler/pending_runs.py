@@ -6,7 +6,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.business_date import date_for_command
-from croncord.domain.runs.deferral import Skip, is_scheduled
+from croncord.domain.runs.deferral import Skip, is_scheduled, overlap_with
 from croncord.domain.runs.gates import gates_of, queues
 from croncord.domain.runs.group_verdict import NODE_UNAVAILABLE
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState, Trigger
@@ -319,9 +319,15 @@ class PendingRuns:
         if job.spec.overlap == "replace" and overlap != "always_queue" and not run.group:
             self._replace(run, job, active)
         elif active and self._is_skipped(run, job):
-            detail = f"run {active[0].id} was still active"
-            self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, detail)
+            skip = self._skip_beside(run, active[0])
+            self._conclude(run, skip.state, skip.reason, skip.detail)
         return not active and run.id not in self._concluded
+
+    def _skip_beside(self, run: Run, active: Run) -> Skip:
+        """Return an overlap, unless the active run overtook this one while it lacked a node."""
+        if run.reason in WITHOUT_NODE and active.decided_at > run.decided_at:
+            return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
+        return overlap_with(active.id)
 
     def _overlapping_active(self, run: Run, job: Job) -> list[Run]:
         """Return the runs that a queued run has to wait for, with those that this plan starts."""

@@ -151,6 +151,16 @@ def test_a_corrected_target_applies_to_the_next_scheduled_run():
     assert [(run.nominal_time, run.node) for run in cluster.open_runs()] == [(at(120), "n2")]
 
 
+def test_a_run_without_a_node_that_a_later_run_overtakes_is_no_overlap():
+    cluster = Cluster()
+    cluster.add_job(target=Target(nodes=("n9",)))
+    decide_at(cluster, 60)
+    cluster.add_job(schedule="*/10 * * * * *", target=N2)
+    decide_at(cluster, 70, 71)
+    assert ends(cluster) == {("missed", "no_target", "n9 is not in the cluster")}
+    assert [(run.nominal_time, run.node) for run in cluster.open_runs()] == [(at(70), "n2")]
+
+
 def test_the_run_of_an_every_node_job_names_its_node():
     cluster = with_fault("drained")
     cluster.add_job(target=Target(every_node=True))
