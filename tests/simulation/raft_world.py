@@ -342,8 +342,9 @@ class World(Faults):
         self.writing.discard(name)
 
     def deliver_all(self):
+        """Deliver what is queued now. Draining could go on forever while a slow disk writes."""
         for source, target in sorted(self.queues):
-            self.deliver(source, target, 10**6)
+            self.deliver(source, target, len(self.queues.get((source, target), ())))
 
     def members(self):
         """Return the running nodes that share the world's history."""
