@@ -14,7 +14,7 @@ from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
-from croncord.scheduler.deferral import without_node
+from croncord.scheduler.deferral import DEFERRED_FOR, without_node
 from croncord.scheduler.ephemeral import Departures
 from croncord.scheduler.holds import CHECKED_AHEAD, Holds
 from croncord.scheduler.lock_queue import LockQueue
@@ -385,6 +385,9 @@ class PendingRuns:
             # No plan ran when its window ended, and a node that has appeared since is too late.
             self._miss(run, run.reason, run.detail)
             return
+        if self._has_outlasted_deferral(run, job):
+            self._miss(run, Reason.LATE)
+            return
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""
         placed = self._placer.place(job, run.id, target=run.required_node, avoid=avoid)
         if isinstance(placed, Placed):
@@ -414,6 +417,12 @@ class PendingRuns:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:
                 self._miss(run, placed)
+
+    def _has_outlasted_deferral(self, run: Run, job: Job) -> bool:
+        """Whether a deferred run is past its wait and its window, because no plan ran meanwhile."""
+        if not run.waits_deferred or run.locks or run.was_held:
+            return False
+        return start_window.has_passed(run, job.spec.misfire, self._facts.now - DEFERRED_FOR)
 
     def _miss(self, run: Run, reason: Reason, detail: str = "") -> None:
         """End a run as missed, because of its obstacle if it still has one."""

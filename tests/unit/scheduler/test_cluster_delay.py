@@ -5,7 +5,7 @@ from datetime import timedelta
 import msgspec
 import pytest
 
-from croncord.domain.model import Retries, Target
+from croncord.domain.model import Misfire, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.deferral import DEFERRED_MAX
@@ -69,6 +69,19 @@ def test_a_report_proves_an_overlap_while_the_script_runs(seconds, expected):
     cluster.scripts = {first.node: RunningScripts(at=at(21), seconds={first.id: seconds})}
     cluster.decide()
     assert skips(cluster) == expected
+
+
+@pytest.mark.parametrize(
+    ("back_at", "window_seconds", "starts"), [(79, 20, True), (81, 20, False), (81, 600, True)]
+)
+def test_a_deferred_run_keeps_its_window_in_an_outage(back_at, window_seconds, starts):
+    cluster, first = with_first_run(
+        "10,20 * * * * *", misfire=Misfire(window_seconds=window_seconds)
+    )
+    cluster.run_until(at(22))
+    cluster.now = at(back_at)
+    finish(cluster, first, 10, 11)
+    assert (active(cluster) == [20], (20, "late") in skips(cluster)) == (starts, not starts)
 
 
 def test_a_run_from_before_a_job_ran_on_every_node_skips_none_of_their_runs():
