@@ -101,8 +101,7 @@ class Account:
         self.deleted: dict[str, float] = {}
         self.given_up: set[str] = set()
         """Runs of which an attempt was taken for lost, also when the truth about it came later."""
-        self.retried_under: dict[LogKey, int] = {}
-        """The job version that allowed a further attempt after each one. An edit can follow."""
+        self._claimed_version: dict[LogKey, int] = {}
         self.raised: dict[str, float] = {}
         """When each node that is up came to be so."""
         self.definitions: dict[tuple[str, int], Job] = {}
@@ -122,6 +121,11 @@ class Account:
     def definition_of(self, run: Run) -> JobSpec:
         """The definition that a run pins."""
         return self.definitions[run.job_id, run.job_version].spec
+
+    def definition_of_attempt(self, run: Run, attempt: int) -> JobSpec:
+        """The definition under which an attempt ran. An edit can move the run's next one."""
+        version = self._claimed_version.get(LogKey(run.id, attempt), run.job_version)
+        return self.definitions[run.job_id, version].spec
 
     def digest_at(self, index: int) -> str:
         return self._digests[index]
@@ -200,15 +204,13 @@ class Account:
                 self.claims[key] = command.node
                 self.claimed_at[key] = now
                 self.claimed_index[key] = self.index
+                self._claimed_version[key] = state.open_runs[run_id].job_version
         elif isinstance(command, RequestKill) and command.run_id in state.open_runs:
             self.kills.setdefault(command.run_id, now)
         if self.state.open_runs:
             for run in state.open_runs.values():
                 if self.seen.get(run.id) is not run:
                     self.seen[run.id] = run
-                    for attempt in run.attempts:
-                        key = LogKey(run.id, attempt.number)
-                        self.retried_under.setdefault(key, run.job_version)
                     if any(attempt.state is RunState.LOST for attempt in run.attempts):
                         self.given_up.add(run.id)
         if isinstance(command, DecideTicks):

@@ -256,7 +256,9 @@ class Failures(Watch):
             trigger = (row.flow_id, row.inherited.generation) if is_shared else None
             self._possible[job.id] = {it.with_failure(trigger) for it in possible}
             count, limit = min(self._possible[job.id]).count, job.spec.pause_after_failures
-            if limit and count >= limit and not job.spec.paused:
+            # An edit can set a limit below the count; only the next counted failure then pauses.
+            is_counted = not any(trigger in it.triggers for it in possible)
+            if limit and count >= limit and is_counted and not job.spec.paused:
                 yield "runaway", f"{job.id} goes on after {count} failures"
 
 

@@ -23,7 +23,7 @@ def locks_are_not_shared(scenario) -> Found:
         run = account.seen.get(witness.key.run_id)
         if run is None or was_lost(account, run):
             continue  # what was given up holds nothing any more, though its process may live on
-        for lock in account.definition_of(run).locks:
+        for lock in account.definition_of_attempt(run, witness.key.attempt).locks:
             name, _, places = lock.partition(":")
             alive = [(w, n) for w, n in holders[name] if w.ended is None or w.ended > witness.began]
             alive.append((witness, int(places or 1)))

@@ -13,7 +13,6 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
-from croncord.protocol.ports import LogKey
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
@@ -151,8 +150,7 @@ def attempts_have_a_cause(scenario) -> Found:
             continue
         failed = 0
         for attempt in run.attempts:
-            version = account.retried_under.get(LogKey(run.id, attempt.number), run.job_version)
-            spec = account.definitions[run.job_id, version].spec
+            spec = account.definition_of_attempt(run, attempt.number)
             lost = attempt.state is RunState.LOST
             failed += not lost
             if lost and spec.delivery == "at_most_once":
@@ -349,7 +347,7 @@ def runs_do_not_overlap(scenario) -> Found:
             alive = [w for w in alive if w.ended is None or w.ended > later.began]
             run = account.seen.get(later.key.run_id)
             if run is not None:
-                spec = account.definition_of(run)
+                spec = account.definition_of_attempt(run, later.key.attempt)
                 for earlier in alive:
                     if spec.overlap != "allow" and _shares_lane(account, spec, earlier, run):
                         yield "overlap", f"{spec.overlap}: {told(earlier)} and {told(later)}"
@@ -360,7 +358,7 @@ def _shares_lane(account, spec, earlier: Witness, run: Run) -> bool:
     other = account.seen.get(earlier.key.run_id)
     if other is None or other.id == run.id:
         return False
-    other_spec = account.definition_of(other)
+    other_spec = account.definition_of_attempt(other, earlier.key.attempt)
     kinds = {(s.target.every_node, has_own_lanes(s.target)) for s in (spec, other_spec)}
     if other_spec.overlap == "allow" or len(kinds) > 1:
         return False  # an edit in between changed what may overlap
@@ -494,9 +492,10 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        # While it waits for a matching node, a calendar or the run before it can end it first.
+        # While it waits for a matching node, it can get the reason of the run before it.
         is_unmatched = not any(matches(spec.target, it) for it in account.state.nodes.values())
-        return "" if run.reason is Reason.NO_TARGET or full or is_unmatched else "missed"
+        by_rule = run.reason in (Reason.NO_TARGET, Reason.CALENDAR)
+        return "" if by_rule or full or is_unmatched else "missed"
     if run.state is RunState.LOST:
         return "lost"
     queues = spec.overlap in ("queue_one", "queue_all", "replace")
