@@ -140,6 +140,9 @@ class Deferrals:
             if other.is_active or (other.is_queued and other.nominal_time < run.nominal_time)
         )
         skip = self.known_skip(job, run.nominal_time, earlier)
+        if skip is None:  # a result can be committed between the plan and its deferral
+            scope = overlap_scope(job.spec.target, run.target)
+            skip = self.past_skip(job, run.nominal_time, scope)
         waited = self._facts.now - max(run.due_at, run.decided_at)
         if skip is not None:
             return true_cause(skip, [run])

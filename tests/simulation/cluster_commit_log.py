@@ -102,6 +102,7 @@ class Account:
         self.given_up: set[str] = set()
         """Runs of which an attempt was taken for lost, also when the truth about it came later."""
         self._claimed_version: dict[LogKey, int] = {}
+        self._first_version: dict[str, int] = {}
         self.raised: dict[str, float] = {}
         """When each node that is up came to be so."""
         self.definitions: dict[tuple[str, int], Job] = {}
@@ -126,6 +127,10 @@ class Account:
         """The definition under which an attempt ran. An edit can move the run's next one."""
         version = self._claimed_version.get(LogKey(run.id, attempt), run.job_version)
         return self.definitions[run.job_id, version].spec
+
+    def first_definition_of(self, run: Run) -> JobSpec:
+        """The definition under which a run was created."""
+        return self.definitions[run.job_id, self._first_version.get(run.id, run.job_version)].spec
 
     def digest_at(self, index: int) -> str:
         return self._digests[index]
@@ -211,6 +216,7 @@ class Account:
             for run in state.open_runs.values():
                 if self.seen.get(run.id) is not run:
                     self.seen[run.id] = run
+                    self._first_version.setdefault(run.id, run.job_version)
                     if any(attempt.state is RunState.LOST for attempt in run.attempts):
                         self.given_up.add(run.id)
         if isinstance(command, DecideTicks):

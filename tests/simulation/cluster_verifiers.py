@@ -203,7 +203,7 @@ def reasons_are_true(scenario) -> Found:
     for run in scenario.world.account.seen.values():
         late = (run.decided_at - run.nominal_time).total_seconds()
         if run.trigger is Trigger.CATCH_UP and run.state not in _NEVER_RAN:
-            misfire = scenario.world.account.definition_of(run).misfire
+            misfire = scenario.world.account.first_definition_of(run).misfire
             if misfire.policy == "skip" or late > misfire.window_seconds:
                 yield "late", f"caught up against {misfire}: {told(run)}"
         elif run.trigger is Trigger.SCHEDULE and run.state not in _NEVER_RAN:  # noqa: SIM102 - reads best
@@ -504,7 +504,8 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
         or run.is_deferred
         or spec.locks
         or is_limited(scenario)
-        or run.reason in (Reason.NO_TARGET, Reason.START_FAILED)
+        or run.reason in (Reason.NO_TARGET, Reason.START_FAILED, Reason.CALENDAR)
+        or run.was_held
         or run.kill is not None
     ):
         return ""

@@ -71,6 +71,20 @@ def test_a_report_proves_an_overlap_while_the_script_runs(seconds, expected):
     assert skips(cluster) == expected
 
 
+@pytest.mark.parametrize(("finished", "expected"), [(19.9, []), (20.1, [(20, "overlap")])])
+def test_a_result_that_is_committed_just_before_the_deferral_decides_it(finished, expected):
+    cluster, first = with_first_run()
+    cluster.now = at(21)
+    planned = cluster.plan()
+    times = {"started_at": at(10), "finished_at": at(finished)}
+    result = RunResult(run_id=first.id, attempt=1, state=RunState.SUCCEEDED, **times)
+    cluster.do(FinishRuns(at=cluster.now, node=first.node, results=(result,)))
+    for command in planned.commands:
+        cluster.do(command)
+    cluster.decide()
+    assert (skips(cluster), active(cluster)) == (expected, [] if expected else [20])
+
+
 @pytest.mark.parametrize(
     ("back_at", "window_seconds", "starts"), [(79, 20, True), (81, 20, False), (81, 600, True)]
 )
