@@ -11,7 +11,6 @@ from itertools import pairwise
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
@@ -492,10 +491,8 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        # While it waits for a matching node, it can get the reason of the run before it.
-        is_unmatched = not any(matches(spec.target, it) for it in account.state.nodes.values())
         by_rule = run.reason in (Reason.NO_TARGET, Reason.CALENDAR)
-        return "" if by_rule or full or is_unmatched else "missed"
+        return "" if by_rule or full or _waited_for_removed_node(scenario, run) else "missed"
     if run.state is RunState.LOST:
         return "lost"
     queues = spec.overlap in ("queue_one", "queue_all", "replace")
@@ -514,6 +511,16 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     late = witnesses[0].began - seconds(run.due_at if run.attempt == 1 else run.nominal_time)
     allowed = PROMPT_SECONDS + (spec.jitter_seconds if run.attempt > 1 else 0)
     return f"{late:.1f} s late" if late > allowed else ""
+
+
+def _waited_for_removed_node(scenario, run: Run) -> bool:
+    """Whether it was in line behind a run of a removed node, which waits for its whole window."""
+    account = scenario.world.account
+    before = (other for it in account.verdicts if it.row.id == run.id for other in it.others)
+    return run.reason is Reason.NODE_DOWN and any(
+        it.state is RunState.PENDING and it.node and it.node not in account.state.nodes
+        for it in before
+    )
 
 
 def nothing_is_forgotten(scenario) -> Found:
