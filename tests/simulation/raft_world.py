@@ -342,9 +342,10 @@ class World(Faults):
         self.writing.discard(name)
 
     def deliver_all(self):
-        """Deliver what is queued now. Draining could go on forever while a slow disk writes."""
+        """Drain each queue, up to a limit: while a slow disk writes, it can refill forever."""
         for source, target in sorted(self.queues):
-            self.deliver(source, target, len(self.queues.get((source, target), ())))
+            if queue := self.queues.get((source, target)):
+                self.deliver(source, target, len(queue) + 1000)
 
     def members(self):
         """Return the running nodes that share the world's history."""
