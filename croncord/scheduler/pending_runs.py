@@ -197,7 +197,8 @@ class PendingRuns:
         job = self._state.job_version(run.job_id, run.job_version)
         other = running_beside(self._state, run)
         if other and job is not None and self._is_skipped(run, job):
-            self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, f"run {other} was still active")
+            skip = overlap_with(other)
+            self._conclude(run, skip.state, skip.reason, skip.detail)
 
     def _start_queued(self) -> None:
         full = self._count_decisions() + self._limits.queued_batch
