@@ -10,6 +10,7 @@ from pathlib import Path
 import psutil
 
 from tests.support.nodes.fleet import wait_for
+from tests.support.system.processes import has_ended
 
 PLACES = """
 set -e
@@ -54,7 +55,7 @@ def finish_commands(daemon: subprocess.Popen) -> None:
     cron.suspend()
     try:
         wait_for(
-            lambda: all(child.status() == psutil.STATUS_ZOMBIE for child in cron.children()),
+            lambda: all(map(has_ended, cron.children())),
             what="the commands of cron to end",
         )
     finally:

@@ -4,11 +4,11 @@ import asyncio
 import os
 import signal
 
-import psutil
 import pytest
 
 from croncord.clock.bounded_process import TimedOut, TooMuchOutput, run_bounded
 from tests.support.script_probes import Gate
+from tests.support.system.processes import has_ended
 from tests.support.waiting import HANG_SECONDS, eventually, wait_until
 
 LEAVE_CHILD = "sleep 600 & echo $! >new; mv new pid"
@@ -25,14 +25,7 @@ def shell(tmp_path):
 
 @pytest.fixture
 def child_has_ended(tmp_path):
-    def check():
-        try:
-            child = psutil.Process(int((tmp_path / "pid").read_text()))
-            return child.status() == psutil.STATUS_ZOMBIE
-        except psutil.NoSuchProcess:
-            return True
-
-    return check
+    return lambda: has_ended(int((tmp_path / "pid").read_text()))
 
 
 async def test_status_and_output_up_to_the_limits_are_returned(shell):

@@ -2,13 +2,13 @@
 
 import socket
 
-import psutil
 import pytest
 
 from croncord.errors import Invalid
 from croncord.protocol.script_outputs import CommandLines
 from croncord.text.curl_script import UrlCall, Variable, curl_script
 from tests.support.servers.url_target import run_script, url_target
+from tests.support.system.processes import descendants
 
 pytestmark = pytest.mark.heavy
 
@@ -153,9 +153,9 @@ SECRET_HEADER = [("Authorization", ["Bearer ", Variable("TOKEN"), "x"])]
 def test_a_secret_is_sent_but_is_on_no_command_line(call, target):
     commands = []
     target.on_request = lambda: commands.extend(
-        " ".join(it.cmdline())
-        for it in psutil.Process().children(recursive=True)
-        if it.name() == "curl"
+        " ".join(it["cmdline"])
+        for it in descendants("name", "cmdline").values()
+        if it["name"] == "curl"
     )
     call(headers=SECRET_HEADER, body=["hush"], variables={"TOKEN": "hush $(id) *"})
     assert target.requests[0].headers["Authorization"] == "Bearer hush $(id) *x"

@@ -1,7 +1,6 @@
 """Fetching with real git over file://, SSH and HTTPS."""
 
 import asyncio
-import contextlib
 import os
 import random
 import shutil
@@ -26,6 +25,7 @@ from tests.support.servers.git_servers import (
     sshd,
 )
 from tests.support.servers.outbound_proxy import BLOCKED_HOST, tinyproxy
+from tests.support.system.processes import descendants, has_ended
 from tests.support.waiting import HANG_SECONDS, wait_until
 
 pytestmark = pytest.mark.heavy
@@ -78,12 +78,6 @@ async def failure(fetching):
         await fetching
     assert raised.value.hint
     return raised.value.message
-
-
-def is_dead(process):
-    with contextlib.suppress(psutil.NoSuchProcess):
-        return process.status() == psutil.STATUS_ZOMBIE
-    return True
 
 
 async def test_reads_the_commit_and_regular_files_outside_the_path(tmp_path, repository):
@@ -255,14 +249,16 @@ async def test_cancellation_ends_all_processes_and_none_shows_the_password(fetch
     url = f"https://127.0.0.1:{stalled.getsockname()[1]}/shop"
     task = asyncio.create_task(fetch(url, password=PASSWORD))
     with (await asyncio.to_thread(stalled.accept))[0]:
-        started = set(psutil.Process().children(recursive=True)) - before
-        assert {it.nice() for it in started if "git" in it.name()} == {min(os.nice(0) + 10, 19)}
-        visible = str([(it.cmdline(), it.environ()) for it in started])
+        found = descendants("name", "nice", "cmdline", "environ")
+        started = {process: it for process, it in found.items() if process not in before}
+        priorities = {it["nice"] for it in started.values() if "git" in it["name"]}
+        assert priorities == {min(os.nice(0) + 10, 19)}
+        visible = str(list(started.values()))
         assert PASSWORD[:10] not in visible
         assert "Basic" not in visible
         task.cancel()
         await asyncio.wait([task])
-        wait_until(lambda: all(map(is_dead, started)))
+        wait_until(lambda: all(map(has_ended, started)))
 
 
 def test_killed_node_leaves_no_process_and_no_key(tmp_path, stalled):
@@ -281,10 +277,10 @@ asyncio.run(GitCache(here / "cache").fetch("shop", remote).__aenter__())
         subprocess.Popen([sys.executable, "-c", script], env=variables) as node,
         stalled.accept()[0],
     ):
-        started = psutil.Process(node.pid).children(recursive=True)
-        names = {it.name() for it in started}
+        started = descendants("name", of=node.pid)
+        names = {it["name"] for it in started.values()}
         node.kill()
-        wait_until(lambda: all(map(is_dead, started)))
+        wait_until(lambda: all(map(has_ended, started)))
     assert "ssh" in names
     files = filter(Path.is_file, tmp_path.rglob("*"))
     assert [it.name for it in files if b"PRIVATE KEY" in it.read_bytes()] == ["key"]

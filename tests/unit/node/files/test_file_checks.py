@@ -18,6 +18,7 @@ from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
 from croncord.state.state import ClusterState
 from tests.support.builders import NOON
 from tests.support.manual_clock import ManualClock
+from tests.support.system.processes import descendants
 from tests.support.waiting import eventually
 
 
@@ -39,7 +40,7 @@ async def seen(scans, wanted):
 
 
 def children():
-    found = (it.as_dict(["pid", "cmdline"]) for it in psutil.Process().children())
+    found = descendants("pid", "cmdline").values()
     return [it["pid"] for it in found if "files.scan" in str(it["cmdline"])]
 
 

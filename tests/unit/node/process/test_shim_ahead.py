@@ -12,6 +12,7 @@ import pytest
 
 from croncord.node.process import launch_spec, launcher
 from tests.support.prerequisites import needs_compiled_shim
+from tests.support.system.processes import has_ended
 from tests.support.waiting import HANG_SECONDS, eventually
 
 WRITER = """
@@ -32,13 +33,6 @@ asyncio.run(main(*sys.argv[1:]))
 pytestmark = pytest.mark.parametrize(
     "watcher", [pytest.param("compiled", marks=needs_compiled_shim)]
 )
-
-
-def has_ended(process):
-    try:
-        return process.status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
 
 
 def waits_for_a_lock(pid):

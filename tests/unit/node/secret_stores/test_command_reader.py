@@ -2,12 +2,12 @@
 
 import asyncio
 
-import psutil
 import pytest
 
 from croncord.errors import StoreError
 from croncord.node.secret_stores import stores
 from tests.support.script_probes import Gate
+from tests.support.system.processes import has_ended
 from tests.support.waiting import eventually
 
 
@@ -21,13 +21,6 @@ def program(configured, tmp_path):
         return lambda argument="key": asyncio.create_task(reader.read(f"command:get:{argument}"))
 
     return make
-
-
-def has_ended(pid):
-    try:
-        return psutil.Process(int(pid)).status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
 
 
 @pytest.mark.parametrize(
@@ -83,7 +76,9 @@ async def test_cancellation_kills_the_process_group(program, tmp_path):
     await eventually((tmp_path / "pids").exists)
     read.cancel()
     await asyncio.wait([read])
-    await eventually(lambda: all(map(has_ended, (tmp_path / "pids").read_text().split())))
+    await eventually(
+        lambda: all(has_ended(int(it)) for it in (tmp_path / "pids").read_text().split())
+    )
 
 
 async def test_concurrent_reads_share_a_call_that_outlives_its_first_caller(program, tmp_path):
