@@ -489,9 +489,11 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     spec = account.definition_of(run)
     if run.state is RunState.SKIPPED:
         return "" if run.reason in _BY_RULE else "skipped"
+    if _was_stopped_by_calendar(scenario, run):
+        return ""
     if run.state is RunState.MISSED:
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        by_rule = run.reason in (Reason.NO_TARGET, Reason.CALENDAR)
+        by_rule = run.reason is Reason.NO_TARGET
         return "" if by_rule or full or _waited_for_removed_node(scenario, run) else "missed"
     if run.state is RunState.LOST:
         return "lost"
@@ -501,8 +503,7 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
         or run.is_deferred
         or spec.locks
         or is_limited(scenario)
-        or run.reason in (Reason.NO_TARGET, Reason.START_FAILED, Reason.CALENDAR)
-        or run.was_held
+        or run.reason in (Reason.NO_TARGET, Reason.START_FAILED)
         or run.kill is not None
     ):
         return ""
@@ -511,6 +512,17 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     late = witnesses[0].began - seconds(run.due_at if run.attempt == 1 else run.nominal_time)
     allowed = PROMPT_SECONDS + (spec.jitter_seconds if run.attempt > 1 else 0)
     return f"{late:.1f} s late" if late > allowed else ""
+
+
+def _was_stopped_by_calendar(scenario, run: Run) -> bool:
+    """Whether it was held or ended while a calendar of its job could be the cause."""
+    was_released = run.was_held and run.state not in (RunState.MISSED, RunState.LOST)
+    is_stopped = run.reason is Reason.CALENDAR or was_released
+    return is_stopped and any(
+        job.spec.calendars
+        for (job_id, _), job in scenario.world.account.definitions.items()
+        if job_id == run.job_id
+    )
 
 
 def _waited_for_removed_node(scenario, run: Run) -> bool:
