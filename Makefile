@@ -45,7 +45,7 @@ check: $(VENV)/.tested  ## style, types and the quick tests, for an edit
 	$(BIN)/ruff check -q . && $(BIN)/ruff format -q --check . && $(BIN)/mypy
 	$(PYTEST) -q -n logical -m '$(TEST)' $(QUICK)
 
-test: lint types chromium  ## style, types, unit tests, a real cluster and a browser: five minutes
+test: lint types chromium  ## style, types, unit tests, a real cluster and a browser: eight minutes
 	$(PYTEST) -n $$(nproc) $(BY_FILE) -m '$(TEST)'
 
 test-integration: $(VENV)/.fuzzing browser-tools client-tools  ## all other deterministic tests
