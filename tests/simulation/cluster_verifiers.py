@@ -489,11 +489,9 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     spec = account.definition_of(run)
     if run.state is RunState.SKIPPED:
         return "" if run.reason in _BY_RULE else "skipped"
-    if _was_stopped_by_calendar(scenario, run):
-        return ""
     if run.state is RunState.MISSED:
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        by_rule = run.reason is Reason.NO_TARGET
+        by_rule = run.reason is Reason.NO_TARGET or _was_stopped_by_calendar(scenario, run)
         return "" if by_rule or full or _waited_for_removed_node(scenario, run) else "missed"
     if run.state is RunState.LOST:
         return "lost"
@@ -504,6 +502,7 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
         or spec.locks
         or is_limited(scenario)
         or run.reason in (Reason.NO_TARGET, Reason.START_FAILED)
+        or _was_stopped_by_calendar(scenario, run)
         or run.kill is not None
     ):
         return ""
@@ -516,7 +515,7 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
 
 def _was_stopped_by_calendar(scenario, run: Run) -> bool:
     """Whether it was held or ended while a calendar of its job could be the cause."""
-    was_released = run.was_held and run.state not in (RunState.MISSED, RunState.LOST)
+    was_released = run.was_held and run.state is not RunState.MISSED
     is_stopped = run.reason is Reason.CALENDAR or was_released
     return is_stopped and any(
         job.spec.calendars
