@@ -74,6 +74,7 @@ async def services(tmp_path, monkeypatch, proxy):
     monkeypatch.setenv("CRONCORD_DATA_DIR", str(tmp_path / "no-node"))
     yield company
     await server.close()
+    await proxy.disconnected()
 
 
 async def croncord(*arguments, stdin="", **variables):

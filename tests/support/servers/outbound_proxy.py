@@ -7,8 +7,11 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
+import psutil
+
 from tests.support.nodes.fleet import free_ports, wait_for
 from tests.support.prerequisites import require
+from tests.support.waiting import eventually
 
 USER, PASSWORD = "cron", "proxy-pass.7"
 BLOCKED_HOST = "blocked.example.test"
@@ -26,6 +29,16 @@ class Tinyproxy:
     def requests(self) -> list[str]:
         """Return the method and target of each request so far."""
         return re.findall(r"Request \(file descriptor \d+\): (\S+ \S+)", self.log.read_text())
+
+    async def disconnected(self) -> None:
+        """Wait for this process's TLS tunnels to close; they leak if the event loop ends first."""
+
+        def peers():
+            return {
+                "{}:{}".format(*it.raddr) for it in psutil.Process().net_connections() if it.raddr
+            }
+
+        await eventually(lambda: self.address not in peers(), "the tunnels to close")
 
 
 def resolving(hosts_file: Path, *names: str) -> dict[str, str]:

@@ -143,6 +143,7 @@ async def test_proxy_of_the_environment_is_used(mock, files, tmp_path, monkeypat
         monkeypatch.setenv("https_proxy", proxy.url)
         monkeypatch.setenv("no_proxy", "localhost")
         assert await it.read(MOCKED) == "hunter2"
+        await proxy.disconnected()
 
 
 @pytest.mark.usefixtures("retries")
