@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
+from tests.support.system.processes import descendants
 
 CONTAINER = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
 CONTAINER += [] if os.geteuid() == 0 else ["--map-root-user"]
@@ -27,7 +28,8 @@ def children(pid: int) -> list[int]:
 
 
 def orphans(pid: int) -> list[int]:
-    return [it for it in children(pid) if Path(f"/proc/{it}/comm").read_text() == "sleep\n"]
+    found = descendants("pid", "ppid", "name", of=pid).values()
+    return [it["pid"] for it in found if it["ppid"] == pid and it["name"] == "sleep"]
 
 
 def test_what_scripts_leave_behind_is_gone_when_it_ends(tmp_path):
