@@ -1,16 +1,34 @@
 import asyncio
 import threading
+import time
+from datetime import timedelta
 
 import pytest
 from aiohttp import web
 
 from croncord.__main__ import main
+from croncord.clock import SystemClock, to_milliseconds
 from croncord.features.web import ENDPOINTS
 from croncord.web.app import create_app
 from tests.support.backend.services import ADMIN_TOKEN, Backend, fast_directory
+from tests.support.builders import NOON
 from tests.support.waiting import HANG_SECONDS
 from tests.support.web.api_client import api_client
 from tests.support.web.page_client import open_pages
+
+
+@pytest.fixture
+def fixed_date(monkeypatch):
+    """Every `SystemClock` of this process starts at `NOON`, 24 November 2026, and keeps running.
+
+    Apply it with `pytest.mark.usefixtures`, so that it precedes the fixtures that read the clock.
+    """
+    started = time.monotonic()
+
+    def now(_clock):
+        return to_milliseconds(NOON + timedelta(seconds=time.monotonic() - started))
+
+    monkeypatch.setattr(SystemClock, "now", now)
 
 
 @pytest.fixture

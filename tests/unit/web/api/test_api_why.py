@@ -1,3 +1,6 @@
+import pytest
+
+
 async def test_why_answers_over_the_api(api):
     await api.backend.job("backup", schedule="@manual")
     run_id = await api.backend.ran("backup", state="failed")
@@ -8,6 +11,7 @@ async def test_why_answers_over_the_api(api):
     assert told["next"]["placement"]["text"] == "2 of 2 nodes match"
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_why_takes_a_time_on_the_clock_of_the_jobs_zone(api):
     await api.backend.job(schedule="30 2 * * *", timezone="Europe/Berlin", dst="skip")
     told = await api.get("/api/v1/jobs/backup/why", params={"at": "2027-03-28T02:30"})
