@@ -12,7 +12,7 @@ from tests.support.nodes import fork_server
 from tests.support.servers import late_connections
 from tests.support.system.container_runtimes import RUNTIME, RUNTIMES
 
-pytest_plugins = ["tests.scheduling"]
+pytest_plugins = [f"tests.plugins.{it}" for it in ("selection", "scheduling", "costs", "flaky")]
 
 # Container images often tell Python to write no bytecode. The tests start hundreds of processes, and
 # each would compile the whole package: bytecode is kept then, but in the virtual environment.
@@ -74,12 +74,3 @@ def pytest_collection_modifyitems(config, items):
         (kept if all(RUNTIME in it for it in lists) else others).append(item)
     config.hook.pytest_deselected(items=others)
     items[:] = kept
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport():
-    """Summarize skips in one line for each file and reason, instead of one for each test."""
-    report = yield
-    if report.skipped and isinstance(report.longrepr, tuple):
-        report.longrepr = (report.fspath, 1, report.longrepr[2])
-    return report

@@ -96,8 +96,5 @@ fi
 echo "The node ran its jobs and stopped."
 
 unset "${!CRONCORD_@}"
-venv/bin/pytest -q -m '' -p no:cacheprovider --basetemp="$work/tests" \
-  "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/net/test_http_client.py" | tee results
-if grep -qE '[0-9]+ skipped' results; then
-  fail "a test was skipped"
-fi
+venv/bin/pytest -q --gate --no-skips -m '' -p no:cacheprovider --basetemp="$work/tests" \
+  "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/net/test_http_client.py"

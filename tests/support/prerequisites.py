@@ -1,6 +1,6 @@
 """Programs and libraries that tests need besides git, make and Python.
 
-A test that lacks one is skipped with the command that installs it. `.ci/run` fails on any skip.
+A test that lacks one is skipped with the command that installs it. `--no-skips` makes that a failure.
 If CRONCORD_TEST_RUNTIME asks for a container runtime, `require` fails the test instead.
 """
 

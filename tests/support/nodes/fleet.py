@@ -14,6 +14,7 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+from collections import deque
 from functools import cache
 from pathlib import Path
 from typing import Self
@@ -28,6 +29,8 @@ TOKEN = "fleet-token-0123456789"
 HANG_SECONDS = 120
 """Ends a test that hangs. It says nothing about how fast the product must be."""
 POLL_SECONDS = 0.05
+LOGS: deque[Path] = deque(maxlen=12)
+"""The logs of the newest nodes, for the report of a failed test."""
 
 _UNUSED_PORTS = iter(range(11_000, 32_768))
 """Above the ports that browsers refuse, and below those that Linux gives to outgoing connections."""
@@ -88,6 +91,7 @@ class FleetNode:
         self.ca: Path | None = None
         """The authority that signed its certificate, once it has one."""
         fleet.created.append(self)
+        LOGS.append(self.log)
 
     def start(self, *, environment: dict[str, str] | None = None) -> None:
         command = [*self.PROGRAM, "serve", *self._arguments]
