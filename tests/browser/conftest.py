@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack
 import pytest
 import pytest_asyncio
 
+from tests.plugins.selection import sweep
 from tests.support.backend.sample_data import fill
 from tests.support.backend.services import PASSWORD, Backend, fast_directory
 from tests.support.nodes.fleet import TOKEN, Fleet
@@ -65,9 +66,11 @@ async def tab_of():
         yield get
 
 
-@pytest_asyncio.fixture(loop_scope="session", params=["chromium", "firefox", "webkit"])
+@pytest_asyncio.fixture(
+    loop_scope="session", params=sweep(["shell", "chromium", "firefox", "webkit"], 1)
+)
 async def any_browser(request, tab_of, backend):
-    """Give a new tab on the sign-in page: in Chromium, in Firefox and in WebKit."""
+    """Give a new tab on the sign-in page: in Chromium's headless shell, and in three whole browsers."""
     tab = await tab_of(request.param)
     await tab.begin(backend.base)
     yield tab

@@ -74,12 +74,17 @@ async def faults_of(person, lines, **options):
 
 @pytest.mark.parametrize("section", SECTIONS)
 @pytest.mark.parametrize(
-    "measures_all",
-    [False, pytest.param(True, marks=pytest.mark.slow)],
-    ids=["each-look", "each-text"],
+    ("count", "measures_all"),
+    [
+        pytest.param(1, False, id="first-state"),
+        pytest.param(None, False, id="each-look", marks=pytest.mark.full),
+        pytest.param(None, True, id="each-text", marks=pytest.mark.slow),
+    ],
 )
-async def test_every_page_in_every_state(browser, section, measures_all):
+async def test_every_page_in_every_state(browser, section, count, measures_all):
     states = {route: lines for route, lines in STATES.items() if section_of(route) == section}
+    if count:
+        states = {it: lines[:count] for it, lines in states.items() if it.startswith("GET")}
     assert states
     async with player(browser, fill, fill_corners) as person:
         person.watched.expect_status(401, 403, 404, 409, 412, 422, 503)

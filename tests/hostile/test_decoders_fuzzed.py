@@ -14,12 +14,12 @@ import pytest
 
 from tests import ROOT
 from tests.hostile.decoders import TARGETS
+from tests.plugins.selection import sweep
 
 pytestmark = pytest.mark.hostile
 
 PROGRAM = "tests.hostile.decoders"
 SECONDS = int(os.environ.get("CRONCORD_FUZZ_SECONDS", "3"))
-RUNS = 5000
 LENGTH_MAX = 4096
 PIECES = (
     *(b"\x00", b"\xff\xff\xff\xff", b"\x7f", b"\x80", b"\xc0", b"\x90", b"\xed\xa0\x80", b"\n"),
@@ -45,11 +45,12 @@ def mutate(data, others, rng):
     return (data[:start] + rng.choice(choices) + data[end:])[:LENGTH_MAX]
 
 
+@pytest.mark.parametrize("runs", sweep([500, 5000], 1))
 @pytest.mark.parametrize("target", TARGETS)
-def test_nothing_but_the_promised_errors_comes_out_of(target):
+def test_nothing_but_the_promised_errors_comes_out_of(target, runs):
     run, may_raise, seeds = TARGETS[target]
     rng, corpus = random.Random(1), [b"", *seeds]
-    for number in range(RUNS):
+    for number in range(runs):
         if number <= len(seeds):
             data = corpus[number]
         else:
