@@ -15,12 +15,12 @@ PYTHON_OF_deb13       := 3.13
 PYTHON_OF_ubuntu24.04 := 3.12
 DEB_SYSTEM := $(or $(addprefix deb,$(DEBIAN))$(addprefix ubuntu,$(UBUNTU)),deb12)
 
-# The three test tiers. Each test is in exactly one; docs/internals/testing.md explains the markers.
-BASIC       := (smoke or not (heavy or simulation or cluster or browser or hostile or guard))
+# The tiers; docs/internals/testing.md explains the markers. The gate is all that is neither `slow` nor `full`.
+BASIC       := (smoke or not (heavy or full or simulation or cluster or browser or hostile or guard))
 TEST        := not slow and $(BASIC)
 INTEGRATION := not slow and not $(BASIC)
 
-# Each worker takes whole files, in the order that tests/scheduling.py gives them. Tests with real nodes
+# Each worker takes whole files, in the order that tests/plugins/scheduling.py gives them. Tests with real nodes
 # often wait, so they get three workers for two cores.
 PYTEST  := $(BIN)/python -m pytest
 BY_FILE := --dist loadfile --no-loadscope-reorder
@@ -28,15 +28,26 @@ PARALLEL := -n $$(($$(nproc) * 3 / 2)) $(BY_FILE)
 # A thousand runs at once, and the comparisons of CPU time, need the whole machine.
 ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 
+# $(call in_two_runs,MARKERS): the second run also starts if the first has failed.
+in_two_runs = $(PYTEST) $(PARALLEL) -m '$(1)' $(addprefix --ignore ,$(ALONE)); status=$$?; \
+	$(PYTEST) -m '$(1)' $(ALONE) && exit $$status
+
+# What tests/tools.sh has installed. kubectl must match its server; other programs of the system come first.
+TOOLS := $(CURDIR)/build/tools
+export PATH := $(TOOLS)/kubernetes/bin:$(PATH):$(TOOLS)/helm/bin:$(TOOLS)/node/bin:$(TOOLS)/compose/bin
+export CRONCORD_TEST_PODMAN_5 ?= $(TOOLS)/podman-5/bin
+
 # Units that start no process.
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
         pages slow seeds linearizability go soaks test-containers test-kubernetes ansible-lint helm-lint chromium browser-tools client-tools \
+        test-full release-check first-tier gate-integration newest-python compiler full-tools test-rollout test-hosts test-guest \
         wheel wheelhouse deb rpm clean help
 
 help:  ## show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
+	@echo; echo 'The tests of one area: $(AREAS)' | fold -s
 
 demo: $(VENV)/.installed  ## three nodes on this machine, with sample jobs; Ctrl-C ends it
 	$(BIN)/croncord demo
@@ -45,15 +56,48 @@ check: $(VENV)/.tested  ## style, types and the quick tests, for an edit
 	$(BIN)/ruff check -q . && $(BIN)/ruff format -q --check . && $(BIN)/mypy
 	$(PYTEST) -q -n logical -m '$(TEST)' $(QUICK)
 
-test: lint types chromium  ## style, types, unit tests, a real cluster and a browser: eight minutes
-	$(PYTEST) -n $$(nproc) $(BY_FILE) -m '$(TEST)'
+test: lint types first-tier  ## style, types, unit tests, a real cluster and a browser: five minutes
 
-test-integration: $(VENV)/.fuzzing browser-tools client-tools  ## all other deterministic tests
-	$(PYTEST) $(PARALLEL) -m '$(INTEGRATION)' $(addprefix --ignore ,$(ALONE))
-	$(PYTEST) -m '$(INTEGRATION)' $(ALONE)
+test-full: full-tools $(VENV)/.fuzzing  ## every deterministic test, without reruns: over an hour
+	$(call in_two_runs,not slow)
+
+release-check: compiler $(VENV)/.fuzzing  ## resumable steps on real hosts and more: hours, as root; takes STEPS=, FAILED=1, LIST=1
+	@exec $(BIN)/python -m tests.release_check $(STEPS) $(if $(FAILED),--failed) $(if $(LIST),--list)
+
+# The parts of the gate, which .ci/run calls.
+first-tier: $(VENV)/.tested chromium
+	$(PYTEST) --gate -n $$(nproc) $(BY_FILE) -m '$(TEST)'
+
+gate-integration: $(VENV)/.fuzzing
+	$(PYTEST) --gate $(PARALLEL) -m '$(INTEGRATION) and not full'
+
+newest-python:
+	tests/newest_python.sh $(TOOLS)/python/bin/python
+
+# The deterministic tests of one area, `full` ones included: those whose path or name has one of these words.
+AREAS := $(addprefix test-,raft scheduler node logs web cli auth secrets alerts adoption sources upgrades deploy)
+.PHONY: $(AREAS)
+test-raft:      WORDS = raft member join leader failover
+test-scheduler: WORDS = schedul simulation workflow backfill calendar waiting clock three_hours
+test-node:      WORDS = node worker daemon container shutdown survive kernel facilities memory_cap unix_users first_process
+test-logs:      WORDS = logs artifact storage disks
+test-web:       WORDS = web browser pages hostile proxy
+test-cli:       WORDS = cli mcp command_line pipeline
+test-auth:      WORDS = auth sso tls team permission rights access identity audit
+test-secrets:   WORDS = secret vault
+test-alerts:    WORDS = notification alert failure heartbeat metrics health
+test-adoption:  WORDS = discovery import adopt beside_cron
+test-sources:   WORDS = source plans jobfiles
+test-upgrades:  WORDS = upgrade release recorded older backup level
+test-deploy:    WORDS = deploy ansible packages helm installed systemd
+$(AREAS): full-tools $(VENV)/.fuzzing
+	$(PYTEST) $(PARALLEL) -m 'not slow' $(addprefix --ignore ,$(ALONE)) -k '$(subst $() , or ,$(WORDS))'
+
+test-integration: full-tools $(VENV)/.fuzzing
+	$(call in_two_runs,$(INTEGRATION))
 
 # `slow` reports the Kubernetes tests as skipped, because they run only inside their cluster.
-test-long: slow seeds soaks test-containers $(if $(CRONCORD_TEST_KUBERNETES),test-kubernetes)  ## random seeds, fuzzing, planted bugs, packages, soaks and containers: hours
+test-long: slow seeds soaks test-containers $(if $(CRONCORD_TEST_KUBERNETES),test-kubernetes)
 	$(PYTEST) $(PARALLEL) --hypothesis-profile=fresh -m hypothesis
 
 slow: $(VENV)/.fuzzing browser-tools go
@@ -73,13 +117,10 @@ soaks: $(VENV)/.tested
 	$(BIN)/python -m tests.soak.raft_large_state
 	$(BIN)/python -m tests.soak.steady_hour
 
-test-containers: $(VENV)/.tested  ## container jobs and the image on Docker and three kinds of Podman; needs root
-	CRONCORD_TEST_PYTHON=$(BIN)/python tests/containers/run.sh
+test-rollout test-hosts test-guest test-containers test-kubernetes: test-%: $(VENV)/.tested
+	CRONCORD_TEST_PYTHON=$(abspath $(BIN))/python tests/$*/run.sh
 
-test-kubernetes: $(VENV)/.tested  ## install the Helm chart on a throwaway cluster; see tests/kubernetes/run.sh
-	CRONCORD_TEST_PYTHON=$(BIN)/python tests/kubernetes/run.sh
-
-# One kind of test, from the first two tiers.
+# One kind of test, `full` ones included.
 units: $(VENV)/.tested
 	$(PYTEST)
 
@@ -90,8 +131,7 @@ hostile: $(VENV)/.fuzzing
 	$(PYTEST) $(PARALLEL) -m 'hostile and not slow'
 
 cluster: $(VENV)/.tested
-	$(PYTEST) $(PARALLEL) -m 'cluster and not browser and not slow' $(addprefix --ignore ,$(ALONE))
-	$(PYTEST) -m 'cluster and not slow' $(ALONE)
+	$(call in_two_runs,cluster and not browser and not slow)
 
 guard: $(VENV)/.tested
 	$(PYTEST) -m guard
@@ -131,11 +171,18 @@ need = for it in $(1); do \
 chromium:  # other users cannot install it; without it, the browser smoke test is skipped
 	@[ "$$(id -u)" != 0 ] || $(call need,chromium,chromium chromium-headless-shell fonts-dejavu-core)
 
+full-tools:  # without root and micromamba, tests that lack a program are skipped and name it
+	@if [ "$$(id -u)" = 0 ] && command -v micromamba >/dev/null; then tests/tools.sh full; fi
+	@$(MAKE) --no-print-directory browser-tools client-tools
+
+compiler:  # installing the checkout builds the shim
+	@$(call need,cc,gcc libc6-dev)
+
 go:
 	@$(call need,go,golang-go)
 
 browser-tools:  # the pages are tested in Chromium, Firefox and WebKit, which needs a screen: Xvfb
-	@$(call need,chromium chromedriver firefox-esr WebKitWebDriver Xvfb,$(BROWSERS))
+	@$(call need,chromium chromium-headless-shell chromedriver firefox-esr WebKitWebDriver Xvfb,$(BROWSERS))
 
 # The OpenAPI generators and MCP clients of tests/clients. They have their own lock files.
 CLIENTS := $(VENV)/clients

@@ -54,5 +54,5 @@ def test_every_make_target_that_is_named_exists(page):
 def test_ci_runs_the_readme_s_own_test_command():
     steps = (ROOT / ".ci" / "run").read_text()
     assert "\nmake test " in steps
-    assert "\nmake test-integration " in steps
+    assert "\nmake gate-integration " in steps
     assert README.index("make demo") < README.index("make test") < 900

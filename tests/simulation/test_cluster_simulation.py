@@ -32,7 +32,8 @@ def test_what_failed_once_does_not_fail_again(seed):
 
 
 @pytest.mark.slow
-def test_every_tick_is_accounted_for_under_fresh_seeds(capsys):
+@pytest.mark.parametrize("block", range(50))
+def test_every_tick_is_accounted_for_under_fresh_seeds(block, capsys):
     seeds = [int.from_bytes(os.urandom(4)) for _ in range(4)]
     with capsys.disabled():  # to be replayed; a worker's standard output is lost
         print(f"\nfresh seeds: {' '.join(map(str, seeds))} ", end="", file=sys.stderr)  # noqa: T201

@@ -1,0 +1,1 @@
+"""`make release-check`; docs/internals/testing.md describes it."""
