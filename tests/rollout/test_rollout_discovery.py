@@ -450,7 +450,9 @@ def test_local_release_works_while_the_node_is_stopped(cluster):
 @pytest.fixture(scope="module")
 def crashing(cluster):
     """The entries that all crashes move back and forth, and their files."""
-    return of_each_kind(cluster.hosts, "crash"), files_of(cluster.hosts)
+    entries = of_each_kind(cluster.hosts, "crash")
+    wait_for_next_runs(entries)  # a missed minute is counted only after an entry's first run
+    return entries, files_of(cluster.hosts)
 
 
 def leader_and_worker(cluster):
