@@ -21,7 +21,7 @@ def scenario(host_count, tmp_path_factory):
     """A cluster of so many hosts, rolled out by the playbook, and nothing that happened to it yet."""
     program = os.environ.get("CRONCORD_TEST_HOSTS")
     if not program:
-        pytest.skip("CRONCORD_TEST_HOSTS names no program that makes hosts; see run.sh beside this")
+        pytest.skip("run these tests with tests/hosts/run.sh")
     notes = os.environ.get("CRONCORD_TEST_NOTES")
     directory = Path(notes) if notes else tmp_path_factory.getbasetemp()
     seed = int(os.environ.get("CRONCORD_TEST_SEED") or random.SystemRandom().randrange(10**6))

@@ -10,6 +10,7 @@
 # directory trees below CRONCORD_TEST_HOST_ROOTS, as those of systemd-nspawn are. Needs root and
 # loop devices.
 set -euo pipefail
+. "$(dirname "$0")/../testbed/common.sh"
 plain=${CRONCORD_TEST_PLAIN_HOSTS:?names the program that makes hosts}
 roots=${CRONCORD_TEST_HOST_ROOTS:?is the directory that holds the directory tree of each host}
 images=$roots.disks
@@ -18,21 +19,24 @@ images=$roots.disks
 patiently() { "$plain" "$@" || "$plain" "$@" || "$plain" "$@"; }
 disk() { echo "$roots/$1/var/lib/croncord"; }
 plug_in() { mountpoint -q "$(disk "$1")" || { mkdir -p "$(disk "$1")"; mount -o loop "$images/$1" "$(disk "$1")"; }; }
+is_detached() { [ -z "$(losetup --associated "$images/$1")" ]; }
 # FS_IOC_GOINGDOWN with FS_GOING_FLAGS_NOLOGFLUSH: neither data nor journal reach the disk any more.
 cut_off() {
   mountpoint -q "$(disk "$1")" || return 0
   python3 -c 'import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack("I", 2))' "$(disk "$1")"
-  until umount "$(disk "$1")"; do sleep 0.2; done
-  # As long as anybody has it mounted it stays shut down.
-  until [ -z "$(losetup --associated "$images/$1")" ]; do sleep 0.2; done
+  retry 60 umount "$(disk "$1")" || fail "cannot unmount the disk of $1."
+  # The file system stays shut down while any mount namespace has it.
+  retry 60 is_detached "$1" || fail "the disk of $1 is still mounted in another mount namespace."
 }
 
 case ${1:-} in
   up)
+    need mkfs.ext4:e2fsprogs losetup:mount python3
+    losetup --find >/dev/null || fail "needs loop devices. To test without them, set CRONCORD_TEST_HOST_ROOTS=''."
     # Shared, so that an unmount here is one in the mount name spaces of the other hosts as well.
     mkdir -p "$roots"
-    mountpoint -q "$roots" || { mount --bind "$roots" "$roots"; mount --make-shared "$roots"; }
+    mountpoint -q "$roots" || { mount --bind "$roots" "$roots"; mount --make-private --make-shared "$roots"; }
     patiently up "$2" >/dev/null
     mkdir -p "$images"
     for host in $(seq -f 'node%g' 1 "$2"); do
@@ -49,7 +53,6 @@ case ${1:-} in
   down)
     found=$(ls "$images" 2>/dev/null || true)
     for host in $found; do "$plain" kill "$host"; done
-    for host in $found; do cut_off "$host"; done
     ! mountpoint -q "$roots" || umount --lazy "$roots"
     rm -rf "$images"
     exec "$plain" down ;;

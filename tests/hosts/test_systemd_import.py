@@ -26,7 +26,7 @@ def ssh(tmp_path_factory):
     """Run a command on a host that has a node and the sample units."""
     program = os.environ.get("CRONCORD_TEST_HOSTS")
     if not program:
-        pytest.skip("CRONCORD_TEST_HOSTS names no program that makes hosts; see run.sh beside this")
+        pytest.skip("run these tests with tests/hosts/run.sh")
     lab = Lab(program, tmp_path_factory.mktemp("lab"))
     lab.down()
     lab.up(1)

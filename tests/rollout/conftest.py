@@ -32,7 +32,7 @@ def lab(request, tmp_path_factory):
     """Bare hosts: three, or as many as the module's `HOSTS` says."""
     program = os.environ.get("CRONCORD_TEST_HOSTS")
     if not program:
-        pytest.skip("CRONCORD_TEST_HOSTS names no program that makes hosts; see run.sh beside this")
+        pytest.skip("run these tests with tests/rollout/run.sh")
     found = Lab(program, tmp_path_factory.mktemp("rollout"))
     found.down()
     found.up(getattr(request.module, "HOSTS", 3))

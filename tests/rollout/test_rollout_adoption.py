@@ -17,6 +17,7 @@ from tests.support.manual import blocks
 from tests.support.releases import releases
 from tests.support.system.ssh_hosts import Shell
 from tests.support.system.ticks import assert_each_ran_once, start_ticks, wait_for_tick
+from tests.testbed import builds
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +69,7 @@ def set_up_by_hand(members):
 def by_pip(control, members):
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as wheels:
-        wheels.add(os.environ["CRONCORD_TEST_OLD_WHEELHOUSE"], "wheelhouse")
+        wheels.add(builds.old_wheelhouse(), "wheelhouse")
     for shell in members:
         shell.put("wheels.tar", archive.getvalue())
         shell("""
@@ -82,13 +83,13 @@ def by_pip(control, members):
 def by_package(control, members):
     command = f"{blocks('operate/install.md', 'Debian')[0]} --no-install-recommends"
     for shell in members:
-        shell.install(command, os.environ["CRONCORD_TEST_OLD_PACKAGE"])
+        shell.install(command, builds.old_package())
     set_up_by_hand(members)
 
 
 def by_role(control, members):
     (old,) = (it.source / "deploy/ansible" for it in releases() if it.level == 4)
-    package = os.environ["CRONCORD_TEST_OLD_PACKAGE"]
+    package = builds.old_package()
     for shell in members:  # the hosts have no mirror for the git that this package recommends
         shell("echo 'APT::Install-Recommends false;' >/etc/apt/apt.conf.d/offline")
     control.play(f"ansible-playbook -i my-hosts.yml {old}/site.yml -e croncord_package={package}")

@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.manual import blocks
 from tests.support.system.ssh_hosts import Shell, wait_for
+from tests.testbed import builds
 
 pytestmark = pytest.mark.slow
 
@@ -52,7 +53,7 @@ def check_files(host):
 
 def test_an_upgrade_during_a_run_keeps_all_files(host):
     host.add_packages("podman", "uidmap")
-    old = os.environ["CRONCORD_TEST_OLD_PACKAGE"]
+    old = builds.old_package()
     host.install(f"{INSTALL} --no-install-recommends", old)
     host("usermod --add-subuids 1000000-1065535 --add-subgids 1000000-1065535 croncord")
     host("croncord cluster init")

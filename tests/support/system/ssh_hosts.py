@@ -10,7 +10,8 @@ The hosts come from a program that is named by CRONCORD_TEST_HOSTS and understan
     cut A B          drop all packets between two hosts;   heal   removes every cut
     pause NODE       freeze everything on a host;   resume NODE   goes on
 
-whether it makes them from containers, virtual machines or a rack.
+whether it makes them from containers, virtual machines or a rack. The suites' run.sh scripts
+default to tests/testbed/hosts.sh.
 """
 
 import json
@@ -238,11 +239,22 @@ class Shell:
         self(command.replace("…", "new"))
 
     def add_packages(self, *names):
-        """Install Debian packages. This machine downloads them, so it needs the host's Debian release."""
+        """Install Debian packages. This machine downloads them from the host's package sources."""
         with tempfile.TemporaryDirectory() as place:
             Path(place, "status").write_bytes(self.get("/var/lib/dpkg/status"))
             options = [f"-oDir::State::status={place}/status", f"-oDir::Cache={place}"]
-            options += ["-oDebug::NoLocking=1", "--download-only", "--no-install-recommends"]
+            Path(place, "lists").mkdir()
+            self("cd /etc/apt; tar -cf ~/sources.tar sources.list*")
+            subprocess.run(["tar", "-xC", place], input=self.get("sources.tar"), check=True)
+            options += [
+                f"-oDir::Etc::SourceList={place}/sources.list",
+                f"-oDir::Etc::SourceParts={place}/sources.list.d",
+                f"-oDir::State::Lists={place}/lists",
+                "-oAcquire::Languages=none",
+                "-oDebug::NoLocking=1",
+            ]
+            subprocess.run(["apt-get", "update", "-qq", "--error-on=any", *options], check=True)
+            options += ["--download-only", "--no-install-recommends"]
             subprocess.run(["apt-get", "install", "-qq", *options, *names], check=True)
             self.put("debs.tar", subprocess.check_output(["tar", "-cC", place, "archives"]))
         self(

@@ -1,0 +1,166 @@
+"""What the tests install on hosts. Each build is made on first use, and again when its inputs change.
+
+    python -m tests.testbed.builds NAME...
+
+prints the path of each build. They are stored in CRONCORD_TEST_WORK (build/testbed).
+A variable such as CRONCORD_TEST_WHEEL or CRONCORD_TEST_OLD_PACKAGE replaces the build of that name.
+"""
+
+import argparse
+import fcntl
+import functools
+import hashlib
+import os
+import platform
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from tests import ROOT
+
+WORK = Path(os.environ.get("CRONCORD_TEST_WORK") or ROOT / "build/testbed").absolute()
+LOCK_FILE = ROOT / "constraints.txt"
+OLD_COMMIT = "9111ae15fd187b8780b36c6b2183ee3f3d4c96db"
+"""Release 0.4.0. The tests that install it are about that release, not about the latest."""
+BUILDS: dict[str, Callable[[], Path]] = {}
+
+
+def cached(name: str, inputs: Callable[[], str], build: Callable[[Path], None]) -> Path:
+    """Return a directory that `build` has completely filled from the current inputs."""
+    WORK.mkdir(parents=True, exist_ok=True)
+    directory, stamp = WORK / name, WORK / f"{name}.inputs"
+    with (WORK / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        before = inputs()
+        if directory.exists() and stamp.exists() and stamp.read_text() == before:
+            return directory
+        sys.stderr.write(f"Building {directory}\n")
+        stamp.unlink(missing_ok=True)
+        if directory.exists():
+            shutil.rmtree(directory)
+        directory.mkdir()
+        build(directory)
+        if inputs() != before:
+            sys.exit(f"The source changed while {directory} was built. Run the command again.")
+        stamp.write_text(before)
+    return directory
+
+
+def digest(*paths: Path) -> str:
+    """Return a hash of the names, modes and contents of those files that exist."""
+    result = hashlib.sha256()
+    for path in filter(Path.is_file, paths):
+        result.update(f"{path}\0{path.stat().st_mode}\0".encode() + path.read_bytes())
+    return result.hexdigest()
+
+
+def _replaceable(build: Callable[[], Path]) -> Callable[[], Path]:
+    @functools.cache
+    def given_or_built() -> Path:
+        given = os.environ.get(f"CRONCORD_TEST_{build.__name__.upper()}")
+        return Path(shutil.which(given) or given).absolute() if given else build()
+
+    BUILDS[build.__name__] = given_or_built
+    return given_or_built
+
+
+@_replaceable
+def package() -> Path:
+    return _only(_current(12), "*.deb")
+
+
+@_replaceable
+def package_13() -> Path:
+    return _only(_current(13), "*.deb")
+
+
+@_replaceable
+def wheel() -> Path:
+    return _only(_current(12), "croncord-*.whl")
+
+
+@_replaceable
+def wheelhouse() -> Path:
+    if not os.environ.get("CRONCORD_TEST_WHEEL"):
+        return _current(12) / "wheelhouse"
+    script = ROOT / "deploy/packages/wheelhouse.py"
+    options = ["--python=3.11", f"--machine={platform.machine()}", f"--lock={LOCK_FILE}"]
+    return cached(
+        "wheelhouse",
+        lambda: digest(wheel(), script, LOCK_FILE),
+        lambda directory: _run(sys.executable, script, wheel(), directory, *options),
+    )
+
+
+@_replaceable
+def old_package() -> Path:
+    return _only(_old(), "*.deb")
+
+
+@_replaceable
+def old_wheelhouse() -> Path:
+    return _old() / "wheelhouse"
+
+
+@_replaceable
+def ansible() -> Path:
+    def build(directory: Path) -> None:
+        _run(sys.executable, "-m", "venv", directory)
+        _run(directory / "bin/pip", "install", "--quiet", "--constraint", LOCK_FILE, "ansible-core")
+
+    directory = cached("ansible", lambda: f"{sys.version} {WORK} {digest(LOCK_FILE)}", build)
+    return directory / "bin/ansible-playbook"
+
+
+def _current(debian: int) -> Path:
+    return cached(f"debian-{debian}", _source, lambda it: _make_deb(ROOT, debian, it))
+
+
+def _old() -> Path:
+    def build(directory: Path) -> None:
+        source = directory / "source"
+        _run("git", "clone", "--quiet", "--no-checkout", ROOT, source)
+        _run("git", "-C", source, "checkout", "--quiet", OLD_COMMIT)
+        _make_deb(source, 12, directory)
+        shutil.rmtree(source)
+
+    return cached("old", lambda: OLD_COMMIT, build)
+
+
+def _source() -> str:
+    """Identify the source: the version, which names the commit, and all files except tests."""
+    script = ROOT / "deploy/build_version.py"
+    version = subprocess.check_output([sys.executable, script], text=True).strip()
+    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests"]
+    names = subprocess.check_output(listing, cwd=ROOT, text=True).split("\0")
+    return f"{version} {digest(Path(__file__), *(ROOT / it for it in sorted(names)))}"
+
+
+def _make_deb(source: Path, debian: int, directory: Path) -> None:
+    with (WORK / "make.lock").open("w") as lock:  # Debian 12 and 13 share the checkout's wheelhouse
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _run("make", "--silent", "-C", source, "deb", f"DEBIAN={debian}")
+        packages = source.glob(f"dist/croncord_*+deb{debian}_*.deb")
+        shutil.copy(max(packages, key=os.path.getctime), directory)
+        shutil.copy(_only(source, "wheelhouse/croncord-*.whl"), directory)
+        shutil.copytree(source / "wheelhouse", directory / "wheelhouse")
+
+
+def _only(directory: Path, pattern: str) -> Path:
+    (path,) = directory.glob(pattern)
+    return path
+
+
+def _run(*command: object) -> None:
+    # The options of a calling make, such as --ignore-errors or VENV, must not apply to a build.
+    variables = {k: v for k, v in os.environ.items() if k not in ("MAKEFLAGS", "MFLAGS", "VENV")}
+    subprocess.run([*map(str, command)], stdout=sys.stderr, env=variables, check=True)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Print the path of each build.")
+    parser.add_argument("names", nargs="+", choices=BUILDS)
+    for name in parser.parse_args().names:
+        sys.stdout.write(f"{BUILDS[name]()}\n")
