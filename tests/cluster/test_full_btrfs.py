@@ -106,7 +106,8 @@ def test_member_survives_a_full_disk_and_keeps_what_it_acknowledged(tmp_path, di
     fleet = Fleet(tmp_path, 1)
     (node,) = fleet.nodes
     node.data_dir = disk / "data"
-    node.release = releases()[-1] if history == "upgraded" else None
+    if history == "upgraded":  # from 0.4.0, which crashed on a full btrfs disk
+        node.release = next(it for it in releases() if it.level == 4)
     with fleet:
         add_jobs(node, node)
         before = finished_run(node)

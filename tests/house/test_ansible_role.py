@@ -20,9 +20,10 @@ def test_the_collection_links_to_every_playbook_and_plugin_and_nothing_else_is_a
     assert sorted(path.resolve() for path in links) == sorted(path.resolve() for path in sources)
 
 
-def test_the_collection_has_the_version_of_the_next_release():
+def test_the_collection_and_the_chart_have_the_version_of_the_next_release():
     version = re.search(r"^## \[(.+?)\]", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1]
     assert yaml.safe_load((PLAYBOOKS / "galaxy.yml").read_text())["version"] == version
+    assert yaml.safe_load((ROOT / "deploy/helm/Chart.yaml").read_text())["version"] == version
 
 
 def test_every_released_variable_is_still_used():

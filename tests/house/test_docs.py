@@ -78,9 +78,11 @@ def test_the_manual_links_only_to_files_that_nodes_serve(page):
 
 def test_every_page_of_every_release_has_a_successor():
     moved = tomllib.loads((DOCS / "redirects.toml").read_text())
-    old = {page.name for release in releases() for page in release.source.glob("docs/*.md")}
-    assert "operations.md" in old
-    assert [name for name in old if not (DOCS / moved[name]).is_file()] == []
+    folders = [release.source / "docs" for release in releases()]
+    old = {str(page.relative_to(folder)) for folder in folders for page in folder.rglob("*.md")}
+    assert {"operations.md", "operate/upgrades.md"} <= old
+    served = [name for name in old if not name.startswith("internals/")]
+    assert [name for name in served if not (DOCS / moved.get(name, name)).is_file()] == []
 
 
 def test_the_navigation_leads_to_every_page():

@@ -12,6 +12,10 @@ from tests.recording.surface_of_release import surface
 from tests.support.released_surface import losses
 from tests.support.releases import releases
 
+SINCE_0_4 = pytest.mark.parametrize(
+    "release", [it for it in releases() if it.level >= 4], ids=lambda release: release.name
+)
+
 
 @pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
 def test_what_a_release_offered_is_still_offered(release):
@@ -24,9 +28,10 @@ def test_what_a_release_offered_is_still_offered(release):
     )
 
 
+@SINCE_0_4
 @pytest.mark.parametrize("name", ["calendars", "errors", "messages"])
-def test_a_public_module_has_every_name_of_the_last_release(name):
-    source = (releases()[-1].source / "croncord" / f"{name}.py").read_text()
+def test_a_public_module_has_every_name_of_a_release(release, name):
+    source = (release.source / "croncord" / f"{name}.py").read_text()
     defined = re.findall(r"^(?:def |class |(?=[A-Z_]+(?::| =)))([a-zA-Z]\w*)", source, re.MULTILINE)
     defined += re.findall(r'"(\w+)"', source.partition("__all__ = [")[2].partition("]")[0])
     assert defined
@@ -104,8 +109,9 @@ def test_a_public_function_keeps_its_parameters_and_may_gain_optional_ones():
     assert loss.startswith(f"the Python function {NEXT_TIMES} takes other parameters")
 
 
-def test_the_package_s_configuration_file_is_that_of_the_last_release():
+@SINCE_0_4
+def test_the_package_s_configuration_file_is_that_of_a_release(release):
     path = "deploy/packages/croncord.toml"
-    assert (ROOT / path).read_bytes() == (releases()[-1].source / path).read_bytes(), (
+    assert (ROOT / path).read_bytes() == (release.source / path).read_bytes(), (
         "After any change, even to a comment, dpkg stops the upgrade to ask which version to keep."
     )

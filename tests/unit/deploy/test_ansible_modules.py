@@ -108,11 +108,12 @@ def test_the_role_moves_the_same_files_as_the_product():
     assert {*FILES.NODE_FILES} == {*REPLACED_FILES}
 
 
-def test_the_files_of_every_released_role_are_recognized():
-    folders = [it.source / "deploy/ansible/roles/croncord/templates" for it in releases()]
-    templates = [path for folder in folders for path in folder.iterdir()]
-    assert len(templates) > len(folders)
-    assert [path for path in templates if not FILES.is_from_older_role(path)] == []
+@pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
+def test_the_files_of_every_released_role_are_recognized(release):
+    templates = [*(release.source / "deploy/ansible/roles/croncord/templates").iterdir()]
+    assert len(templates) > 1
+    older = [path for path in templates if FILES.is_from_older_role(path)]
+    assert older == (templates if release.level < 5 else [])
 
 
 def test_data_is_moved_aside_without_the_files_of_jobs(tmp_path):

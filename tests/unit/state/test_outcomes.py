@@ -42,8 +42,10 @@ def test_every_outcome_of_the_scenes_survives_a_round_trip():
     assert accepted == set(COMMAND_TYPES)
 
 
-def test_outcomes_are_stored_as_in_the_latest_release(tmp_path):
-    release = max(releases(), key=lambda it: it.level)
+@pytest.mark.parametrize(
+    "release", [it for it in releases() if it.level >= 4], ids=lambda release: release.name
+)
+def test_outcomes_are_stored_as_in_a_release(release, tmp_path):
     path = release.data / "scenes.xz"
     script = tmp_path / "print_outcomes.py"
     script.write_text(PRINT_OUTCOMES)

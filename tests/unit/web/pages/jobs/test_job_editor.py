@@ -195,7 +195,8 @@ async def test_the_form_submits_no_field_that_an_earlier_member_would_ignore(adm
     admin.backend.replica.state.level = level
     form = await form_at(admin, EDIT)
     withheld = everything.keys() - form.keys()
-    assert withheld >= {"call.url", "call.body", "container.args", "container.user", "recovery"}
+    since_5 = {"call.url", "call.body", "container.args", "container.user", "recovery"}
+    assert withheld & since_5 == (since_5 if level < 5 else set())
     assert ("container.image" in withheld) == (level < 4)
     assert (await admin.post(EDIT, form | {"description": "new"})).status == 303
     assert saved(admin) == replace(before, description="new")
