@@ -4,7 +4,7 @@ import venv
 import pytest
 
 from tests.support.prerequisites import require
-from tests.support.system.source_copies import clone_of_working_tree, run
+from tests.support.system.source_copies import REAL_CLOCK, clone_of_working_tree, run
 
 # The build tools run once and the package is installed once, so skip bytecode and compression.
 # For pip, PIP_NO_BUILD_ISOLATION=0 means --no-build-isolation.
@@ -26,6 +26,6 @@ def package(tmp_path_factory):
     require("dpkg-deb")
     clone = clone_of_working_tree(tmp_path_factory.mktemp("deb") / "clone")
     create_layered_venv(clone / ".venv")
-    run("make", "deb", "VENV=.venv", cwd=clone, **FASTER)
+    run("make", "deb", "VENV=.venv", cwd=clone, **FASTER, **REAL_CLOCK)
     (found,) = clone.glob("dist/*.deb")
     return found

@@ -4,7 +4,7 @@ import re
 import shutil
 
 from tests.support.manual import blocks
-from tests.support.system.source_copies import run
+from tests.support.system.source_copies import REAL_CLOCK, run
 
 SUITE = "bookworm"
 HOST_NAME = "bare-host"
@@ -31,7 +31,7 @@ class DebianTree:
         options = ["--variant=apt", "--dpkgopt=force-unsafe-io", "--skip=cleanup/apt/lists"]
         options += [f"--include={name}" for name in include]
         options += [f"--aptopt={line}" for line in _apt_settings()]
-        run("mmdebstrap", *options, SUITE, path, *_host_sources())
+        run("mmdebstrap", *options, SUITE, path, *_host_sources(), **REAL_CLOCK)
 
     def shell(self, script, *, online=False, stdin=""):
         """Run a script as root. Its processes and mounts end with it."""

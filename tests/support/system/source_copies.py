@@ -10,6 +10,8 @@ BUILD_FILES = """
     .git_archival.txt .gitattributes .gitignore CHANGELOG.md LICENSE MANIFEST.in Makefile README.md
     constraints.txt pyproject.toml setup.py deploy/build_version.py
 """.split()  # noqa: SIM905
+REAL_CLOCK = {"UNSHIFTED_CLOCK": "1"}
+"""For downloads: under tests/in_ten_years.sh, certificates and signatures would appear expired."""
 
 
 def environment(**variables):
