@@ -30,14 +30,14 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example=(
             "croncord schedule preview '30 2 * * *' --tz Europe/Berlin\n"
             "croncord schedule preview '0 9 * * MON#1' --after 2027-01-01 --count 3 --json\n"
-            "croncord schedule preview '0 9 3B * *' --closed 2027-01-01"
+            "croncord schedule preview '0 9 3B * *' --after 2027-01-01 --closed 2027-01-04"
         ),
     )
     verb.add_argument(
         "expr",
         metavar="EXPR",
         help="cron expression with 5 fields (or 6, seconds first), "
-        "or a form such as @daily, @every 90s or @at 2027-01-01T00:00:00Z",
+        "or a form such as @daily, @every 90s or @at YYYY-MM-DDTHH:MM:SS",
     )
     verb.add_argument(
         "--tz", "--timezone", default="UTC", metavar="ZONE", help="IANA time zone; default: UTC"

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import subprocess
 from functools import cache
 from itertools import takewhile
 
@@ -17,6 +18,7 @@ def commands_in(line):
     """Return the words after each `croncord` of a line, as a shell would take it apart."""
     if not re.search(r"(^|\s)croncord\s", line):
         return []
+    line = re.sub(r"\$\((date -I[^)]*)\)", lambda found: _output_of(found[1]), line)
     words = shlex.shlex(line, posix=True, punctuation_chars=True)
     words.whitespace_split = True
     found = []
@@ -31,6 +33,10 @@ def commands_in(line):
             found.append(list(takewhile(lambda it: it not in _REDIRECTIONS, command[1:])))
         command = []
     return found
+
+
+def _output_of(command):
+    return subprocess.check_output(shlex.split(command), text=True).strip()
 
 
 def is_refused(words):

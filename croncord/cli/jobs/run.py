@@ -45,8 +45,8 @@ def _add_why(verbs: Verbs[Any]) -> None:
         "explain what happened to a scheduled run, and why a job is not running",
         example=(
             "croncord job why backup\n"
-            "croncord job why backup --at 2026-11-24T02:30:00Z\n"
-            "croncord job why backup --at 2026-03-29T02:30   # in the job's time zone"
+            "croncord job why backup --at $(date -I)T02:30:00Z\n"
+            "croncord job why backup --at 'yesterday 02:30'   # in the job's time zone"
         ),
     )
     why.add_argument("job", metavar="NAME", help="job name")
@@ -98,7 +98,7 @@ def _add_run(verbs: Verbs[Any]) -> None:
             "croncord job run extract --wait-workflow\n"
             "croncord job run --with-tag reports --wait\n"
             "croncord job run restore --param CUSTOMER=4711 --wait\n"
-            "croncord job run restore --param CUSTOMER=4711 --at 2027-01-31T22:00\n"
+            "croncord job run restore --param CUSTOMER=4711 --at $(date -I -d tomorrow)T22:00\n"
             "croncord job run load --param REPORT=@/tmp/report.csv\n"
             "croncord job run report --env MONTH=2026-10 --node node-2 --follow"
         ),

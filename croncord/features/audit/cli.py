@@ -30,7 +30,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         connected(show_audit),
         "show or export the audit log: who changed what, when and from where, newest first",
         example=(
-            "croncord audit --since 2026-11-01 --by ada\n"
+            "croncord audit --since 30d --by ada\n"
             "croncord audit --subject job:backup\n"
             "croncord audit --export csv > audit.csv\n"
             "croncord audit verify"

@@ -25,7 +25,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         connected(backfill),
         "run a job for past scheduled times; without --since and --until, list backfills and their results",
         example=(
-            "croncord job backfill report --since 2026-11-01 --until 2026-11-08 --max-parallel 2\n"
+            "croncord job backfill report --since 7d --until now --max-parallel 2\n"
             "croncord job backfill report\n"
             "croncord job backfill report --cancel 5d0c0d62a1f3b7e4"
         ),

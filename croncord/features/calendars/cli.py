@@ -43,7 +43,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         connected(set_calendar),
         "create or replace a calendar",
         example=(
-            "croncord calendar set holidays --date 12-25 --date 2026-12-28/2026-12-31\n"
+            "croncord calendar set holidays --date 12-25 --date 01-01\n"
+            "croncord calendar set freeze --date $(date -I)/$(date -I -d +7days)\n"
             "croncord calendar set office --allowed --weekday mon --weekday tue "
             "--time 09:00-17:00 --tz Europe/Berlin"
         ),
