@@ -131,7 +131,7 @@ class OtherCluster:
 
     def by_hand(self, script: Path) -> Callable[[], object]:
         leader = self._cluster.leader()
-        leader.put_job("now", "@at 2099-01-01T00:00:00Z", script, 0)
+        leader.put_job("now", f"@at {datetime.now(UTC).year + 2}-01-01T00:00:00Z", script, 0)
         return partial(Client(leader).raw, "POST", "/v1/jobs/now/run")
 
     def tick(self, place: Path) -> None:

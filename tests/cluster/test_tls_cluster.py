@@ -7,6 +7,7 @@ import signal
 import socket
 import ssl
 import subprocess
+from datetime import UTC, datetime
 
 import pytest
 
@@ -81,7 +82,7 @@ def test_a_job_is_created_runs_on_each_node_and_its_output_is_read_through_other
             lambda node=node, path=path: _certified(node.get(path)), what="vitals of all nodes"
         )
         assert shown["http"] == node.url
-        assert shown["certificate_expires_at"] > "2027"
+        assert datetime.fromisoformat(shown["certificate_expires_at"]) > datetime.now(UTC)
 
 
 def wait_all_is_well(*arguments, **environment):

@@ -109,7 +109,8 @@ def test_a_failure_on_some_nodes_is_a_failure(user):
 
 
 def test_a_calendar_stops_a_step_and_the_workflow_is_incomplete(user):
-    user.cli("calendar set freeze --date 2020-01-01/2099-12-31")
+    today = datetime.now(UTC).date()
+    user.cli(f"calendar set freeze --date {today - timedelta(days=1)}/{today + timedelta(days=2)}")
     user.job("build")
     user.job("deploy", after=["build"], calendars=["freeze"])
     workflow = json.loads(user.cli("job run build --wait-workflow --json", status=1))

@@ -64,12 +64,13 @@ JOBS = [
     {"name": "reviewed", "script": "true\n", "approver": "operator", **TEAM},
     {"name": "elsewhere", "script": "true\n", "expect_within_seconds": 30_000_000},
 ]
-HOLIDAYS = """BEGIN:VCALENDAR
+NEXT_YEAR = datetime.now(UTC).year + 1
+HOLIDAYS = f"""BEGIN:VCALENDAR
 VERSION:2.0
 BEGIN:VEVENT
 UID:1
-DTSTART;VALUE=DATE:20271224
-DTEND;VALUE=DATE:20271227
+DTSTART;VALUE=DATE:{NEXT_YEAR}1224
+DTEND;VALUE=DATE:{NEXT_YEAR}1227
 SUMMARY:Holidays
 END:VEVENT
 END:VCALENDAR
@@ -224,7 +225,9 @@ def use_addresses(fleet: Fleet, node: FleetNode, keys: dict[str, str]) -> None:
 
 def leave_open(fleet: Fleet, node: FleetNode) -> None:
     """Leave runs that wait, and one whose values are those of its schedule."""
-    _start(node, "later", at="2098-01-01T00:00Z", parameters={"CUSTOMER": 7, "PIN": PIN})
+    _start(
+        node, "later", at=f"{NEXT_YEAR + 1}-01-01T00:00Z", parameters={"CUSTOMER": 7, "PIN": PIN}
+    )
     _start(node, "reviewed")
     at = f"@at {datetime.now(UTC) + timedelta(seconds=5):%FT%T}"
     mode = MODE | {"by_schedule": {at: "full"}}

@@ -58,7 +58,7 @@ WHOLE = {
     "timezone": "Europe/Berlin",
     "dst": "once",
     "start_at": "2026-01-01T00:00:00Z",
-    "end_at": "2099-01-01T00:00:00Z",
+    "end_at": f"{activity_since_2.NEXT_YEAR + 2}-01-01T00:00:00Z",
     "jitter_seconds": 5,
     "working_directory": "/",
     "user": "",

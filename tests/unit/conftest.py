@@ -22,6 +22,7 @@ def fixed_date(monkeypatch):
     """Every `SystemClock` of this process starts at `NOON`, 24 November 2026, and keeps running.
 
     Apply it with `pytest.mark.usefixtures`, so that it precedes the fixtures that read the clock.
+    It does not change `datetime.now`, from which the CLI counts relative times.
     """
     started = time.monotonic()
 

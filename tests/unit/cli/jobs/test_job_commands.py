@@ -68,9 +68,10 @@ def test_a_job_is_created_shown_and_listed(croncord, node, script):
     assert croncord("job", "show", "backup", "--script")[1] == "#!/bin/sh\necho done\n"
 
 
-def test_a_created_job_tells_when_it_is_due_next(croncord, script):
+def test_a_created_job_tells_when_it_is_due_next(croncord, node, script):
     _, out, _ = croncord("job", "create", "a", "--schedule", "@every 1h", "--script", script)
-    assert out.startswith("Created a. Next run: 20")
+    due = node.state.job_named("a").next_due
+    assert out.startswith(f"Created a. Next run: {due:%Y-%m-%d %H:%M}")
     assert "(in " in out
 
 

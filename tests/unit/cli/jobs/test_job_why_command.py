@@ -1,5 +1,7 @@
 import json
 
+import pytest
+
 
 def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node):
     node.do(node.backend.job("backup", schedule="@manual"))
@@ -17,6 +19,7 @@ def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node
     assert lines[-1] == "Next: No run is scheduled."
 
 
+@pytest.mark.usefixtures("fixed_date")
 def test_why_takes_a_time_without_zone_in_the_jobs_zone(croncord, node):
     fields = {"schedule": "30 2 * * *", "timezone": "Europe/Berlin", "dst": "skip"}
     node.do(node.backend.job("backup", **fields))

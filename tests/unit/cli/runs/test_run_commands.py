@@ -56,7 +56,7 @@ def test_a_job_is_started_and_its_run_listed_and_shown(croncord, node):
     assert "token:admin" in shown
 
 
-@pytest.mark.usefixtures("job")
+@pytest.mark.usefixtures("fixed_date", "job")
 def test_a_run_at_a_later_time_says_when_and_how_it_is_taken_back(croncord, node):
     status, out, _ = croncord("job", "run", "backup", "--at", "2198-01-31T22:00:00Z")
     run = out.split()[1]
@@ -328,7 +328,8 @@ def test_runs_are_filtered(croncord, node):
 
     assert set(ids()) == {good, bad}
     assert ids("--state", "failed") == [bad]
-    assert ids("--since", "2100-01-01") == ids("--until", "12h") == ids("--tag", "other") == []
+    future = f"{node.backend.clock.now().year + 2}-01-01"
+    assert ids("--since", future) == ids("--until", "12h") == ids("--tag", "other") == []
     assert set(ids("--since", "yesterday 18:00", "--job", "backup")) == {good, bad}
     assert len(ids("--limit", "1")) == 1
     assert croncord("run", "list", "--node", "n2")[2] == "No runs match.\n"

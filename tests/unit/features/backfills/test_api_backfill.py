@@ -1,3 +1,5 @@
+import pytest
+
 PATH = "/api/v1/jobs/backup/backfill"
 RANGE = {"since": "2026-01-01T00:00:00Z", "until": "2026-01-03T00:00:00Z"}
 
@@ -36,6 +38,7 @@ async def test_the_same_idempotency_key_makes_one_backfill(api):
     assert [b["waiting"] for b in (await api.get(PATH))["items"]] == [8]
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_what_cannot_be_backfilled_is_told_by_field(api):
     await api.backend.job(schedule="0 */6 * * *")
     wrong = [

@@ -60,6 +60,7 @@ async def test_the_preview_fixes_a_relative_period(page_client):
         ("max_parallel", "0", "from 1 to 100"),
     ],
 )
+@pytest.mark.usefixtures("fixed_date")
 async def test_invalid_input_is_returned_with_its_error(page_client, field, value, message):
     form = PERIOD | {field: value}
     preview = await refused(await page_client.get(f"{PAGE}/preview", params=form))

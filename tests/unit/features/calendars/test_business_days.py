@@ -8,6 +8,8 @@ from croncord.domain.auth.credentials import Grant
 from croncord.features.calendars.operations import CalendarQuery
 from croncord.service import Caller
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
+
 PATH = "/api/v1/calendars/holidays"
 PREVIEW = "/api/v1/schedule/preview?expr=0+9+3B+*+*&after=2100-03-01T00:00:00Z&n=1"
 JOB = {

@@ -18,14 +18,14 @@ from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.heavy
 
-FREEZE = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20{}0101\nEND:VEVENT\nEND:VCALENDAR\n"
+FREEZE = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:{}0101\nEND:VEVENT\nEND:VCALENDAR\n"
 
 
 @pytest.fixture
 def server(backend):
     """Serve a calendar with one day, next year."""
     with http_sink() as sink:
-        sink.year = backend.clock.now().year % 100 + 1
+        sink.year = backend.clock.now().year + 1
         sink.body = FREEZE.format(sink.year).encode()
         yield sink
 
@@ -54,7 +54,7 @@ async def test_a_calendar_is_read_from_its_address_again_each_hour(backend, serv
     await look_later(backend, monkeypatch, hours=0.9)
     assert len(server.requests) == 1
     await look_later(backend, monkeypatch, hours=0.2)
-    assert held(backend).spec.periods[0].end.year == 2000 + server.year + 1
+    assert held(backend).spec.periods[0].end.year == server.year + 1
     await look_later(backend, monkeypatch, hours=0.2)
     assert len(server.requests) == 2
 
@@ -173,7 +173,7 @@ async def test_refresh_moves_the_jobs_that_count_business_days(backend, server, 
     await follow(backend, server.url)
     job = await backend.job(
         schedule="0 9 1B 1 *",
-        start_at=f"20{server.year}-01-01T00:00:00Z",
+        start_at=f"{server.year}-01-01T00:00:00Z",
         business_days={"week": "MON-SUN", "calendars": ["freeze"]},
     )
     server.body = FREEZE.format(server.year + 1).encode()

@@ -99,6 +99,7 @@ def imported_days_ago(state, days):
         ("Persistent=yes\nOnCalendar=hourly\nRandomizedDelaySec=2h", 0, 0, "so run"),
     ],
 )
+@pytest.mark.usefixtures("fixed_date")
 def test_activation_reports_a_persistent_timer_that_fell_due(
     run, node, root, lines, days, stamp, expected
 ):

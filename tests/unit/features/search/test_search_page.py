@@ -68,6 +68,7 @@ NARROWER = {
 }
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_text_job_node_stream_and_time_narrow_it(page_client):
     for query, hits in NARROWER.items():
         page = await page_client.text(f"/logs?{query}&case=true")

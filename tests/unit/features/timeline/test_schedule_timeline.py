@@ -37,6 +37,7 @@ def names(page):
     return re.findall(r'<th scope="row"><a [^>]+>([^<]+)', page)
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_planned_runs_have_the_usual_duration_and_avoid_blocked_times(backend):
     await backend.put_calendar("quiet", {"times": ["05:00-12:00"]})
     job = await backend.job(schedule="0 */6 * * *", calendars=["quiet"])
@@ -51,6 +52,7 @@ async def test_planned_runs_have_the_usual_duration_and_avoid_blocked_times(back
 @pytest.mark.parametrize(
     ("day", "blocked"), [("2027-03-28", [(1, 2)]), ("2027-10-31", [(0.5, 1), (1.5, 3)])]
 )
+@pytest.mark.usefixtures("fixed_date")
 async def test_blocked_times_follow_clock_changes(backend, day, blocked):
     await backend.put_calendar("quiet", {"times": ["02:30-04:00"], "timezone": "Europe/Berlin"})
     await backend.job(calendars=["quiet"])
@@ -59,12 +61,14 @@ async def test_blocked_times_follow_clock_changes(backend, day, blocked):
     assert hours(row.blocked, since) == blocked
 
 
+@pytest.mark.usefixtures("fixed_date")
 def test_axis_shows_local_hours_across_a_clock_change():
     start = datetime(2027, 3, 27, 23, tzinfo=UTC)
     labels = axis(Window(start, start + 10 * HOUR), "Europe/Berlin", 3)
     assert labels == [(0, "Sun 28"), (200, "03:00"), (500, "06:00"), (800, "09:00")]
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_jobs_are_ordered_by_next_run_and_paused_jobs_plan_nothing(backend):
     await backend.job("a", schedule="0 1 * * *", paused=True)
     await backend.job("b", schedule="0 3 * * *")
@@ -73,6 +77,7 @@ async def test_jobs_are_ordered_by_next_run_and_paused_jobs_plan_nothing(backend
     assert [(it.name, len(it.planned)) for it in found] == [("c", 1), ("b", 1), ("a", 0)]
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_band_of_a_frequent_job_keeps_a_single_failure(backend):
     job = await backend.job(schedule="@every 1s")
     ids = [

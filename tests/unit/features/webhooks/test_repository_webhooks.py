@@ -202,6 +202,7 @@ async def test_pause_is_no_error_and_the_event_can_be_redelivered(api, sender):
     assert len(runs(api)) == 2
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_delivery_before_the_start_date_is_no_error(api):
     job = {"start_at": "2100-01-01T00:00:00Z"}
     status, reply = await (await connect(api, "gitlab", job, respect_pauses=True)).send()

@@ -179,6 +179,7 @@ async def test_an_edit_that_leaves_the_timing_alone_keeps_the_rhythm(backend):
     assert edited.next_run == made.next_run
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_a_schedule_begins_at_start_at_and_ends_before_end_at(backend):
     made = await backend.job(schedule="0 0 * * *", start_at="2190-01-01T00:00:00Z")
     assert made.next_run == "2190-01-01T00:00:00.000Z"
@@ -287,6 +288,7 @@ async def test_the_list_leaves_scripts_out_and_shows_the_last_run(backend):
         ({"sort": "last_run"}, ["a", "b", "c"]),
     ],
 )
+@pytest.mark.usefixtures("fixed_date")
 async def test_jobs_are_found_and_sorted(backend, where, names):
     await backend.job(
         "a",
@@ -365,6 +367,7 @@ async def test_a_list_that_is_asked_for_again_shows_each_change(backend):
     ]
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_jobs_that_a_calendar_keeps_from_running_stand_where_they_run_next(backend):
     day = backend.clock.now().date()
     days = [f"{day + timedelta(days=n):%Y-%m-%d}" for n in range(-1, 3)]

@@ -213,6 +213,7 @@ async def test_a_run_may_have_its_own_environment_and_node(api):
         ("tonight", None),
     ],
 )
+@pytest.mark.usefixtures("fixed_date")
 async def test_a_run_may_be_asked_for_at_a_later_time(api, at, starts):
     await api.backend.job(schedule="@manual", timezone="Europe/Berlin")
     body = {"at": at, "environment": {"MONTH": "10"}}

@@ -13,6 +13,8 @@ from croncord.operations.runs import RunView
 from croncord.service.runs.request import RunRequest
 from tests.support.backend.services import ADMIN
 
+pytestmark = pytest.mark.usefixtures("fixed_date")
+
 RUN = "/api/v1/jobs/deploy/run"
 KEY = {"Idempotency-Key": "77-1"}
 PARAMETERS = [

@@ -60,6 +60,7 @@ async def test_what_runs_longer_than_usual_is_marked():
         await backend.close()
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_jobs_that_start_all_the_time_share_a_line(page_client):
     for number in range(5):
         await page_client.backend.job(f"check-{number}", schedule="*/5 * * * *")

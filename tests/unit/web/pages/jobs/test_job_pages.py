@@ -178,6 +178,7 @@ async def test_an_id_leads_to_the_address_with_the_name(page_client):
     assert "a ü" in await page_client.text("/jobs/a%20%C3%BC")
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_the_preview_tells_times_words_and_what_is_wrong(page_client):
     await page_client.sign_in()
     page = await page_client.text("/jobs/preview?schedule=30+2+*+*+*&timezone=Europe/Berlin")

@@ -27,6 +27,7 @@ async def test_a_runs_page_leads_to_its_story(page_client):
     assert "assigned" not in answer
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(page_client):
     page_client.live_in("Europe/Berlin")
     page = await page_client.text("/jobs/backup/why?at=2027-03-28T02:30&zone=Europe/Berlin")

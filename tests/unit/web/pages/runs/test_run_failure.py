@@ -180,6 +180,7 @@ async def test_successes_on_other_nodes_do_not_count(page_client, backend):
     assert (found.previous.id, found.next.id, found.next_success) == (runs[1].id, runs[3].id, None)
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_failures_before_a_pruned_success_do_not_count(page_client, backend):
     old = await history(backend, "FF")
     await backend.ledger.delete([await backend.ran()])

@@ -146,6 +146,7 @@ async def test_running_again_with_other_values_reuses_secrets_of_the_same_job_on
     assert answer.status == 422
 
 
+@pytest.mark.usefixtures("fixed_date")
 async def test_a_job_is_run_once_later(page_client):
     await page_client.sign_in("operator")
     await page_client.backend.job("restore", schedule="@manual", timezone="Europe/Berlin")
