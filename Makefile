@@ -61,8 +61,10 @@ test: lint types first-tier  ## style, types, unit tests, a real cluster and a b
 test-full: full-tools $(VENV)/.fuzzing  ## every deterministic test, without reruns: over an hour
 	$(call in_two_runs,not slow)
 
+# Steps inherit make's variables, but not options such as --ignore-errors.
 release-check: compiler $(VENV)/.fuzzing  ## resumable steps on real hosts and more: hours, as root; takes STEPS=, FAILED=1, LIST=1
-	@exec $(BIN)/python -m tests.release_check $(STEPS) $(if $(FAILED),--failed) $(if $(LIST),--list)
+	@MAKEFLAGS='$(MAKEOVERRIDES)' exec $(BIN)/python -m tests.release_check $(STEPS) \
+	  $(if $(filter 1,$(FAILED)),--failed) $(if $(filter 1,$(LIST)),--list)
 
 # The parts of the gate, which .ci/run calls.
 first-tier: $(VENV)/.tested chromium
@@ -77,9 +79,9 @@ newest-python:
 # The deterministic tests of one area, `full` ones included: those whose path or name has one of these words.
 AREAS := $(addprefix test-,raft scheduler node logs web cli auth secrets alerts adoption sources upgrades deploy)
 .PHONY: $(AREAS)
-test-raft:      WORDS = raft member join leader failover
+test-raft:      WORDS = raft member join leader failover operator_mistakes during_faults
 test-scheduler: WORDS = schedul simulation workflow backfill calendar waiting clock three_hours
-test-node:      WORDS = node worker daemon container shutdown survive kernel facilities memory_cap unix_users first_process
+test-node:      WORDS = node worker daemon container shutdown survive kernel facilities memory_cap unix_users first_process reconnect
 test-logs:      WORDS = logs artifact storage disks
 test-web:       WORDS = web browser pages hostile proxy
 test-cli:       WORDS = cli mcp command_line pipeline

@@ -19,7 +19,7 @@ jobs:
     container:
       image: debian:12
       # The tests mount file systems and run Podman, whose storage cannot be on the container's overlay.
-      options: --privileged --init --shm-size 2g --volume /var/lib/containers --volume /tmp
+      options: --privileged --init --cgroupns host --shm-size 2g --volume /var/lib/containers --volume /tmp
     steps:
       - name: Install what the checkout and micromamba need
         run: apt-get update -q && apt-get install -y -q --no-install-recommends bzip2 ca-certificates curl git
@@ -32,4 +32,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      - run: tests/with_cgroup.sh .ci/run

@@ -42,7 +42,7 @@ jobs:
       - name: Test with the newest libraries instead of the lock file
         run: make release-check STEPS=${{ matrix.group }} LOCK=
       - name: Run the soaks at their whole length, which is too long for a step
-        if: matrix.group == 'soaks'
+        if: ${{ !cancelled() && matrix.group == 'soaks' }}
         run: make soaks LOCK=
       - uses: actions/upload-artifact@v4
         if: always()

@@ -24,6 +24,7 @@ def test_{name}():
     {statement}
     assert trace.read_text().count("started") > 1, "the first failure"
 """
+BAD_TEARDOWN = "@pytest.fixture(autouse=True)\ndef shared(): yield; assert False"
 
 
 def flaky(name="page", decorator="", statement=""):
@@ -78,6 +79,7 @@ def test_second_failure_fails_the_gate(run, tmp_path):
         ({"raft/test_a.py": flaky()}, "folder raft"),
         ({"test_a.py": flaky(decorator="@pytest.mark.simulation")}, "marker simulation"),
         ({"test_a.py": flaky(decorator="@pytest.mark.no_rerun")}, "marker no_rerun"),
+        ({"test_a.py": flaky(decorator=BAD_TEARDOWN, statement="return")}, "teardown"),
         ({"test_a.py": flaky(), "test_b.py": "import missing"}, "did not run to its end"),
         ({f"test_{it}.py": flaky() for it in "abcd"}, "4 files failed"),
     ],

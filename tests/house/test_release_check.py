@@ -134,7 +134,7 @@ def test_no_step_runs_with_a_wrong_name_uncommitted_changes_or_a_missing_tool(tm
     project = Project(tmp_path, a="true")
     assert "No step or group is named y" in project.check("x", "y", status=1)
     (tmp_path / "missing").touch()
-    assert "?? missing" in project.check(status=1)
+    assert "Commit or remove" in project.check(status=1)
     project.commit("missing")
     assert "A prerequisite is missing" in project.check(status=1)
     assert project.ran() == ""
@@ -143,6 +143,26 @@ def test_no_step_runs_with_a_wrong_name_uncommitted_changes_or_a_missing_tool(tm
 def test_result_is_dropped_if_the_checkout_changes_during_the_step(tmp_path):
     project = Project(tmp_path, a="touch edited")
     assert re.search(r"x/a +not run", project.check(status=1))
+
+
+def test_failure_is_stored_even_if_the_step_leaves_a_file_and_a_process(tmp_path):
+    project = Project(tmp_path, a="touch core; sleep 600 & false")
+    project.check(status=1)
+    (tmp_path / "core").unlink()
+    lock = ["flock", "--nonblock", tmp_path / "build/release-check/lock", "true"]
+    wait_for(lambda: subprocess.call(lock) == 0)
+    assert re.search(r"x/a +FAILED", project.check(status=1))
+    assert project.ran() == "a"
+
+
+def test_step_cleans_up_after_the_terminal_is_closed(tmp_path):
+    step = f"trap '{sys.executable} -c pass; touch build/clean' EXIT; sh -c '{WAITS_ONCE}'"
+    project = Project(tmp_path, settings="import signal; signal.signal(1, signal.SIG_DFL)", a=step)
+    with project.start() as process:
+        project.waiting_step()
+        process.stdout.close()
+        process.send_signal(signal.SIGHUP)
+    assert (tmp_path / "build/clean").exists()
 
 
 def test_steps_have_distinct_names_and_name_paths_that_exist():

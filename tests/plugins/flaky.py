@@ -15,15 +15,18 @@ MAX_FILES = 3
 PROTECTED_MARKERS = {"no_rerun", "simulation"}
 PROTECTED_FOLDERS = {
     *("simulation", "packages", "deploy", "raft", "state", "scheduler", "storage", "logs"),
-    *("agent", "shim", "worker", "sso"),
+    *("node", "daemon", "service", "discovery", "sso"),
 }
 PROTECTED_WORDS = {
-    "kills": "kill|sigkill|sigterm|sigstop|crash|shutdown|failover|surviv",
-    "double runs": "twice|once|double|duplicate|idempoten|overlap|handover|repeat",
-    "lost data": "lost|lose|loss|backup|restor|recorded|restart|repair|atomic|membership",
+    "kills": "kill|sigkill|sigterm|sigstop|crash|shutdown|failover|surviv|dead(?!l)|stop|leader",
+    "double runs": "twice|once|double|duplicate|idempoten|overlap|handover|repeat|tick|locks?_"
+    "|second_run",
+    "lost data": "lost|lose|loss|backup|restor|recorded|restart|repair|atomic|membership|power"
+    "|disk|history|join_|(own|reused)_fleet",
     "permissions": "permission|rights|role|grant|team|viewer|forbidden|denied|40[13]|access(?!ib)"
-    "|auth|unauth|revo[ck]|identity|isolation|unix_user|secret|credential|tls",
-    "upgrades": "upgrade|release|rollback|migrat|level",
+    "|auth|unauth|revo[ck]|identity|isolation|unix_user|secret|credential|tls|token"
+    "|admin|operator|root|another_user|may_",
+    "upgrades": "upgrade|release|rollback|migrat|level|older",
 }
 """Beginnings of words in a test's path, name or source. A false match only prevents a rerun."""
 _SOCKET_WARNINGS = r"[Uu]nclosed (<socket\.|<ssl\.|<StreamWriter|transport|connection)"
@@ -58,6 +61,8 @@ def pytest_runtest_makereport(item):
     report = yield
     if report.failed:
         report.protection = protection_of(item)
+        if report.when == "teardown":
+            report.protection = "failed in a teardown, which may check earlier tests too"
         for path in fleet.LOGS:
             if path.exists():
                 lines = path.read_text(errors="replace").splitlines()[-_LOG_LINES:]
@@ -130,7 +135,9 @@ class Reruns:
         terminal.sep("=", f"RERUN {path}")
         terminal.flush()
         option = self._config.option
-        command = [sys.executable, "-m", "pytest", "-q", "--gate", "--no-reruns", "--no-skips"]
+        command = [sys.executable, "-m", "pytest", "-q", "--gate", "--no-reruns"]
+        if option.no_skips:
+            command.append("--no-skips")
         command += ["-m", option.markexpr, "-k", option.keyword, path]
         # An option such as --part would select other tests of the file this time.
         environment = os.environ | {"PYTEST_ADDOPTS": ""}

@@ -9,7 +9,7 @@ from tests import ROOT
 from tests.release_check.runner import Step, main
 
 PYTHON = shlex.quote(sys.executable)
-PYTEST = f"{PYTHON} -m pytest"
+PYTEST = f"tests/with_cgroup.sh {PYTHON} -m pytest"
 CORES = len(os.sched_getaffinity(0))
 BY_FILE = f"{PYTEST} -n {CORES * 3 // 2} --dist loadfile --no-loadscope-reorder"
 BY_TEST = f"{PYTEST} -n {CORES} --dist worksteal"

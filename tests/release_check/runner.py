@@ -64,9 +64,10 @@ def main(steps: list[Step]) -> int:
     if arguments.list:
         print("\n".join(f"{it.name}\n    {it.command}" for it in chosen))
         return 0
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if (number, signal.getsignal(number)) != (signal.SIGHUP, signal.SIG_IGN):  # nohup
-            signal.signal(number, signal.default_int_handler)
+    signal.signal(signal.SIGINT, _interrupt)
+    signal.signal(signal.SIGTERM, _interrupt)
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # under nohup
+        signal.signal(signal.SIGHUP, _interrupt)
     sys.stdout.reconfigure(line_buffering=True)
     check = Check(chosen, reruns_failed=arguments.failed)
     try:
@@ -76,6 +77,13 @@ def main(steps: list[Step]) -> int:
     finally:
         passed = check.report()
     return 0 if passed else 1
+
+
+def _interrupt(*_):
+    # The terminal, the shell and make each pass these on, and a second one would end the cleanup.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    raise KeyboardInterrupt
 
 
 def _choose(steps, names):
@@ -93,11 +101,12 @@ class Check:
     def __init__(self, steps, *, reruns_failed):
         self._steps, self._reruns_failed = steps, reruns_failed
         self._tree = _committed_tree()
+        if self._tree is None:
+            sys.exit("The release check tests a commit. Commit or remove what `git status` lists.")
         self._commit = _git("rev-parse", "--short=8", "HEAD")
         (DIRECTORY / self._commit).mkdir(parents=True, exist_ok=True)
         self._lock = _lock()
-        stored = json.loads(_RESULTS.read_text()) if _RESULTS.exists() else []
-        self._results = [Result(**it) for it in stored]
+        self._results = _load_results()
 
     def run(self):
         due = [it for it in self._steps if self._is_due(it)]
@@ -106,13 +115,13 @@ class Check:
             sys.exit("A prerequisite is missing, so no step has run.")
         for number, step in enumerate(due, 1):
             result = self._run_step(step, f"[{number}/{len(due)}]")
-            if _committed_tree() != self._tree:
-                sys.exit(f"The checkout changed during {step.name}. Use a separate clone.")
-            self._results.append(result)
-            partial = _RESULTS.with_suffix(".partial")
-            partial.write_text(json.dumps([asdict(it) for it in self._results], indent=1))
-            partial.replace(_RESULTS)
             print(f"    {result.outcome} after {result.seconds / 60:.1f} minutes")
+            is_unchanged = _committed_tree() == self._tree
+            if is_unchanged or not result.passed:
+                self._results.append(result)
+                _store_results(self._results)
+            if not is_unchanged:
+                sys.exit(f"The checkout changed during {step.name}; see `git status`.")
 
     def report(self) -> bool:
         """Print the table, and return whether every step has passed."""
@@ -179,6 +188,8 @@ def _execute(command, log, lock):
     finally:
         if process.poll() is None:
             _stop(process.pid)
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 def _stop(pid):
@@ -187,7 +198,8 @@ def _stop(pid):
     processes = [step, *step.children(recursive=True)]
     os.killpg(pid, signal.SIGINT)
     try:
-        print("\nStopping the step. Press Ctrl-C to skip its cleanup.")
+        with suppress(OSError):  # the terminal may be closed
+            print("\nStopping the step. Press Ctrl-C to skip its cleanup.")
         psutil.wait_procs(processes, CLEANUP_SECONDS)
     finally:
         for process in processes:
@@ -201,13 +213,30 @@ def _lock() -> int:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        sys.exit(f"A release check or one of its steps is still running; see `fuser -v {path}`.")
+        sys.exit(f"A release check or one of its steps is still running; it has {path} open.")
     return descriptor
 
 
-def _committed_tree() -> str:
-    if changes := _git("status", "--porcelain"):
-        sys.exit(f"The release check tests a commit. Commit or remove these changes:\n{changes}")
+def _load_results() -> list[Result]:
+    if not _RESULTS.exists():
+        return []
+    try:
+        return [Result(**it) for it in json.loads(_RESULTS.read_text())]
+    except (ValueError, TypeError) as error:
+        sys.exit(f"{_RESULTS} is damaged ({error}). Delete it to start again.")
+
+
+def _store_results(results):
+    partial = _RESULTS.with_suffix(".partial")
+    with partial.open("w") as file:
+        print(json.dumps([asdict(it) for it in results], indent=1), file=file, flush=True)
+        os.fsync(file)
+    partial.replace(_RESULTS)
+
+
+def _committed_tree() -> str | None:
+    if _git("status", "--porcelain"):
+        return None
     return _git("rev-parse", "HEAD^{tree}")
 
 

@@ -19,7 +19,7 @@ cd "$(dirname "$0")/../.."
 need_root
 need_python
 need curl git make
-export CRONCORD_TEST_HOSTS=${CRONCORD_TEST_HOSTS:-$TESTBED/hosts.sh} CRONCORD_REQUIRE_BROWSER=1
+export CRONCORD_TEST_HOSTS=${CRONCORD_TEST_HOSTS:-$TESTBED/hosts.sh}
 
 # Each test file starts by deleting all hosts, so two runs cannot share them.
 mkdir -p "$CACHE"
@@ -34,4 +34,4 @@ done <<<"$paths"
 
 # A fixture that is interrupted during its setup does not delete its hosts.
 [ -n "${CRONCORD_TEST_KEEP_HOSTS:-}" ] || trap '"$CRONCORD_TEST_HOSTS" down' EXIT
-"$PYTHON_FOR_TESTS" -m pytest -n 0 -m slow -o "testpaths=${CRONCORD_TEST_SUITE:-tests/rollout}" "$@"
+"$PYTHON_FOR_TESTS" -m pytest --no-skips -n 0 -m slow -o "testpaths=${CRONCORD_TEST_SUITE:-tests/rollout}" "$@"
