@@ -65,6 +65,7 @@ NEXT_TIMES = "croncord.schedule.next_times"
 SETTINGS = ("settings", "$defs", "Settings", "properties")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("change", "told"),
     [

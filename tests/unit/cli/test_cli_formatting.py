@@ -81,6 +81,7 @@ def test_any_value_becomes_one_line_that_cannot_command_the_terminal(value, said
     assert fmt.cell(value) == said
 
 
+@pytest.mark.heavy
 @given(st.text())
 def test_no_text_gets_an_unprintable_character_through(text):
     assert fmt.printable(text).isprintable()

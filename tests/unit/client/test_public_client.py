@@ -21,6 +21,8 @@ from croncord.operations.runs import STREAM_EVENTS
 from tests.support.backend.services import OPERATOR
 from tests.support.waiting import HANG_SECONDS
 
+pytestmark = pytest.mark.heavy
+
 PYTHON = (sys.executable, "-W", "error", "-c")
 
 
@@ -114,7 +116,6 @@ except KeyboardInterrupt:
         assert process.communicate(timeout=HANG_SECONDS)[0] == b"1 []\n"
 
 
-@pytest.mark.heavy
 def test_the_client_and_the_operations_load_nothing_of_the_daemon(node):
     loaded = modules_after("""
 from croncord.client import Client

@@ -67,6 +67,7 @@ def test_what_was_written_is_read_in_order_and_counted():
     assert reader.finish().items == {"header": 0, "state": 1, "output": 2, "rows": 5, "audit": 3}
 
 
+@pytest.mark.heavy
 @given(st.lists(st.integers(1, len(WHOLE)), max_size=20))
 def test_it_does_not_matter_in_which_pieces_the_file_comes(cuts):
     reader = BackupReader("b.backup")

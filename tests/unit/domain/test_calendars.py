@@ -95,6 +95,7 @@ def test_what_is_wrong_with_a_calendar_is_told_by_field(fields, wrong):
     assert [e.field for e in error.value.errors] == [wrong]
 
 
+@pytest.mark.heavy
 @given(
     fields=st.fixed_dictionaries(
         {

@@ -19,6 +19,7 @@ fields = st.dictionaries(
 )
 
 
+@pytest.mark.heavy
 @given(st.lists(fields, max_size=3))
 @example([{"script": "#!/bin/sh\r\necho 'x'\r\n"}])
 @example([{"script": "echo '''\n"}])

@@ -78,6 +78,7 @@ async def test_on_a_full_disk_output_is_dropped_and_counted_and_what_is_deleted_
     await store.stop()
 
 
+@pytest.mark.heavy
 async def test_a_start_on_a_full_disk_serves_what_is_there_and_deletes(small_disk):
     async with store_at(small_disk / "logs") as store:
         await write(store, OLD, *noise(1, 40), end())

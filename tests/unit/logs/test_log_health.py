@@ -60,6 +60,7 @@ async def test_a_day_that_disappears_is_scrubbed_at_once(tmp_path):
     assert passes == [[], [KEY]]
 
 
+@pytest.mark.heavy
 async def test_a_day_that_disappeared_while_the_node_was_down_is_found(tmp_path, monkeypatch):
     monkeypatch.setattr("croncord.logs.scrub.SMALL_INDEX_LOGS", 0)
     async with store_at(tmp_path) as store:

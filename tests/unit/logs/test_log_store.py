@@ -29,6 +29,8 @@ from tests.support.log_samples import (
     write,
 )
 
+pytestmark = pytest.mark.heavy
+
 KEY = a_key()
 
 
@@ -137,7 +139,6 @@ async def test_chunks_tell_stream_time_and_where_to_go_on(tmp_path):
         assert await text(store, KEY, offset=len(data) + 50) == b""
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("is_sealed", [False, True])
 @pytest.mark.parametrize("count", [10, 12000])
 async def test_the_last_lines_can_be_found_without_reading_all(tmp_path, count, is_sealed):
@@ -257,7 +258,6 @@ feeds = st.lists(
 )
 
 
-@pytest.mark.heavy
 @settings(max_examples=35)
 @given(feeds=feeds, age=st.sampled_from([0.0, 10.0]))
 def test_whatever_is_fed_and_however_often_it_restarts_the_bytes_are_the_models(

@@ -34,6 +34,7 @@ def checked(monkeypatch):
     return names
 
 
+@pytest.mark.heavy
 async def test_a_week_of_passes_reads_every_day_of_a_large_store(local, checked, monkeypatch):
     monkeypatch.setattr(scrub, "SMALL_INDEX_LOGS", DAYS - 1)
     await Scrub(local).scrub_at_startup()

@@ -24,6 +24,8 @@ from croncord.tls.trust import tls_context, with_common_rules
 from tests.support.certificates import OUTSIDER, expired, plain_authority, write_files
 from tests.support.servers.notification_sinks import http_sink
 
+pytestmark = pytest.mark.heavy
+
 MIB = 2**20
 
 

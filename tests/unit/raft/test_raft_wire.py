@@ -259,6 +259,7 @@ def test_any_bytes_are_a_message_or_refused(data):
         assert messages.decode(data)["type"] in messages.FIELDS
 
 
+@pytest.mark.heavy
 @given(
     st.dictionaries(
         st.sampled_from(["type", "term", "entries", "prevLogIdx", "prevLogTerm", "probe"]),

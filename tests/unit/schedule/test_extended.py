@@ -183,6 +183,7 @@ def test_invalid_expression_is_rejected_with_its_cause(expr, message):
     assert message in error.message
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("count", [1500, pytest.param(60_000, marks=pytest.mark.slow)])
 def test_mistyped_expression_is_rejected_or_fully_usable(count):
     random = Random(count)

@@ -89,6 +89,7 @@ def test_what_is_due_at_the_end_of_a_window_belongs_to_it_and_at_its_start_does_
     assert hourly.between(ten, noon, 9) == [ten + timedelta(hours=1), noon]
 
 
+@pytest.mark.heavy
 @given(
     st.lists(st.sampled_from(EXPRESSIONS), min_size=1, max_size=4),
     st.sampled_from(["UTC", "Europe/Berlin"]),

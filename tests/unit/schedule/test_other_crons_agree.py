@@ -18,6 +18,8 @@ from hypothesis import strategies as st
 from croncord.schedule import compile_schedule, next_times, normalise
 from tests.unit.schedule.cron_oracles import columns, expressions
 
+pytestmark = pytest.mark.heavy
+
 AFTER = st.integers(631152000, 2840140800).map(lambda s: datetime.fromtimestamp(s, UTC))
 
 
@@ -70,7 +72,6 @@ def test_plain_cron_is_what_croniter_takes_it_for(expression, after):
     assert next_times(text, "UTC", after, 3) == croniter_says(text, after, 3)
 
 
-@pytest.mark.heavy
 @given(extended(), AFTER)
 def test_seconds_names_and_special_days_are_what_croniter_takes_them_for(text, after):
     text = _without_equal_ranges(text)
@@ -111,7 +112,6 @@ def test_the_normal_form_is_its_own_normal_form_and_means_the_same(text):
     assert next_times(normal, "UTC", after, 2) == next_times(text, "UTC", after, 2)
 
 
-@pytest.mark.heavy
 @given(extended(), AFTER, st.sampled_from(["UTC", "America/New_York", "Australia/Lord_Howe"]))
 def test_times_rise_follow_after_and_chain(text, after, zone):
     times = next_times(text, zone, after, 4)

@@ -157,6 +157,7 @@ def test_every_change_in_every_zone_file_is_found_to_the_second():
     assert len(seen) > 250
 
 
+@pytest.mark.heavy
 @given(
     st.sampled_from(zone_names()),
     st.lists(st.integers(FIRST, LAST), min_size=1, max_size=6),

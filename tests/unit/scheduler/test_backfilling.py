@@ -99,6 +99,7 @@ def test_a_pause_does_not_end_what_somebody_asked_for():
     assert len(cluster.open_runs()) == 5
 
 
+@pytest.mark.heavy
 def test_a_backfill_waits_for_nodes_and_locks_as_long_as_it_takes():
     cluster = Cluster()
     cluster.trigger(cluster.add_job("holder", "@manual", locks=("db",)))

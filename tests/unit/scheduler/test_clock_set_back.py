@@ -12,6 +12,8 @@ from croncord.state.jobs import PutJob
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from tests.support.builders import NOON, Cluster, at
 
+pytestmark = pytest.mark.heavy
+
 DAYS = 2 * 86400
 
 
@@ -53,7 +55,6 @@ def test_an_edit_that_was_made_by_the_wrong_clock_is_worked_out_anew():
     assert cluster.add_job(schedule="*/1 * * * * *").next_due == at(12)
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("ahead_seconds", "runs_again"),
     [(1200, False), (2 * 86400, True)],
@@ -110,7 +111,6 @@ def test_an_interval_that_was_begun_by_the_wrong_clock_counts_from_now():
     assert cluster.state.jobs[job.id].next_due == at(70)
 
 
-@pytest.mark.heavy
 def test_the_clusters_channels_are_told_once():
     cluster = Cluster()
     ops = Channel(name="ops", kind="command", shown="", updated_at=NOON, updated_by="user:ada")

@@ -16,6 +16,8 @@ from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.starting import LATER_MAX
 from tests.support.builders import Cluster, at, node
 
+pytestmark = pytest.mark.heavy
+
 HOUR = 3600
 
 

@@ -14,6 +14,8 @@ from croncord.state.failures.reading import failures_of
 from tests.support.builders import NOON, Cluster, at, node
 from tests.support.state.snapshots import snapshot_of
 
+pytestmark = pytest.mark.heavy
+
 POOL = Target(every_node=True, labels={"pool": "a"})
 TIMEOUT = 300
 

@@ -145,6 +145,7 @@ def test_deleting_the_job_leaves_nothing_behind():
     assert not GROUPS.of(cluster.state)
 
 
+@pytest.mark.heavy
 def test_the_failure_handler_starts_after_the_largest_group_stops():
     cluster = Cluster()
     items = ForEach(items=tuple(map(str, range(CASCADE_MAX))))

@@ -18,6 +18,8 @@ from croncord.text.json_data import try_decoding
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN
 
+pytestmark = pytest.mark.heavy
+
 KILLED = b"""
 import os
 from croncord.clock.parser_worker import report_progress
@@ -38,7 +40,6 @@ async def test_parser_bug_is_not_reported_as_a_limit():
         await parse_limited(json.loads, b"{", "the file")
 
 
-@pytest.mark.heavy
 async def test_largest_plan_of_complete_definitions_fits():
     job = write_fields(read_job({"name": "a", "script": "x" * 1400, "schedule": "@daily"}))
     await require_fits(try_decoding, json.dumps([job] * JOBS_MAX).encode(), "the plan")

@@ -21,6 +21,8 @@ from tests.support import builders
 from tests.support.builders import NOON, Cluster, at, node, put_finished
 from tests.support.state.snapshots import through_snapshot
 
+pytestmark = pytest.mark.heavy
+
 EVERY_NODE = Target(every_node=True)
 FAILED, SUCCEEDED = RunState.FAILED, RunState.SUCCEEDED
 

@@ -13,6 +13,8 @@ from croncord.domain.jobs.result import RunEntry
 from tests.recording.formats_of_release import NO_DEFAULT, Format, formats
 from tests.support.releases import Release, releases
 
+pytestmark = pytest.mark.heavy
+
 ADVICE = """
 Nodes of {release} share a journal with this release while a cluster is upgraded, and their data are opened
 by it for ever. What came after level {level} needs a mark (`since(N)` at a field or value, `needs_level = N` in a

@@ -55,6 +55,7 @@ def test_no_file_is_written_through_a_memory_map(tmp_path, opened):
     assert {line.split()[1] for line in maps if f"{tmp_path}/" in line} == {"r--s"}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("is_replaced", "value_read"), [(False, 0), (True, 9)])
 async def test_writes_do_not_disturb_the_scrub(tmp_path, monkeypatch, is_replaced, value_read):
     monkeypatch.setattr(scrub, "CHECK", (sys.executable, "-c", PAUSING_CHECK))

@@ -29,6 +29,8 @@ from tests.support.builders import NOON
 from tests.support.manual_clock import ManualClock
 from tests.support.web.page_client import open_pages
 
+pytestmark = pytest.mark.heavy
+
 MIB = 2**20
 MULTIPART = "multipart/form-data; boundary=x"
 BEARER = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
@@ -204,7 +206,6 @@ async def test_only_a_job_with_a_file_parameter_takes_a_large_file(
     assert response.status == expected
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     "body",
     [

@@ -52,6 +52,7 @@ async def test_pages_lists_metrics_and_the_manual_are_compressed(backend, page_c
         assert 2 * answer.content_length < len(await answer.read()), path
 
 
+@pytest.mark.heavy
 async def test_secrets_downloads_streams_and_peer_responses_are_not_compressed(backend):
     async def download(_request):
         return web.Response(body=TEXT.encode(), content_type="application/gzip")

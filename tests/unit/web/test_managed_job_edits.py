@@ -8,6 +8,8 @@ from tests.support.backend.managed_source import SampleSource, job
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, refused
 
+pytestmark = pytest.mark.heavy
+
 MANAGED = "is managed by source shop, in file jobs/shop.toml"
 EDITED = job("a", owner="x")
 

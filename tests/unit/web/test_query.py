@@ -43,6 +43,7 @@ def test_no_search_is_an_error(text):
 words = st.text('abc-1":', min_size=1, max_size=8)
 
 
+@pytest.mark.heavy
 @given(
     q=words | st.sampled_from(["", "tag:a"]),
     filters=st.lists(st.tuples(st.sampled_from(JOB_FILTERS), words | st.just('" a')), unique=True),

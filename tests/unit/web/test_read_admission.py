@@ -49,6 +49,7 @@ async def test_a_token_that_is_revoked_while_its_read_waits_gets_nothing(api, ad
     assert (await waiting).status == 401
 
 
+@pytest.mark.heavy
 async def test_a_flood_of_reads_is_answered_in_full(api):
     answers = await asyncio.gather(*(api.get("/api/v1/nodes") for _ in range(200)))
     assert len(answers) == 200

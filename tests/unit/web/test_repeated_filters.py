@@ -9,6 +9,8 @@ from croncord.operations.jobs import JobsQuery
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html
 
+pytestmark = pytest.mark.heavy
+
 JOBS = {"both": ["billing", "prod"], "billing": ["billing"], "prod": ["prod"], "off": ["prod"]}
 
 

@@ -25,6 +25,8 @@ from tests.support.backend.peer_server import free_port
 from tests.support.certificates import NOW, OUTSIDER, node_tls, write_files
 from tests.support.waiting import HANG_SECONDS
 
+pytestmark = pytest.mark.heavy
+
 
 @functools.cache
 def hello(*protocols):

@@ -10,6 +10,8 @@ from croncord.web import auth
 from tests.support.backend.services import PASSWORD
 from tests.support.web.api_client import api_client
 
+pytestmark = pytest.mark.heavy
+
 JOBS = "/api/v1/jobs"
 GOOD = {"name": "a", "script": "true\n"}
 

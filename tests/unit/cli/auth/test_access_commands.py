@@ -4,8 +4,11 @@ import io
 import json
 
 import msgspec
+import pytest
 
 from tests.support.backend.services import PASSWORD
+
+pytestmark = pytest.mark.heavy
 
 
 def test_a_token_for_some_jobs_and_some_acts(croncord):

@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.backend.services import ADMIN
 
+pytestmark = pytest.mark.heavy
+
 TWO_JOBS = """
 [[jobs]]
 name = "a"

@@ -4,6 +4,8 @@ import pytest
 
 from croncord.domain.model import Container
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 def job(croncord, tmp_path, monkeypatch):

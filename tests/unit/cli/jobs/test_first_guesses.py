@@ -6,6 +6,8 @@ import pytest
 
 from croncord.domain.model import Container
 
+pytestmark = pytest.mark.heavy
+
 LINE = "pg_dump 'my shop' > /srv/shop.sql"
 
 

@@ -82,6 +82,7 @@ VALUES = st.recursive(
 FIELDS = sorted(set(job_schema()["properties"]) - {"name", "script"})
 
 
+@pytest.mark.heavy
 @settings(max_examples=150)
 @given(st.sampled_from(FIELDS), VALUES)
 def test_the_schema_never_marks_a_job_as_wrong_that_can_be_saved(field, value):

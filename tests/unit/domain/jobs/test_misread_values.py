@@ -117,6 +117,7 @@ class TestTypedItems:
         assert (node.job("a").for_each.items, "is read as 2 items" in err) == (items, has_note)
         assert "The only wildcard is *" in err
 
+    @pytest.mark.heavy
     async def test_form(self, page_client, text, items, has_note):
         await page_client.sign_in()
         await page_client.post("/jobs/new", JOB | {"schedule": "@manual", "for_each.items": text})
@@ -124,6 +125,7 @@ class TestTypedItems:
         assert ("is read as 2 items" in await page_client.text("/jobs/a")) == has_note
 
 
+@pytest.mark.heavy
 async def test_form_shows_a_mistake_at_its_field(page_client):
     await page_client.sign_in()
     answer = await page_client.post(

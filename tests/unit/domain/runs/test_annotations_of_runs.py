@@ -170,6 +170,7 @@ LINES = st.lists(
 )
 
 
+@pytest.mark.heavy
 @given(lines=LINES, cuts=st.lists(st.integers(0, 150), max_size=8))
 def test_it_does_not_matter_how_the_output_is_cut_into_pieces(lines, cuts):
     text = b"\n".join(lines)

@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.web.page_client import check_html, open_pages, refused
 
+pytestmark = pytest.mark.heavy
+
 PAGE = "/jobs/backup/backfill"
 PERIOD = {"since": "2026-01-01", "until": "2026-01-04"}
 

@@ -50,6 +50,7 @@ async def test_wrong_fields_are_named(api):
     assert await api.wrong_fields("POST", "/api/v1/jobs", json=fields) == ["calendars"]
 
 
+@pytest.mark.heavy
 async def test_an_icalendar_file_is_imported_with_its_recurring_events(api):
     body = {"text": ICS, "kind": "allowed", "timezone": "UTC"}
     answer = await api.ask("POST", PATH + "/import", json=body)

@@ -1,5 +1,7 @@
 import json
 
+import pytest
+
 from tests.support.servers.notification_sinks import http_sink
 
 
@@ -17,6 +19,7 @@ def test_a_calendar_is_set_shown_listed_and_deleted(croncord, node):
     assert croncord("calendar", "show", "office")[0] == 5
 
 
+@pytest.mark.heavy
 def test_a_calendar_file_is_imported(croncord, tmp_path):
     path = tmp_path / "holidays.ics"
     path.write_text(

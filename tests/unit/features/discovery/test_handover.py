@@ -20,6 +20,8 @@ from croncord.state.jobs import DeleteJob, PauseJob
 from tests.support.backend.cron_host import cron_host
 from tests.support.backend.services import ADMIN
 
+pytestmark = pytest.mark.heavy
+
 LINE = "* * * * * root report\n"
 JOB = "app-report"
 

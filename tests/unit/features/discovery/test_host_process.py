@@ -110,6 +110,7 @@ async def test_a_failure_is_an_error_and_not_a_partial_reply(host, run_instead, 
     assert "status 3" in caplog.text
 
 
+@pytest.mark.heavy
 async def test_a_crash_is_logged_without_its_data(host, caplog):
     with pytest.raises(Unreachable):
         await host.answer(msgspec.msgpack.encode({"type": "hunter22"}), is_change=False)

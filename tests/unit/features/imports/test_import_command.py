@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from croncord.__main__ import main
 from croncord.state.cluster.nodes import PutNode
 
-pytestmark = pytest.mark.usefixtures("fixed_date")  # some of the jobs have dates
+pytestmark = [pytest.mark.usefixtures("fixed_date"), pytest.mark.heavy]
 
 FILES = Path(__file__).parents[3] / "data" / "import"
 CRONICLE, DKRON = str(FILES / "cronicle.txt"), str(FILES / "dkron.json")

@@ -15,6 +15,8 @@ from croncord.service.auth.rbac import Caller
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html
 
+pytestmark = pytest.mark.heavy
+
 TIMER = "[Timer]\nOnCalendar=*-01-01 02:30\n[Install]\nWantedBy=timers.target\n"
 SERVICE = "[Service]\nType=oneshot\nExecStart=/opt/backup %i\nNice=5\n"
 LISTING = f"""$ systemctl cat backup.timer backup.service

@@ -42,6 +42,7 @@ async def test_the_form_preselects_all_jobs_until_a_channel_receives_failures(pa
     assert not is_preselected(await page_client.text(f"{HERE}/channels?kind=slack"))
 
 
+@pytest.mark.heavy
 async def test_a_job_with_its_own_channel_ends_the_warning(page_client):
     backend = page_client.backend
     for number in range(4):

@@ -33,6 +33,7 @@ async def test_a_follower_says_nothing(harness):
     assert len(harness.state.deliveries) == 1
 
 
+@pytest.mark.heavy
 async def test_a_sink_that_is_down_for_ten_minutes_loses_nothing(harness):
     harness.join("n1", leads=True)
     harness.sink.fault = DOWN

@@ -10,6 +10,8 @@ from croncord.state.cluster.nodes import MarkNodes
 from tests.support.backend.services import STDERR
 from tests.support.web.page_client import check_html, open_pages
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 async def page_client(backend):

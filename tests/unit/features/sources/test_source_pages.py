@@ -8,6 +8,8 @@ from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 
+pytestmark = pytest.mark.heavy
+
 FIELDS = {"source": "shop", "branch": "main", "every_seconds": "5m", "prune_limit": "3"}
 
 
@@ -25,7 +27,6 @@ async def shop(backend):
     return source
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("fields", "status", "message"),
     [
@@ -58,7 +59,6 @@ async def test_exclude_is_disabled_while_a_member_could_ignore_it(page_client, b
     assert ('name="exclude"' in disabled) == (level == 4)
 
 
-@pytest.mark.heavy
 async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, shop, backend):
     shown = shop.push(report=None, other="")
     await shop.poll()
@@ -73,7 +73,6 @@ async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, 
     assert not backend.replica.state.job_named("report")
 
 
-@pytest.mark.heavy
 async def test_page_stays_small_with_1000_jobs(page_client, shop):
     def push(script, invalid=0):
         jobs = [
@@ -115,7 +114,6 @@ async def test_only_admins_change_a_source(page_client, shop):
         assert (await page_client.get(path)).status == 403
 
 
-@pytest.mark.heavy
 async def test_failed_source_shows_on_its_jobs(page_client, shop):
     shop.push(broken='schedule = "soon"')
     await shop.poll()
@@ -126,7 +124,6 @@ async def test_failed_source_shows_on_its_jobs(page_client, shop):
         assert "(failed)" in await page_client.text("/jobs")
 
 
-@pytest.mark.heavy
 async def test_page_shows_warnings_and_offers_a_takeover_after_a_conflict(
     page_client, shop, backend
 ):

@@ -133,6 +133,7 @@ async def test_busiest_minute_links_to_pages_of_exactly_its_jobs(page_client):
     assert names(await page_client.text("/schedule?q=OTH")) == ["other"]
 
 
+@pytest.mark.heavy
 async def test_page_full_of_runs_stays_small(page_client):
     for number in range(40):
         job = await page_client.backend.job(f"billing-export-customer-accounts-{number}")

@@ -243,6 +243,7 @@ async def test_the_status_names_what_each_node_sees(backend):
     )
 
 
+@pytest.mark.heavy
 async def test_unrelated_runs_do_not_rebuild_the_watches_of_1000_runs(backend, monkeypatch):
     await backend.job("other")
     await start(backend, ANY, for_each={"items": [str(it) for it in range(1000)]})

@@ -55,6 +55,7 @@ async def test_a_post_starts_the_job_with_values(api, body):
     assert known["id"] == made["id"]
 
 
+@pytest.mark.heavy
 async def test_a_pipeline_gets_the_result_in_the_same_call(api):
     path, _ = await make(api)
     asked = asyncio.create_task(start(api, path, params={"wait": "600"}))

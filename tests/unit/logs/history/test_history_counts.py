@@ -27,6 +27,8 @@ from tests.support.log_samples import store_at
 from tests.support.manual_clock import ManualClock
 from tests.unit.logs.test_log_retention import NOW, OtherLedger, row
 
+pytestmark = pytest.mark.heavy
+
 STATES = [*[RunState.SUCCEEDED] * 4, *sorted(BROKEN_STATES), RunState.SKIPPED, RunState.MISSED]
 JOBS = ("j1", "j2")
 
@@ -139,7 +141,6 @@ def corrupt(ledger, table, key):
         writing.put(table, key, writing.get(table, key)[:-1] + b"?")
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(4))
 async def test_counts_match_the_records_across_changes_and_restarts(tmp_path, seed):
     rng = random.Random(seed)

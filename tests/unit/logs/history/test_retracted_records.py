@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from croncord.logs.history.future_records import RetractedRecords
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.ports import RunFilter
@@ -11,6 +13,7 @@ from tests.support.manual_clock import ManualClock
 AHEAD = 12 * 3600
 
 
+@pytest.mark.heavy
 async def test_of_a_time_that_never_was_only_what_ran_stays(tmp_path):
     cluster = Cluster()
     cluster.add_job(schedule="* * * * *")

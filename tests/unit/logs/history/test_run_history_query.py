@@ -108,6 +108,7 @@ async def test_page_costs_the_cheaper_of_scan_and_merge(
     assert len(lookups) <= most
 
 
+@pytest.mark.heavy
 async def test_long_query_has_a_checkpoint_after_each_batch(tmp_path, lookups, monkeypatch):
     between = []
 

@@ -15,6 +15,7 @@ from croncord.protocol.ports import LogKey
 instants = st.datetimes(datetime(1971, 1, 1), datetime(2999, 1, 1), timezones=st.just(UTC))  # noqa: DTZ001 - the zone is the strategy's
 
 
+@pytest.mark.heavy
 @given(st.text(max_size=5), instants, st.integers(0, keys.ATTEMPT_MAX))
 def test_a_key_names_the_utc_day_of_the_nominal_time(job, nominal, attempt):
     key = LogKey(run_id(job, nominal), attempt)

@@ -26,6 +26,7 @@ KEY = a_key()
 OTHER = a_key("other")
 
 
+@pytest.mark.heavy
 async def test_a_crash_between_blocks_and_index_leaves_nothing_twice(tmp_path, monkeypatch):
     kept = Disk.write
 

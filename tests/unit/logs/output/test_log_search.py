@@ -14,6 +14,8 @@ from croncord.protocol.ports import LogSearchRequest
 from tests.support.log_samples import a_key, end, err, numbered, out, store_at, write
 from tests.support.waiting import HANG_SECONDS
 
+pytestmark = pytest.mark.heavy
+
 KEY = a_key()
 OTHER = a_key("other")
 

@@ -1,5 +1,9 @@
 """What a real script is given, what of it is written down, and what stays on the disk."""
 
+import pytest
+
+pytestmark = pytest.mark.heavy
+
 # Tests may wait for a disk.
 
 SECRET = "s3cr3t-of-the-run"

@@ -52,6 +52,7 @@ async def test_missing_setting_is_named(configured, reference, setting):
         await configured().read(reference)
 
 
+@pytest.mark.heavy
 def test_worker_without_vault_does_not_load_the_http_client():
     code = "import sys, croncord.daemon.worker; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()

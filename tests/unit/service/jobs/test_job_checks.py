@@ -117,6 +117,7 @@ async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(b
     assert (real.error, calendar.status) == (None, 422)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("exists", [False, True], ids=["create", "update"])
 async def test_checking_a_chain_looks_up_each_job_a_fixed_number_of_times(
     backend, monkeypatch, exists

@@ -56,6 +56,7 @@ def test_the_next_run_is_the_first_tick_that_is_open(cluster, monkeypatch, at_on
             assert found - {None} == {by_looking(state, later)} - {None}
 
 
+@pytest.mark.heavy
 async def test_jobs_come_in_the_order_of_their_next_run(cluster):
     state = cluster.state
     found = [(at, job.id) async for at, job in OpenTicks().in_order(state, None)]

@@ -386,6 +386,7 @@ async def test_dependency_failed_names_the_run_that_failed():
     assert told.now[0].text == "The job runs after an upstream job (first) finishes."
 
 
+@pytest.mark.heavy
 async def test_the_moment_at_which_the_clock_was_set_back_is_told():
     cluster, _run = launched()
     cluster.be_ahead(2 * 86400)

@@ -10,6 +10,8 @@ from croncord.state.tables.job_versions import VERSIONS_KEPT
 from tests.support.backend.managed_source import SampleSource, job
 from tests.support.backend.services import ADMIN
 
+pytestmark = pytest.mark.heavy
+
 A, KEEP = job("a", schedule="0 2 * * *"), job("keep")
 B = A | {"name": "b", "renamed_from": "a"}
 EDITED = {"script": "echo edited\n"}

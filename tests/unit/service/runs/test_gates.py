@@ -16,6 +16,8 @@ from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
+pytestmark = pytest.mark.heavy
+
 MANUAL = ROOT / "docs/reference/gates.md"
 DUE = NOON + timedelta(minutes=10)
 DAILY = f"{DUE.minute} {DUE.hour} * * *"

@@ -10,6 +10,8 @@ from croncord.node.vault import SecretVault
 from croncord.operations.jobs import JobFields
 from tests.support.backend.services import ADMIN, OPERATOR
 
+pytestmark = pytest.mark.heavy
+
 VAULT = SecretVault(b"the cluster secret")
 HUSH = "correct horse"
 ASKED = [

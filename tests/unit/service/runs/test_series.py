@@ -49,6 +49,7 @@ def test_a_long_series_is_one_entry(letters, shown, counts):
     assert cursor is None
 
 
+@pytest.mark.heavy
 @given(
     letters=st.lists(st.sampled_from(["r", "s", "s" * 7]), max_size=12).map("".join),
     limit=st.integers(1, 6),

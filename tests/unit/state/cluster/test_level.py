@@ -113,6 +113,7 @@ def test_no_command_or_stored_value_needs_a_higher_level_for_fields_left_at_thei
     assert wrong == {}
 
 
+@pytest.mark.heavy
 def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_does_not_enter():
     described = formats()
     hidden = [

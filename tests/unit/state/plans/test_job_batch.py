@@ -24,6 +24,8 @@ from tests.support.builders import NOON, Cluster, at
 from tests.support.state.job_batches import apply_jobs, spec
 from tests.support.state.snapshots import through_snapshot
 
+pytestmark = pytest.mark.heavy
+
 NAMES, IDS = "abcdefgh", "12345"
 EVERY_SECOND = "* * * * * *"
 
@@ -69,7 +71,6 @@ def compare_with_sequence(seed):
         yield outcome.refusal.code if outcome.refusal else "accepted"
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("seeds", [20, pytest.param(400, marks=pytest.mark.slow)])
 def test_batch_equals_its_steps_in_sequence_or_changes_nothing(seeds):
     results = Counter(it for seed in range(seeds) for it in compare_with_sequence(seed))

@@ -19,6 +19,8 @@ from croncord.state.tables.job_versions import VERSIONS_KEPT
 from croncord.state.tables.packed_table import Stored
 from tests.support.builders import NOON, Cluster, at
 
+pytestmark = pytest.mark.heavy
+
 
 class CountingStore:
     """Counts how often stored entries are read."""
@@ -164,6 +166,5 @@ def bytes_in_memory(jobs: int) -> int:
         tracemalloc.stop()
 
 
-@pytest.mark.heavy
 def test_a_job_with_twenty_versions_and_recent_runs_takes_less_than_eight_kilobytes():
     assert bytes_in_memory(140) - bytes_in_memory(40) < 100 * 8000

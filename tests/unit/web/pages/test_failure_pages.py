@@ -22,6 +22,8 @@ from tests.support.state.snapshots import through_snapshot
 from tests.support.web.page_client import check_html
 from tests.unit.web.pages.test_overview_page import card
 
+pytestmark = pytest.mark.heavy
+
 ERROR = "cannot connect to <db>"
 
 

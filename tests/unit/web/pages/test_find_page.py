@@ -1,7 +1,11 @@
 import re
 
+import pytest
+
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.web.page_client import check_html
+
+pytestmark = pytest.mark.heavy
 
 
 async def test_a_few_letters_lead_to_jobs_pages_nodes_and_runs(page_client):

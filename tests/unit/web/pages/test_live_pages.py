@@ -21,6 +21,8 @@ from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.builders import vitals
 from tests.support.web.page_client import PageClient, pages_of
 
+pytestmark = pytest.mark.heavy
+
 REFRESH = {"X-Croncord-Live": "1"}
 
 

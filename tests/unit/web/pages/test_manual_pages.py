@@ -21,6 +21,8 @@ from tests.support.backend.leaderless_replica import NO_LEADER, Cut
 from tests.support.backend.services import Backend
 from tests.support.web.page_client import open_pages
 
+pytestmark = pytest.mark.heavy
+
 SOURCES = Sources(ROOT)
 PRODUCT = [it for it in (ROOT / "croncord").rglob("*") if it.suffix in {".py", ".html", ".js"}]
 
@@ -60,7 +62,6 @@ def check_names():
     return {it for it in names if isinstance(it, str)}
 
 
-@pytest.mark.heavy
 async def test_every_page_is_reached_from_the_first_and_every_link_works(page_client):
     seen, todo, links = set(), {"/docs/"}, set()
     while todo:
@@ -74,7 +75,6 @@ async def test_every_page_is_reached_from_the_first_and_every_link_works(page_cl
     assert await broken(page_client, links) == []
 
 
-@pytest.mark.heavy
 async def test_every_link_from_the_product_leads_to_its_section(page_client):
     named = {
         link
@@ -171,7 +171,6 @@ async def test_search_text_stays_text(page_client, typed):
     assert "<b>" not in page
 
 
-@pytest.mark.heavy
 async def test_every_search_result_leads_to_its_section(page_client):
     found = Index(SOURCES).search("croncord job node run the", limit=10_000)
     assert len(found) > 300

@@ -73,6 +73,7 @@ async def test_removal_revokes_the_token_and_shows_the_received_secrets(page_cli
     assert not backend.replica.state.join_tokens
 
 
+@pytest.mark.heavy
 async def test_only_admins_see_join_tokens_and_received_secrets(page_client, backend):
     token_id = await join(backend, "w1", reusable=True)
     await send_secret(backend, "w1", "DB_PASSWORD")

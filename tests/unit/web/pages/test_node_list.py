@@ -1,9 +1,12 @@
 import re
 
+import pytest
 from msgspec.structs import replace
 
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.web.page_client import check_html
+
+pytestmark = pytest.mark.heavy
 
 
 def rows(page):

@@ -7,6 +7,8 @@ import pytest
 from croncord.web.charts import Quorum
 from tests.support.web.page_client import on_one_line
 
+pytestmark = pytest.mark.heavy
+
 
 def badges(html):
     found = re.findall(r'<span class="badge [^>]*>.*?</svg>(.*?)</span>', on_one_line(html))

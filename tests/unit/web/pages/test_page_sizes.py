@@ -36,6 +36,7 @@ async def test_no_page_of_a_list_is_over_150_kb_with_long_names_and_uneven_strip
             assert path != "/jobs" or page.count('class="strip"') == 60
 
 
+@pytest.mark.heavy
 async def test_no_page_is_over_150_kb_with_500_nodes(backend):
     await backend.job()
     crowd_of_nodes(backend, 500)

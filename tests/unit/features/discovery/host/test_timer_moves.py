@@ -20,6 +20,8 @@ from tests.support.system.fake_systemd import (
     shown_time,
 )
 
+pytestmark = pytest.mark.heavy
+
 PERSISTENT = f"{EVERY_MINUTE}\nPersistent=true"
 INTERVAL = "OnBootSec=1min\nOnUnitActiveSec=1h\nPersistent=true"
 FIRST = START.replace(second=0, microsecond=0) + MINUTE
@@ -97,7 +99,6 @@ def test_each_minute_runs_once_over_two_adoptions(host, text, delay, seconds):
     assert_each_minute_has_one_owner(host, timer, *times)
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("text", [EVERY_MINUTE, PERSISTENT])
 @pytest.mark.parametrize("reboots", [False, True])
 @pytest.mark.parametrize("action", ["adopt", "release"])

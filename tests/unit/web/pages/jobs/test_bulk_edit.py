@@ -16,6 +16,8 @@ from tests.support.backend.leaderless_replica import NO_LEADER, Cut
 from tests.support.backend.services import ADMIN, Backend
 from tests.support.web.page_client import check_html, on_one_line, open_pages
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 async def backend(tmp_path):

@@ -7,6 +7,8 @@ from croncord.web.pages.jobs.form import NEW_SCRIPT
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 
+pytestmark = pytest.mark.heavy
+
 FORM = {"name": "report", "schedule": "@manual", "script": ""}
 CONTAINER = {"container.image": "tools:1", "container.command": "tool '<a b>'"}
 SAVED = Container(image="tools:1", command=("tool", "<a b>"), volumes=("/a:/a", "/b:/b:ro"))

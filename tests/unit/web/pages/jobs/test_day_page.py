@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from croncord.web.charts import minute_strip, stacks
 from tests.support.web.page_client import check_html
 
@@ -28,6 +30,7 @@ async def test_a_viewer_sees_collisions_without_the_button(page_client):
     assert "Spread" not in page
 
 
+@pytest.mark.heavy
 async def test_the_overview_shows_what_was_and_what_is_planned(page_client):
     await page_client.backend.job("often", schedule="*/5 * * * *")
     await page_client.backend.ran("often", state="failed")

@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.web.page_client import check_html, open_pages
 
+pytestmark = pytest.mark.heavy
+
 LINES = 6000
 
 

@@ -71,6 +71,7 @@ parts = st.lists(
 )
 
 
+@pytest.mark.heavy
 @given(parts, st.integers(0, 2**32))
 def test_a_reader_that_breaks_off_anywhere_and_goes_on_loses_and_repeats_nothing(parts, seed):
     rng = random.Random(seed)

@@ -21,6 +21,8 @@ from tests.support.backend.services import ADMIN, OPERATOR, STDERR, VIEWER
 from tests.support.builders import vitals
 from tests.support.web.page_client import check_html, open_pages
 
+pytestmark = pytest.mark.heavy
+
 START = datetime(2026, 1, 1, tzinfo=UTC)
 STATES = {
     ".": RunState.SUCCEEDED,

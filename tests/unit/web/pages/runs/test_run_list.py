@@ -16,6 +16,8 @@ from croncord.operations.runs import RunKill, RunPage, RunsQuery
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 async def page_client(backend):
