@@ -50,6 +50,7 @@ async def logged(node, page, text):
     )
 
 
+@pytest.mark.full
 async def test_from_the_set_up_link_to_live_output_in_five_clicks(browser, node):
     link = node.post("/api/v1/setup-link")["url"]
     async with window(browser, node.url) as watched:
@@ -76,6 +77,7 @@ async def tab_to(page, target):
     pytest.fail(f"Tab does not come to {target}")
 
 
+@pytest.mark.full
 async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
     page = node_window.page
     keys, ready = page.keyboard, page.locator("html[data-ready]")
@@ -122,6 +124,7 @@ async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
     await expect(page.locator("main")).not_to_contain_text("Run now: counting")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("node_window", [NO_SCRIPTS], indirect=True)
 async def test_create_watch_kill_and_delete_without_scripts(node_window, node):
     page = node_window.page
@@ -141,6 +144,7 @@ async def test_create_watch_kill_and_delete_without_scripts(node_window, node):
     await expect(page.get_by_text("Job plain deleted.")).to_be_visible()
 
 
+@pytest.mark.full
 async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window):
     page = node_window.page
     lines = ["#!/usr/bin/env python3", "import sys", "print('from a file', len(DATA := '''"]
@@ -204,6 +208,7 @@ async def test_output_goes_on_while_its_node_restarts(node_window, node):
     node_window.forgive("ERR_CONNECTION_REFUSED", "ERR_INCOMPLETE_CHUNKED_ENCODING")
 
 
+@pytest.mark.full
 async def test_a_page_says_that_its_job_was_deleted_by_a_colleague(node, node_window):
     page = node_window.page
     await create(node_window, "short-lived", "echo here\n")

@@ -52,6 +52,7 @@ def test_what_strangers_send_is_refused_or_harmless(harness, row):
     assert row.send(harness) in row.answers
 
 
+@pytest.mark.full
 def test_no_page_that_can_be_reached_has_an_element_or_attribute_out_of_a_field(harness):
     seen, waiting = set(), ["/"]
     while waiting:

@@ -15,7 +15,7 @@ import pytest
 from tests.support.nodes.fleet import Fleet
 from tests.support.system.loopback_only import loopback_only
 
-pytestmark = pytest.mark.hostile
+pytestmark = [pytest.mark.hostile, pytest.mark.full]
 
 EXAMPLES = os.environ.get("CRONCORD_HOSTILE_EXAMPLES", "15")
 SEED = os.environ.get("CRONCORD_HOSTILE_SEED", "1")

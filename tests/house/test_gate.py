@@ -143,5 +143,7 @@ def test_later(): pass
 
 
 def test_gate_names_only_files_that_exist():
-    paths = [f"{folder}/test_{it}.py" for folder, names in GATE_FILES.items() for it in names]
+    paths = [
+        f"{folder}/test_{it}.py" for folder, names in GATE_FILES.items() for it in names.split()
+    ]
     assert [it for it in paths if not (ROOT / it).exists()] == []

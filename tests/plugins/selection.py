@@ -9,7 +9,24 @@ SUITES = ("slow", "guard", "browser", "hostile", "cluster", "simulation", "heavy
 """A test belongs to the first of these markers that it has."""
 
 GATE_FILES = {
-    "tests/cluster": {"workers"},
+    "tests/cluster": """
+        access_everywhere backup_and_restore beginner_pages graceful_shutdown idempotency_failover
+        init_and_join logs_live membership notifications python_client recorded_data rolling_upgrade
+        runs_survive stalled_leader team_isolation tls_cluster unix_users waiting_failover
+        worker_identity workers
+    """,
+    "tests/browser": """
+        browser_edits browser_failover browser_form browser_job_list browser_jobs browser_logs
+        browser_pages browser_run_form browser_sign_in browser_states
+    """,
+    "tests/simulation": """
+        batch_simulation capability_simulation cluster_bugs cluster_every_second cluster_simulation
+        cluster_transcripts cluster_workflows failure_simulation raft_guarantees raft_idle
+        raft_mistakes raft_roster raft_scenarios raft_simulation raft_slow_disks raft_stalled_loop
+        workflow_simulation
+    """,
+    "tests/clients": "",
+    "tests/guard": "",
 }
 """In these folders, any other file is `full`, so that new files do not lengthen the gate."""
 
@@ -45,7 +62,7 @@ def pytest_itemcollected(item):
     folder = "/".join(item.nodeid.split("/")[:2])
     if folder not in GATE_FILES or suite_of(item) == "smoke":
         return
-    if item.path.stem.removeprefix("test_") not in GATE_FILES[folder]:
+    if item.path.stem.removeprefix("test_") not in GATE_FILES[folder].split():
         item.add_marker("full")
 
 

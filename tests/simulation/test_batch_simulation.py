@@ -132,6 +132,12 @@ def checked_counts(seed):
     return report.counts
 
 
+@pytest.mark.parametrize("seed", SEEDS[:3])
+def test_batch_jobs_break_no_rule(seed):
+    assert checked_counts(seed)
+
+
+@pytest.mark.full
 def test_batch_jobs_follow_every_rule():
     """`SEEDS` exercise all rules today. Others are added if a change in the product alters that."""
     counts = sum(map(checked_counts, SEEDS), Counter())
@@ -157,6 +163,7 @@ def seeds_of(theme):
     return sorted(seeds, key=has_many_faults)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "theme", "rule"),
     [
@@ -213,5 +220,6 @@ def test_the_checker_finds_a_planted_bug(plant, theme, rule, monkeypatch):
     assert any(rule in dict(run_seed(seed).violations) for seed in seeds_of(theme))
 
 
+@pytest.mark.full
 def test_a_seed_always_gives_the_same_report():
     assert run_seed(1) == run_seed(1)

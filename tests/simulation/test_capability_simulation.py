@@ -69,6 +69,7 @@ def test_no_container_job_starts_on_a_node_without_a_runtime(seed):
     assert simulate(misplaced_scripts(seed), seed) == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "bug",
     [

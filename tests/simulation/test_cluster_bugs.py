@@ -81,12 +81,14 @@ def test_a_bug_can_be_planted(name):
         assert bug.kinds
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(4))
 def test_without_a_bug_nothing_is_found(seed):
     _story, violations = run_scenario(search_plan(seed))
     assert violations == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", sorted(SEARCHES))
 def test_without_its_bug_a_hunt_of_its_own_finds_nothing(name):
     _story, violations = run_scenario(search_plan(0, name))

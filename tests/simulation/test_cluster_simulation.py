@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.plugins.selection import sweep
 from tests.simulation.cluster_bug_searches import search_plan
 from tests.simulation.cluster_scenario import check, plan_of, run_scenario
 
@@ -21,12 +22,12 @@ def corpus():
     return [int(line.split()[0]) for line in lines if line and not line.startswith("#")]
 
 
-@pytest.mark.parametrize("seed", [*SMOKE_SEEDS, *range(1003, 1010)])
+@pytest.mark.parametrize("seed", [*SMOKE_SEEDS, *sweep(range(1003, 1010), 0)])
 def test_every_tick_is_accounted_for_whatever_fails(seed):
     check(seed)
 
 
-@pytest.mark.parametrize("seed", corpus())
+@pytest.mark.parametrize("seed", sweep(reversed(corpus()), 4))
 def test_what_failed_once_does_not_fail_again(seed):
     check(seed)
 
@@ -41,6 +42,7 @@ def test_every_tick_is_accounted_for_under_fresh_seeds(block, capsys):
         check(seed)
 
 
+@pytest.mark.full
 def test_the_same_seed_is_the_same_story():
     def told(seed):
         scenario, _ = run_scenario(search_plan(seed))

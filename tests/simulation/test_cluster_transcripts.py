@@ -41,6 +41,7 @@ def test_every_combination_of_misfire_overlap_and_delivery_is_told():
         assert "NO RECORD" not in tables[name]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize(("seed", "choose"), [(2, max), (4, min)])
 def test_transcripts_do_not_depend_on_node_choice_or_order_within_a_second(

@@ -88,6 +88,7 @@ def slow(*values):
     return pytest.param(*values, marks=pytest.mark.slow)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "rule", "seed"),
     [

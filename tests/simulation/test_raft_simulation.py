@@ -8,6 +8,7 @@ import pytest
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.pysyncobj_base import Halted
+from tests.plugins.selection import sweep
 from tests.simulation.raft_world import ALL_FAULTS, CALM, Violation, run
 
 pytestmark = pytest.mark.heavy
@@ -46,7 +47,7 @@ def check(seed):
 
 
 @pytest.mark.parametrize("faults", FAULTS, ids=lambda f: "+".join(sorted(f)) or "calm")
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", sweep(range(2)))
 def test_every_promise_holds_under(seed, faults):
     assert run(seed, faults=faults, steps=500) > 0
 

@@ -67,6 +67,11 @@ def check_seeds(seeds, situations):
     assert [name for name in situations if not counts[name]] == []
 
 
+def test_succeeded_means_done_under_three_seeds():
+    check_seeds(range(3), ())
+
+
+@pytest.mark.full
 def test_succeeded_means_done_and_no_request_is_dropped_in_silence():
     check_seeds(range(10), COMMON_SITUATIONS)
 
@@ -76,6 +81,7 @@ def test_succeeded_means_done_under_200_seeds():
     check_seeds(range(200), COMMON_SITUATIONS + RARE_SITUATIONS)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "kind", "seed"),
     [
@@ -98,6 +104,7 @@ def test_the_checker_finds_a_planted_bug(plant, kind, seed, monkeypatch):
     assert any(kind in dict(report.violations) for report in reports), plant.__doc__
 
 
+@pytest.mark.full
 def test_a_seed_always_gives_the_same_report():
     assert run_seed(0) == run_seed(0)
 

@@ -160,6 +160,7 @@ def test_a_commands_help_is_on_standard_output():
     assert "croncord job create backup --schedule" in shown.stdout
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_from_windows_every_command_that_asks_a_node_works():
     code = """if True:

@@ -91,6 +91,7 @@ def test_every_client_command_has_a_budget():
     assert {*NOUNS} - {*NODE_NOUNS} - {it.split()[0] for it in BUDGETS} == set()
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_commands_stay_within_their_budgets(node):
     node.do(node.backend.job("a"))

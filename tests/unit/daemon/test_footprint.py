@@ -31,6 +31,7 @@ print(json.dumps([list(sys.modules), [it.cert_store_stats()["x509"] for it in co
 """
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_a_member_starts_without_the_system_cas_and_optional_libraries(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", LOAD, tmp_path])

@@ -165,6 +165,7 @@ def test_later_builds_sort_higher_for_dpkg(ascending_versions):
         run(dpkg, "--compare-versions", older, "lt", newer)
 
 
+@pytest.mark.full
 def test_editable_install_sdist_and_its_wheel_have_the_version_of_the_commit(source, tmp_path):
     version = f"0.5.0.dev20270102030405+g{commit(source)}"
     run(*build_command("build_editable"), cwd=source, CRONCORD_COMPILED="0")
@@ -180,6 +181,7 @@ def test_editable_install_sdist_and_its_wheel_have_the_version_of_the_commit(sou
     assert lock.read_text() == (ROOT / "constraints.txt").read_text()
 
 
+@pytest.mark.full
 def test_copy_without_git_installs_as_editable_but_builds_no_wheel(source):
     commit(source)
     shutil.rmtree(source / ".git")

@@ -157,6 +157,7 @@ async def recorded(site, job, at):
     record_run(site.backend, job, at, "killed")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("changes", [reruns, acknowledgment, definitions, history, times])
 async def test_summaries_follow_each_change(site, changes):
     for step, (change, affected) in enumerate(changes(site)):

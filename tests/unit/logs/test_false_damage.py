@@ -117,6 +117,7 @@ def failing_checks(request, tmp_path_factory, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(site), prepend=os.pathsep)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.usefixtures("failing_checks")
 async def test_a_check_that_fails_sets_nothing_aside_at_the_start_or_in_the_scrub(tmp_path, caplog):

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.heavy
 PROGRAM = "tests.unit.logs.faulty_stores"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("fault", ["root", "write", "flush"])
 def test_one_failure_of_a_sound_disk_loses_nothing_and_sets_nothing_aside(tmp_path, fault):
     disk = FaultyDisk(tmp_path)

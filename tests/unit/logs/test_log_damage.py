@@ -81,6 +81,7 @@ async def test_a_reader_gets_what_is_sound_and_is_told_of_the_gap(tmp_path, chan
             read_to = at + len(data)
 
 
+@pytest.mark.full
 @every_damage
 async def test_the_scrub_finds_what_nobody_reads(tmp_path, change):
     other = a_key("sound")
@@ -93,6 +94,7 @@ async def test_the_scrub_finds_what_nobody_reads(tmp_path, change):
         assert (await text(store, other)) == TEXT
 
 
+@pytest.mark.full
 @every_damage
 async def test_a_damaged_output_goes_on_from_where_it_is_sound(tmp_path, change):
     await written(tmp_path)

@@ -39,6 +39,7 @@ async def test_a_missing_log_fails_only_while_it_is_recent(tmp_path, reason, hou
     assert check.message.startswith("logs of 1 run are missing")
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_a_day_that_disappears_is_scrubbed_at_once(tmp_path):
     passes = []

@@ -258,6 +258,7 @@ feeds = st.lists(
 )
 
 
+@pytest.mark.full
 @settings(max_examples=35)
 @given(feeds=feeds, age=st.sampled_from([0.0, 10.0]))
 def test_whatever_is_fed_and_however_often_it_restarts_the_bytes_are_the_models(

@@ -46,6 +46,7 @@ async def test_a_hostile_job_ends_as_the_document_says(bench, tmp_path, job):
     await meet(bench, tmp_path, job)
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("exclusive_user")
 @pytest.mark.parametrize("job", HOSTILE, ids=lambda job: job.name.replace(" ", "_"))
 async def test_a_hostile_job_in_a_control_group_ends_so_too(grouped_bench, tmp_path, job):

@@ -25,6 +25,7 @@ def ours(expression, zone, policy, walk, first):
     return schedule.between(after, until, 10_000)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @MINUTE_BY_MINUTE
 @given(changes_and_expressions(), st.integers(0, 29 * 60))
@@ -35,6 +36,7 @@ def test_the_default_policy_is_vixie_crons_minute_loop(case, first):
     assert ours(expression, change[0], "cron", walk, first) == wanted
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @MINUTE_BY_MINUTE
 @given(

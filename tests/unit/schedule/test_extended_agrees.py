@@ -9,6 +9,7 @@ from tests.unit.schedule import extended_oracles as oracles
 pytestmark = pytest.mark.heavy
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "count",
     [

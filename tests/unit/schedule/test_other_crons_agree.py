@@ -72,6 +72,7 @@ def test_plain_cron_is_what_croniter_takes_it_for(expression, after):
     assert next_times(text, "UTC", after, 3) == croniter_says(text, after, 3)
 
 
+@pytest.mark.full
 @given(extended(), AFTER)
 def test_seconds_names_and_special_days_are_what_croniter_takes_them_for(text, after):
     text = _without_equal_ranges(text)
@@ -112,6 +113,7 @@ def test_the_normal_form_is_its_own_normal_form_and_means_the_same(text):
     assert next_times(normal, "UTC", after, 2) == next_times(text, "UTC", after, 2)
 
 
+@pytest.mark.full
 @given(extended(), AFTER, st.sampled_from(["UTC", "America/New_York", "Australia/Lord_Howe"]))
 def test_times_rise_follow_after_and_chain(text, after, zone):
     times = next_times(text, zone, after, 4)

@@ -132,6 +132,7 @@ def offset_changes(data):
     return changes
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_every_change_in_every_zone_file_is_found_to_the_second():
     seen = set()

@@ -223,6 +223,7 @@ def random_event(chain, rng, fields):
     rng.choice(events)()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("fields", KINDS)
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(it, marks=pytest.mark.slow) for it in range(2, 20))]

@@ -158,6 +158,7 @@ def test_new_job_and_calendar_change_do_not_miss_each_other(order):
     assert bank.do(second).refusal.code == "behind"
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 60), marks=pytest.mark.slow)])
 @pytest.mark.parametrize(

@@ -111,6 +111,7 @@ def test_an_interval_that_was_begun_by_the_wrong_clock_counts_from_now():
     assert cluster.state.jobs[job.id].next_due == at(70)
 
 
+@pytest.mark.full
 def test_the_clusters_channels_are_told_once():
     cluster = Cluster()
     ops = Channel(name="ops", kind="command", shown="", updated_at=NOON, updated_by="user:ada")

@@ -171,6 +171,7 @@ def test_a_tick_decided_on_an_old_view_of_the_locks_waits():
 LOCKS = st.lists(st.sampled_from(["x", "y", "z:2"]), min_size=1, max_size=3, unique=True)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @settings(max_examples=60)
 @given(wanted=st.lists(LOCKS, min_size=1, max_size=8), data=st.data())

@@ -74,6 +74,7 @@ DAY = timedelta(days=1)
 LEFT_OUT = "runs missed between 2026-11-24 12:00:05 UTC and this run were not recorded"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("fields", "rows", "launched"),
     [
@@ -113,6 +114,7 @@ def test_a_calendar_may_let_a_tick_far_back_run():
     assert [run.nominal_time for run in cluster.open_runs()] == [at(5)]
 
 
+@pytest.mark.full
 def test_a_schedule_with_many_ticks_long_ago_is_passed_over_in_bounded_steps():
     cluster = Cluster()
     cluster.add_job(schedule="* * * 24 11 *", misfire=Misfire(policy="skip"))

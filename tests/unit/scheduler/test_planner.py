@@ -380,6 +380,7 @@ def test_a_tick_has_the_values_of_the_schedule_that_made_it_due():
     assert values == ["changes", "changes", "full", "changes"]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_many_runs_at_one_instant_are_decided_earlier():
     told = {}

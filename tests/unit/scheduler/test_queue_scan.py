@@ -26,6 +26,7 @@ from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.secrets import PutSecret
+from tests.plugins.selection import sweep
 from tests.support.builders import NOON, Cluster, node, secret
 from tests.support.state.snapshots import through_snapshot
 
@@ -238,7 +239,7 @@ class History(Cluster):
         self.state.check()
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", sweep(range(8)))
 def test_plans_equal_those_of_a_full_scan(seed, monkeypatch):
     history = History(seed, monkeypatch)
     history.play()

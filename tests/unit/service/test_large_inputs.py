@@ -40,6 +40,7 @@ async def test_parser_bug_is_not_reported_as_a_limit():
         await parse_limited(json.loads, b"{", "the file")
 
 
+@pytest.mark.full
 async def test_largest_plan_of_complete_definitions_fits():
     job = write_fields(read_job({"name": "a", "script": "x" * 1400, "schedule": "@daily"}))
     await require_fits(try_decoding, json.dumps([job] * JOBS_MAX).encode(), "the plan")

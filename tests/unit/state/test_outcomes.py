@@ -29,6 +29,7 @@ def outcomes(journals):
             yield type(command), outcome
 
 
+@pytest.mark.full
 def test_every_outcome_of_the_scenes_survives_a_round_trip():
     recorded = [it for old in releases() for it in read_journals(old.data / "scenes.xz").items()]
     accepted = set()

@@ -5,6 +5,7 @@ from functools import cache
 
 import pytest
 
+from tests.plugins.selection import sweep
 from tests.recording.journals_of_release import scenes
 from tests.recording.replay import first_difference, read_journals, write_journals
 from tests.recording.state_digests import state_digests
@@ -41,6 +42,7 @@ def test_an_old_journal_gives_the_state_that_its_release_had(release, kind, name
     assert not found, f"\nIn {name!r}, {found}\n{ADVICE.format(name=release)}"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", RELEASES)
 def test_what_is_recorded_is_what_the_release_does(name, tmp_path):
     release = RELEASES[name]
@@ -48,13 +50,14 @@ def test_what_is_recorded_is_what_the_release_does(name, tmp_path):
     assert read_journals(tmp_path / "scenes.xz") == journals(name, "scenes")
 
 
-@pytest.mark.parametrize("name", RELEASES)
+@pytest.mark.parametrize("name", sweep(reversed(RELEASES), 1))
 def test_a_release_reads_and_computes_what_this_one_writes_at_its_level(name, tmp_path):
     write_journals(tmp_path / "scenes.xz", scenes(RELEASES[name].level))
     told = RELEASES[name].run_python(SCRIPTS / "replay.py", tmp_path / "scenes.xz")
     assert told.returncode == 0, f"\n{told.stderr.decode()[-2000:]}\n{ADVICE.format(name=name)}"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", RELEASES)
 def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(name):
     release = RELEASES[name]
@@ -72,6 +75,7 @@ def test_digests_equal_those_of_a_release_at_its_level(name):
     assert state_digests(journals(name, "scenes").items(), release.level) == then
 
 
+@pytest.mark.full
 def test_stored_text_has_the_new_wording_from_level_4():
     old, new = ("\n".join(stored_text(scenes(level))) for level in (3, 4))
     for before, after in (("in hand", "active runs"), ("was withdrawn", "was revoked")):

@@ -166,6 +166,7 @@ BATCH_COMMANDS = st.one_of(
 )
 
 
+@pytest.mark.full
 @settings(
     max_examples=60,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
@@ -175,6 +176,7 @@ def test_no_command_breaks_run_groups_or_waits(commands):
     apply_all(snapshot_of(BATCH.state), commands)
 
 
+@pytest.mark.full
 @settings(
     max_examples=40,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
@@ -200,6 +202,7 @@ ADOPTION_COMMANDS = st.one_of(
 )
 
 
+@pytest.mark.full
 @settings(
     max_examples=60,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],

@@ -223,7 +223,7 @@ class History(RuleBasedStateMachine):
         assert len(set(ticks)) == len(ticks), "one row per tick and target"
 
 
-TestHistory = pytest.mark.heavy(History.TestCase)
+TestHistory = pytest.mark.full(pytest.mark.heavy(History.TestCase))
 TestHistory.settings = settings(max_examples=60, stateful_step_count=40)
 
 

@@ -315,6 +315,7 @@ async def test_root_restores_private_files_for_the_service_user(
     assert "start m1 as the first member:\n  croncord cluster init\n" in capsys.readouterr().err
 
 
+@pytest.mark.full
 @needs_root
 async def test_restore_loads_no_module_while_it_acts_as_another_user(here):
     file, *_ = await taken(here)

@@ -221,6 +221,7 @@ def test_a_script_that_is_not_utf8_is_refused_with_the_byte_and_a_way_out():
 names = st.text(st.characters(codec="utf-8", categories=["L", "N"]), min_size=1, max_size=128)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @given(
     name=names,

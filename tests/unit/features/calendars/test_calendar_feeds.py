@@ -59,6 +59,7 @@ async def test_a_calendar_is_read_from_its_address_again_each_hour(backend, serv
     assert len(server.requests) == 2
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("status", "body", "words"),
     [

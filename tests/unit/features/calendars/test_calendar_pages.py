@@ -86,6 +86,7 @@ async def send_file(page_client, data, fields):
     return await page_client.client.post("/calendars/new", data=form, allow_redirects=False)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_a_calendar_comes_from_a_file_and_keeps_its_periods(page_client):
     state = page_client.backend.replica.state

@@ -251,6 +251,7 @@ def test_what_may_stand_before_a_calendar_is_passed_over(before):
     assert read_periods(before + calendar(event(*NINE)), "UTC", NOW)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @given(
     rule=st.sampled_from(

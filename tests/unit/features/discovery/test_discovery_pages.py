@@ -337,6 +337,7 @@ async def test_resuming_a_released_job_needs_confirmation(adopted, page_client, 
     assert not backend.replica.state.job_named("report").spec.paused
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_same", [True, False])
 async def test_pages_stay_small_with_200_nodes_of_50_entries(hosts, page_client, backend, is_same):
     crowd_of_nodes(backend, 200, role="worker")

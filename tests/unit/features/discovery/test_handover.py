@@ -137,6 +137,7 @@ async def test_the_times_of_a_lapse_are_missed_except_the_last(adopted, repetiti
     assert (len(host.backend.runs(JOB)), host.adoptions[0].phase) == (2, "released")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(it, marks=pytest.mark.heavy) for it in range(1, 9))]
 )

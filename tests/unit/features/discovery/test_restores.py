@@ -57,6 +57,7 @@ async def restore(host, backup, *, is_worker, paused=False):
         host.is_up = True
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("is_worker", [False, True])
 @pytest.mark.parametrize("phase", ["adopting", "adopted", "releasing", "returning"])

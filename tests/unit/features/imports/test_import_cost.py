@@ -37,6 +37,7 @@ def cpu_seconds(read, text) -> float:
     return time.thread_time() - began
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("case", CASES)
 def test_unusual_text_costs_no_more_than_a_large_ordinary_one(case):
     ordinary = "".join(f'key{n} = "value"\n' for n in range(40_000))

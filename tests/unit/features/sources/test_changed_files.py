@@ -269,6 +269,7 @@ class Scenario:
                 await self.poll()
 
 
+@pytest.mark.full
 async def test_random_commits_get_the_result_of_a_full_plan(backend):
     scenario = Scenario(backend, seed=1)
     await scenario.play(steps=25)

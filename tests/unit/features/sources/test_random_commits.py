@@ -15,6 +15,7 @@ import pytest
 from croncord.errors import Conflict, Invalid
 from croncord.features.sources.tasks import SourcePoller
 from croncord.features.webhooks.service import WebhookService
+from tests.plugins.selection import sweep
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.managed_source import SampleSource
 from tests.support.backend.planner import planner_backend
@@ -224,11 +225,12 @@ async def play(sources, seed, steps):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sweep(range(12)))
 async def test_one_job_stays_one_job(seed):
     await play(PlannedSources(), seed, steps=15)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("seed", [12])
 async def test_one_job_stays_one_job_in_a_real_repository(seed):

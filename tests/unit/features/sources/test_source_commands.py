@@ -71,6 +71,7 @@ def test_set_changes_only_the_given_settings(croncord, shop):
     assert settings("--tag", "", "--no-prune") == ([], False, 300)
 
 
+@pytest.mark.full
 def test_suggested_exclusion_applies_to_syncs_and_plans(croncord, shop, set_shop):
     strays = {
         "package.json": '{"name": "tools"}',
@@ -126,6 +127,7 @@ def test_password_file_from_powershell(croncord, shop, set_shop, tmp_path, monke
     assert "the file is empty" in croncord("source", "set", "shop", "--password-file", str(file))[2]
 
 
+@pytest.mark.full
 def test_sync_succeeds_only_if_the_commit_is_applied(croncord, node, shop):
     node.do(shop.create(prune=True, prune_limit=0))
     status, out, _ = croncord("source", "sync", "shop")

@@ -55,6 +55,7 @@ def counting_reads():
     return mock.patch.object(planning, "parse_limited", wraps=planning.parse_limited)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("job", "manual", "state"),
     [("", False, "synced"), ("nice = 99", False, "failed"), ("", True, "behind")],
@@ -74,6 +75,7 @@ async def test_unrelated_commit_is_neither_read_nor_planned(backend, shop, job, 
     await check_idle(backend, shop)
 
 
+@pytest.mark.full
 async def test_change_of_a_script_file_or_of_the_place_of_a_job_is_applied(backend, shop):
     load = 'name = "load"\nscript_file = "../bin/load.sh"'
     shop.repository.commit({"jobs/load.toml": load})
@@ -86,6 +88,7 @@ async def test_change_of_a_script_file_or_of_the_place_of_a_job_is_applied(backe
     assert (await shop.poll()).jobs[0].file == "jobs/moved.toml"
 
 
+@pytest.mark.full
 async def test_rollback_outlasts_unrelated_commits_and_its_end_is_notified(backend, shop):
     shop.push(bad="")
     await shop.poll()
@@ -106,6 +109,7 @@ async def test_rollback_outlasts_unrelated_commits_and_its_end_is_notified(backe
     assert shown.warnings[0].text == notice.detail
 
 
+@pytest.mark.full
 async def test_rollback_outlasts_a_broken_commit_and_ends_quietly_with_a_revert(backend, shop):
     shop.push(bad="")
     await shop.poll()
@@ -124,6 +128,7 @@ async def test_manual_sync_reports_that_it_ends_a_rollback(backend, shop):
     assert ("user:bob synced" in note, kinds(backend)) == (True, ["warning"])
 
 
+@pytest.mark.full
 async def test_same_error_is_notified_once(backend, shop):
     shop.push(broken="nice = 99")
     await shop.poll()
@@ -149,6 +154,7 @@ async def test_confirmation_outlasts_unrelated_commits(backend, shop, held, opti
     assert kinds(backend) == ["failure", "recovery"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_polled", [False, True])
 async def test_confirming_an_earlier_held_commit_does_not_pin(backend, shop, held, is_polled):
     head = shop.push(newer="")
@@ -166,6 +172,7 @@ async def test_confirmation_is_refused_after_a_later_commit_was_applied(backend,
     assert ((await shop.show()).state, len(names(backend))) == ("synced", 3)
 
 
+@pytest.mark.full
 async def test_confirmed_rollback_pins(backend, shop, held):
     await shop.sync(allow_deletes=True)
     shop.push(c="", d="")
@@ -208,6 +215,7 @@ async def test_failed_commit_applies_once_another_source_gives_up_the_job(backen
     assert (await other.poll()).state == "synced"
 
 
+@pytest.mark.full
 async def test_sources_work_below_feature_level_5(backend):
     backend.replica.state.level = 4
     shop = await GitSource(backend).create(prune=True, prune_limit=0)

@@ -73,6 +73,7 @@ async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, 
     assert not backend.replica.state.job_named("report")
 
 
+@pytest.mark.full
 async def test_page_stays_small_with_1000_jobs(page_client, shop):
     def push(script, invalid=0):
         jobs = [

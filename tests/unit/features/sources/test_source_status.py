@@ -49,6 +49,7 @@ async def test_warning_about_a_definition_lasts_as_long_as_its_cause(backend, sh
     assert warnings(await shop.show()) == []
 
 
+@pytest.mark.full
 async def test_warning_about_a_script_is_shown_but_not_replicated(backend, shop):
     shop.push(load='environment = { PATH = "$PATH:/opt/bin" }')
     ((job, text),) = warnings(await shop.poll())

@@ -58,6 +58,7 @@ async def test_commit_is_applied_as_one_audited_change(backend, shop):
     await check_idle(backend, shop)
 
 
+@pytest.mark.full
 async def test_broken_commit_changes_nothing_and_is_notified_once(backend, shop):
     broken = shop.push(good="", bad=BROKEN)
     shown = await shop.poll()
@@ -96,6 +97,7 @@ async def test_second_failed_fetch_is_notified(backend, shop):
     assert ((await shop.poll()).state, kinds(backend)) == ("synced", ["failure", "recovery"])
 
 
+@pytest.mark.full
 async def test_confirmation_covers_only_the_shown_commit(backend, shop):
     shop.push(a="", b="", c="")
     await shop.poll()
@@ -162,6 +164,7 @@ async def test_shortened_plan_keeps_deletions(shop, monkeypatch):
     assert "20 to create, 1 to delete" in plan.notes[-1]
 
 
+@pytest.mark.full
 async def test_rollback_lasts_until_the_jobs_change(backend, shop):
     head = shop.push(new="")
     await shop.poll()

@@ -164,6 +164,7 @@ async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(page_client
     assert access.session(cookie, "") is None, "the old session stays ended"
 
 
+@pytest.mark.full
 async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(page_client):
     await come_in(page_client)
     assert (await page_client.post("/login", name="ada", password="")).status == 401

@@ -235,6 +235,7 @@ async def test_the_run_of_a_deleted_job_keeps_its_page(backend, page_client):
     assert "1 of 1 step succeeded" in await page(page_client, f"/flows/{run}")
 
 
+@pytest.mark.full
 async def test_a_large_workflow_states_its_limits_and_stays_small(backend, page_client):
     await add(backend, "start")
     for number in range(104):

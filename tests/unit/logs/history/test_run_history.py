@@ -170,6 +170,7 @@ def expected(model, where, limit, before):
     return sorted(filter(is_wanted, model.values()), key=lambda r: r.id, reverse=True)[:limit]
 
 
+@pytest.mark.full
 @settings(max_examples=35)
 @given(steps=steps, limit=st.integers(1, 6), data=st.data())
 def test_whatever_is_put_pages_equal_a_filtered_sorted_list(tmp_path_factory, steps, limit, data):
@@ -246,6 +247,7 @@ async def test_unchanged_days_are_counted_once_while_stored_counts_are_missing(t
         assert await ledger.days() == first
 
 
+@pytest.mark.full
 async def test_the_records_of_a_job_are_the_same_while_its_revision_is(tmp_path):
     rng, seen = random.Random(1), {}
     async with ledger_at(tmp_path) as ledger:

@@ -43,6 +43,7 @@ def random_filter(rng, jobs):
     )
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(3))
 async def test_pages_equal_a_filtered_list(tmp_path, monkeypatch, seed):
@@ -83,6 +84,7 @@ def rare_trigger(minute, job):
     return {"trigger": "manual"} if job == JOBS[1] else {}
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("history", "where", "count", "most"),

@@ -224,6 +224,7 @@ async def test_the_replacement_of_a_removed_member_copies_its_logs_also_after_a_
     assert all(map(n3.holds, runs))
 
 
+@pytest.mark.full
 async def test_logs_that_the_others_deleted_are_given_up_for_good_and_block_nothing(site):
     n3, count = site.n3, survey.COPYING_MAX + 20
     deleted = await site.ran(count, days_ago=1)
@@ -292,6 +293,7 @@ async def test_a_loss_is_reported_once_and_fails_the_health_check_for_a_day(site
     assert (n3.holds(run), n3.health()) == (True, [])
 
 
+@pytest.mark.full
 async def test_a_damaged_day_is_repaired_or_counts_as_lost_even_if_the_others_deleted_it(site):
     n3, large = site.n3, numbered(3000) + end()
     (repairable,) = await site.ran(1, on=[site.n1, n3], days_ago=30, data=large)

@@ -53,6 +53,7 @@ async def test_a_copy_can_be_followed_like_the_original(tmp_path):
         assert [chunk async for chunk in reader] == []
 
 
+@pytest.mark.full
 async def test_both_nodes_restart_at_random_and_the_copy_is_equal_in_the_end(tmp_path):
     chance = random.Random(7)
     data = numbered(15000) + end()

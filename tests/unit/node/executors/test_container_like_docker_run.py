@@ -15,7 +15,7 @@ from tests.support.waiting import HANG_SECONDS, eventually
 from tests.unit.node.executors import test_container_runs as runs
 from tests.unit.node.executors.test_container_runs import GATED, SLEEP
 
-pytestmark = pytest.mark.heavy if RUNTIME == "podman" else pytest.mark.slow
+pytestmark = [pytest.mark.heavy if RUNTIME == "podman" else pytest.mark.slow, pytest.mark.full]
 node, runtime = runs.node, runs.runtime
 
 SECRET = {"secrets": {"TOKEN": "hunter2"}}

@@ -34,7 +34,7 @@ from tests.support.system.container_runtimes import (
 )
 from tests.support.waiting import HANG_SECONDS, eventually
 
-pytestmark = pytest.mark.heavy
+pytestmark = [pytest.mark.heavy, pytest.mark.full]
 
 SLEEP = "echo ready; sleep 1000"
 GATED = 'echo ready; until [ -e "$CRONCORD_FILES/go" ]; do sleep 0.05; done; '

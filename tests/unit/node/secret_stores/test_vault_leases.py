@@ -41,6 +41,7 @@ async def credentials(reader, attempt, path=RO):
     return await asyncio.gather(*(reader.read(f"{path}#{key}", attempt) for key in keys))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("uses", [0, 3])
 async def test_each_attempt_has_its_own_lease_until_it_ends(node, vault, database, uses):
     before, reader = vault.accessors(), node(token_num_uses=uses)

@@ -44,6 +44,7 @@ def by_looking(state, job):
     )
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("at_once", [7, 10_000])
 def test_the_next_run_is_the_first_tick_that_is_open(cluster, monkeypatch, at_once):

@@ -24,6 +24,7 @@ def random_workflow(rng, existing):
         yield job
 
 
+@pytest.mark.full
 async def test_one_change_renames_deletes_and_reverses_dependencies(backend):
     rng, stored = random.Random(1), backend.replica.state.jobs
     for _ in range(100):

@@ -105,6 +105,7 @@ def test_a_founder_that_was_wiped_replaces_its_own_disk(cluster):
     assert list(cluster.state.removed) == ["disk of n2"]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_removed_disks_are_remembered_up_to_a_bound(cluster):
     for number in range(REMOVED_KEPT + 2):

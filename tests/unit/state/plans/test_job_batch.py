@@ -71,6 +71,7 @@ def compare_with_sequence(seed):
         yield outcome.refusal.code if outcome.refusal else "accepted"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seeds", [20, pytest.param(400, marks=pytest.mark.slow)])
 def test_batch_equals_its_steps_in_sequence_or_changes_nothing(seeds):
     results = Counter(it for seed in range(seeds) for it in compare_with_sequence(seed))

@@ -14,6 +14,7 @@ from croncord.state.runs.claims import Claim
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.state import ClusterState
+from tests.plugins.selection import sweep
 from tests.support.builders import Cluster
 
 pytestmark = pytest.mark.heavy
@@ -62,7 +63,7 @@ def random_event(cluster, job, random):
         cluster.finish(random.choice(runs), random.choice(states))
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", sweep(range(15)))
 def test_every_group_ends_and_starts_its_dependent_at_most_once(seed):
     random = Random(seed)
     cluster = Replicated(batch=random.randint(1, 3))

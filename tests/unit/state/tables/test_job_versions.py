@@ -166,5 +166,6 @@ def bytes_in_memory(jobs: int) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.full
 def test_a_job_with_twenty_versions_and_recent_runs_takes_less_than_eight_kilobytes():
     assert bytes_in_memory(140) - bytes_in_memory(40) < 100 * 8000

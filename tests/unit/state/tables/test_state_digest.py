@@ -44,6 +44,7 @@ def test_digest_ignores_the_struct_layout_only_at_the_new_level(table, fields):
         assert digest_with(level, table, fields, a=2, b=1) != original
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_raising_the_level_hashes_nothing_and_gives_the_digest_of_a_restored_snapshot(monkeypatch):
     release = next(it for it in releases() if it.level == OLD)

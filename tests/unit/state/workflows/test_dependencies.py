@@ -96,6 +96,7 @@ def test_a_missed_tick_fails_what_runs_after_it_and_a_skipped_one_does_not():
     assert len(of_job(cluster, "second")) == 1
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_a_failure_is_passed_on_along_the_chain_and_every_job_has_its_row():
     cluster = Cluster()

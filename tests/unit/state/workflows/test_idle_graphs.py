@@ -75,6 +75,7 @@ def started_scripts(steps, rng):
     return ran, workflow_outcome(cluster.rows, cluster.state.jobs)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_the_right_scripts_run_once_and_the_result_counts_every_step():
     for seed in range(100):

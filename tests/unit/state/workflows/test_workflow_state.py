@@ -12,6 +12,7 @@ from croncord.state.jobs import PauseJob
 from croncord.state.runs.kills import RequestKill
 from croncord.state.workflows import joins
 from croncord.state.workflows.reruns import ContinueFlow
+from tests.plugins.selection import sweep
 from tests.support.builders import NOON, Cluster, at, node
 
 pytestmark = pytest.mark.heavy
@@ -270,7 +271,7 @@ def test_old_flows_are_forgotten(monkeypatch):
     assert list(cluster.state.flows) == flows[-3:]
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", sweep(range(30)))
 def test_in_any_order_each_part_of_a_web_of_joins_runs_once(seed):
     rng = random.Random(seed)
     cluster = Cluster()

@@ -75,6 +75,7 @@ def filled(run):
     )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("state", FINAL)
 @pytest.mark.parametrize("fill", [lambda run: run, filled], ids=["bare", "filled"])
 async def test_no_row_breaks_a_page(page_client, state, fill, capsys):

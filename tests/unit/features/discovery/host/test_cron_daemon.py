@@ -81,6 +81,7 @@ def probe(name, user="root"):
     return f"@reboot {user} touch /run/ran/{name}\n".encode()
 
 
+@pytest.mark.full
 @on_private_host
 def test_active_entries_are_those_that_cron_runs(host):
     def system(name, content=b""):
@@ -120,6 +121,7 @@ def test_option_for_lsb_names_changes_which_files_run(host):
     assert assert_active_files_are_those_that_run(host, "-l") == {"plain", "example.com-job"}
 
 
+@pytest.mark.full
 @on_private_host
 def test_cron_runs_only_the_lines_without_a_marker(host):
     host.write(APP, probe("adopted") + probe("released") + probe("other"))
@@ -152,6 +154,7 @@ def editing(*command, user="root"):
     assert process.returncode == 0
 
 
+@pytest.mark.full
 @on_private_host
 def test_open_editor_delays_only_its_own_crontab_and_keeps_markers(host):
     start_cron()
@@ -192,6 +195,7 @@ def between(first, last):
     subprocess.run(last, check=True)
 
 
+@pytest.mark.full
 @on_private_host
 def test_move_is_refused_if_the_file_or_its_backup_cannot_be_written(host):
     start_cron()
@@ -214,6 +218,7 @@ def test_move_is_refused_if_the_file_or_its_backup_cannot_be_written(host):
         assert host.move(order, action).outcome == "done"
 
 
+@pytest.mark.full
 @on_private_host
 def test_node_without_root_names_what_it_cannot_read(host):
     start_cron()

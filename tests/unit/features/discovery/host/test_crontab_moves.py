@@ -63,6 +63,7 @@ OTHERS = COMMENTS | st.sampled_from(
 )
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @settings(max_examples=40)
 @given(st.lists(ENTRIES | OTHERS, max_size=12), ENTRIES, st.just(b"") | COMMENTS, st.randoms())

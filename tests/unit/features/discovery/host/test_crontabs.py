@@ -140,6 +140,7 @@ HUGE = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("case", HUGE)
 def test_huge_crontab_of_one_user_hides_no_other_entry(host, case):
@@ -153,6 +154,7 @@ def test_huge_crontab_of_one_user_hides_no_other_entry(host, case):
     assert host.move(host.adoptions(ZOE)[0]).outcome == "done"
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("command", ["a", "a" * 990], ids=["count", "size"])
 def test_reply_of_a_host_with_too_many_entries_names_the_rest(host, command):
@@ -172,6 +174,7 @@ WORDS = st.sampled_from(
 )
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @settings(max_examples=40)
 @given(st.lists(st.lists(WORDS, max_size=12).map(b"".join), min_size=10, max_size=10))

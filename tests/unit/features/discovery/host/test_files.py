@@ -87,6 +87,7 @@ def assert_is_tidy(host):
     assert [it.name for it in host.machine.path(APP).parent.iterdir()] == ["app"]
 
 
+@pytest.mark.full
 @actions
 def test_order_can_be_repeated_after_a_crash_at_any_call(tmp_path, action):
     for point, host, order in each_call(tmp_path, action):
@@ -101,6 +102,7 @@ def test_order_can_be_repeated_after_a_crash_at_any_call(tmp_path, action):
         assert_repeat_finishes(host, order, action)
 
 
+@pytest.mark.full
 @actions
 @pytest.mark.parametrize("lasts", [False, True], ids=["once", "from then on"])
 def test_result_is_true_after_an_error_at_any_call(tmp_path, action, lasts):
@@ -141,6 +143,7 @@ def append_later(path, after_move):
     after_move.callback(file.write, ADDED)
 
 
+@pytest.mark.full
 @actions
 @pytest.mark.parametrize("writer", [rename, overwrite, append, append_later])
 def test_writer_at_any_call_loses_no_line(tmp_path, action, writer):

@@ -99,6 +99,7 @@ def test_each_minute_runs_once_over_two_adoptions(host, text, delay, seconds):
     assert_each_minute_has_one_owner(host, timer, *times)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("text", [EVERY_MINUTE, PERSISTENT])
 @pytest.mark.parametrize("reboots", [False, True])
 @pytest.mark.parametrize("action", ["adopt", "release"])

@@ -45,6 +45,7 @@ async def grid(backend):
     return page, {node: re.findall(r'href="/runs/(\w+)"', cells) for node, cells in rows}
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize(("count", "times"), [(30, 12), (500, 3)])
 async def test_failing_nodes_come_first(count, times):

@@ -149,6 +149,7 @@ BARS = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("updates", [3000, pytest.param(100_000, marks=pytest.mark.heavy)])
 @pytest.mark.parametrize("bar", BARS.values(), ids=BARS)
 def test_progress_bar_is_one_row(bar, updates):

@@ -167,6 +167,7 @@ async def test_the_audit_page_leads_to_older_entries(page_client):
 NEW = "a better password"
 
 
+@pytest.mark.full
 async def test_who_is_signed_in_changes_their_password_and_stays_signed_in(backend):
     async with open_pages(backend) as page_client:
         await page_client.sign_in("viewer")
