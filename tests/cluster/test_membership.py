@@ -1,11 +1,12 @@
 """Machines that come and go, as real processes, while a job runs every second."""
 
+import re
 from datetime import UTC, datetime
 
 import pytest
 
 from croncord.errors import NodeRemoved
-from tests.support.nodes.fleet import HANG_SECONDS, wait_for
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet, start_in_vain, wipe
 from tests.support.script_probes import EverySecond
 
@@ -152,3 +153,27 @@ def test_the_sixth_node_observes_and_votes_when_another_one_leaves(growing):
     assert fifth.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
     growing.forget(fifth)
     wait_for(lambda: growing.roles()["n6"] == "follower", what="n6 to vote")
+
+
+def test_a_member_accepts_its_advertised_host_before_it_has_joined(tmp_path):
+    fleet = Fleet(tmp_path, 2, "--advertise-http", "http://n1.members.test:8470")
+    first = fleet.nodes[0]
+    try:
+        first.start()
+        wait_for(lambda: "CronCord is running" in first.log.read_text(), what="the HTTP server")
+        assert first.call("GET", "/internal/v1/clock", Host="n1.members.test:8470").status == 401
+        assert first.call("GET", "/internal/v1/clock", Host="other.test:8470").status == 421
+    finally:
+        fleet.close()
+
+
+def test_a_member_that_has_not_caught_up_does_not_blame_the_quorum(tmp_path):
+    fleet = Fleet(tmp_path, 2)
+    first = fleet.nodes[0]
+    try:
+        first.start()
+        lines = wait_for(lambda: re.findall(".*accepting runs.*\n", first.log.read_text()))
+        assert "until this node has caught up" in lines[0]
+        assert "quorum" not in lines[0]
+    finally:
+        fleet.close()

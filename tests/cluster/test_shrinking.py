@@ -102,15 +102,3 @@ def test_logs_outlive_the_removal_and_return_of_their_whole_replica_set(tmp_path
             node.start(environment=in_pod("second"))
         fleet.wait_ready()
         wait_for(lambda: {run: log_of(others[0], run) for run in runs} == runs, what="the logs")
-
-
-def test_a_member_accepts_its_advertised_host_before_it_has_joined(tmp_path):
-    fleet = Fleet(tmp_path, 2, "--advertise-http", "http://n1.members.test:8470")
-    first = fleet.nodes[0]
-    try:
-        first.start()
-        wait_for(lambda: "CronCord is running" in first.log.read_text(), what="the HTTP server")
-        assert first.call("GET", "/internal/v1/clock", Host="n1.members.test:8470").status == 401
-        assert first.call("GET", "/internal/v1/clock", Host="other.test:8470").status == 421
-    finally:
-        fleet.close()
