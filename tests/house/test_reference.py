@@ -14,6 +14,7 @@ from docs.generate.pages import existing_pages, generated_pages
 from tests import ROOT
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_generated_pages_are_current_and_none_is_left_over(monkeypatch):
     monkeypatch.setenv("COLUMNS", "37")  # the pages do not depend on the terminal

@@ -11,13 +11,11 @@ SUITES = ("slow", "guard", "browser", "hostile", "cluster", "simulation", "heavy
 GATE_FILES = {
     "tests/cluster": """
         access_everywhere backup_and_restore beginner_pages graceful_shutdown idempotency_failover
-        init_and_join logs_live membership notifications python_client recorded_data rolling_upgrade
-        runs_survive stalled_leader team_isolation tls_cluster unix_users waiting_failover
-        worker_identity workers
+        logs_live membership notifications python_client recorded_data rolling_upgrade runs_survive
+        stalled_leader team_isolation unix_users waiting_failover worker_identity workers
     """,
     "tests/browser": """
-        browser_edits browser_failover browser_form browser_job_list browser_jobs browser_logs
-        browser_pages browser_run_form browser_sign_in browser_states
+        browser_failover browser_form browser_jobs browser_logs browser_sign_in browser_states
     """,
     "tests/simulation": """
         batch_simulation capability_simulation cluster_bugs cluster_every_second cluster_simulation

@@ -39,6 +39,7 @@ def test_commands_and_options_are_completed(complete, line, word):
     assert complete(line) == word
 
 
+@pytest.mark.full
 def test_job_names_are_completed_with_quoting(complete, node):
     node.do(node.backend.job("DB $HOME"))
     assert complete("run logs D") == r"DB\ \$HOME"

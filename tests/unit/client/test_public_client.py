@@ -116,6 +116,7 @@ except KeyboardInterrupt:
         assert process.communicate(timeout=HANG_SECONDS)[0] == b"1 []\n"
 
 
+@pytest.mark.full
 def test_the_client_and_the_operations_load_nothing_of_the_daemon(node):
     loaded = modules_after("""
 from croncord.client import Client

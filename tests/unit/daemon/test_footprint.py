@@ -42,6 +42,7 @@ def test_a_member_starts_without_the_system_cas_and_optional_libraries(tmp_path)
     assert optional & {*modules} == set()
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_a_worker_starts_without_the_modules_of_members_and_shims():
     code = "import sys, croncord.daemon.serve, croncord.daemon.worker; print(*sys.modules)"

@@ -190,6 +190,7 @@ async def test_an_unrelated_run_causes_no_reading_of_other_rows(site, monkeypatc
     assert jobs.count("often") < 5, "the order needs as many records as there are jobs"
 
 
+@pytest.mark.full
 async def test_the_pages_of_a_large_group_read_few_records(site, monkeypatch):
     backend = site.backend
     await site.patch("each", for_each={"items": [*map(str, range(40))]})

@@ -121,6 +121,7 @@ async def test_a_whole_day_that_is_gone_is_found(tmp_path):
         assert store.local.damaged == [KEY]
 
 
+@pytest.mark.full
 async def test_a_damaged_row_of_the_index_is_found_and_its_blocks_are_used_again(tmp_path):
     await written(tmp_path)
     index = Store(tmp_path / "index", ["run"])
@@ -188,6 +189,7 @@ async def test_an_index_that_is_broken_is_set_aside_at_the_start_and_blocks_are_
         assert await text(store, KEY) == TEXT
 
 
+@pytest.mark.full
 async def test_pages_that_are_garbage_end_the_checker_and_not_this_program(tmp_path):
     await written(tmp_path)
     path = tmp_path / DAY / "data.mdb"

@@ -51,6 +51,7 @@ async def full_store(path):
     return LogStore(local)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_on_a_full_disk_output_is_dropped_and_counted_and_what_is_deleted_makes_room(
     small_disk,

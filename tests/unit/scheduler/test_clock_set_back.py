@@ -55,6 +55,7 @@ def test_an_edit_that_was_made_by_the_wrong_clock_is_worked_out_anew():
     assert cluster.add_job(schedule="*/1 * * * * *").next_due == at(12)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("ahead_seconds", "runs_again"),
     [(1200, False), (2 * 86400, True)],

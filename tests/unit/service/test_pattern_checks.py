@@ -73,6 +73,7 @@ async def import_job(backend, fields, *, dry_run=True):
     return item
 
 
+@pytest.mark.full
 async def test_daemon_compiles_no_pattern_of_a_user(backend, compiled):
     jobs = backend.services.jobs
     assert (await jobs.checks.validate(VIEWER, JobFields(body=job_with(f"{MARK}1")))).valid
@@ -105,6 +106,7 @@ async def test_node_reports_the_same_errors_as_the_command_line(backend, pattern
     )
 
 
+@pytest.mark.full
 async def test_patterns_that_compile_slowly_are_rejected(backend):
     (error,) = (
         await backend.services.jobs.checks.validate(VIEWER, JobFields(body=slow_job()))
@@ -145,6 +147,7 @@ async def test_at_most_two_pattern_processes_run_at_once(backend, processes):
     assert max(processes) <= 2
 
 
+@pytest.mark.full
 async def test_slow_patterns_of_one_user_do_not_block_other_users(backend, processes):
     jobs = backend.services.jobs
     flood = [

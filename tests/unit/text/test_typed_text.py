@@ -89,6 +89,7 @@ def test_a_list_has_commas_or_line_ends_between_its_entries():
     assert parse_list('"with, comma", b') == ["with, comma", "b"]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("piece", "count"), [('"\\"', 200_000), ('"\\\n', 200_000), ("a=b ", 200_000), (" ", 10**6)]

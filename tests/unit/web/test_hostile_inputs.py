@@ -120,6 +120,7 @@ async def test_hostile_bytes_get_an_error_and_nothing_else_suffers(api, raw):
     assert (await api.ask("GET", "/healthz", role=None)).status == 200
 
 
+@pytest.mark.full
 async def test_a_small_body_that_unpacks_to_a_large_one_is_refused(api):
     bomb = gzip.compress(b" " * 50_000_000)
     headers = {**JSON, "Content-Encoding": "gzip"}

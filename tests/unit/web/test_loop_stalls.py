@@ -129,6 +129,7 @@ def requests(run_id):
     yield "backup", "POST", "/api/v1/cluster/backup", "admin", {"ledger": True}, 200
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("no_garbage_collection")
 async def test_no_request_stalls_the_loop_on_a_large_state(backend, api):
     run_id = await fill(backend)

@@ -91,6 +91,7 @@ async def test_one_time_links_use_the_public_url(backend, link, page):
         assert await start_of_link(api) == f"https://cron.example/cron/{page}"
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("is_left_there", [True, False])
 async def test_every_address_on_a_page_stays_below_the_public_path(backend, is_left_there):

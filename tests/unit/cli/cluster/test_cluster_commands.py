@@ -164,6 +164,7 @@ def test_no_node_at_all_ends_with_status_3(croncord):
     assert "hint: Is `croncord serve` running?" in err
 
 
+@pytest.mark.full
 def test_a_person_is_added_with_a_password_from_standard_input(
     croncord, node, monkeypatch, tmp_path
 ):

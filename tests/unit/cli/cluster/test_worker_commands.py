@@ -269,6 +269,7 @@ def worker_findings(croncord):
     ]
 
 
+@pytest.mark.full
 def test_doctor_leads_through_the_change_to_keys_without_failing(croncord, node):
     def expect(*texts):
         findings = worker_findings(croncord)

@@ -63,6 +63,7 @@ async def test_an_icalendar_file_is_imported_with_its_recurring_events(api):
     assert await api.wrong_fields("POST", PATH + "/import", json=body) == ["timezone"]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_a_large_file_is_read(api):
     past = "BEGIN:VEVENT\nDTSTART:20200101T080000Z\nDURATION:PT1H\nDESCRIPTION:{}\nEND:VEVENT\n"

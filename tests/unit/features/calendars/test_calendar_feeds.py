@@ -46,6 +46,7 @@ async def look_later(backend, monkeypatch, hours=1):
     await backend.calendar_feeds.run_once()
 
 
+@pytest.mark.full
 async def test_a_calendar_is_read_from_its_address_again_each_hour(backend, server, monkeypatch):
     shown = await follow(backend, server.url, timezone="Europe/Berlin")
     assert len(shown.periods) == 1
@@ -170,6 +171,7 @@ async def test_a_lost_secret_is_told(backend, server, monkeypatch):
     assert "the cluster secret has changed" in held(backend).source.error
 
 
+@pytest.mark.full
 async def test_refresh_moves_the_jobs_that_count_business_days(backend, server, monkeypatch):
     await follow(backend, server.url)
     job = await backend.job(

@@ -26,6 +26,7 @@ async def test_a_file_is_read_in_a_process_of_its_own():
     assert period.start == datetime(2027, 11, 1, tzinfo=UTC)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     "rule",

@@ -70,6 +70,7 @@ def held(monkeypatch):
     return processes
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("settings", "commands", "read_only"),
@@ -187,6 +188,7 @@ async def test_at_most_three_reads_run_and_they_do_not_hold_back_a_change(host, 
     assert (await reads, await change) == (requests, b"change")
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 def test_a_worker_loads_neither_the_scanner_nor_the_importers():
     code = "import sys, croncord.daemon.worker; print(*sys.modules)"

@@ -83,6 +83,7 @@ async def test_a_restored_cluster_follows_the_host_and_repeats_no_run(host, phas
     assert host.adoptions[0].phase == ("adopted" if phase == "adopting" else "released")
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_a_paused_cluster_does_not_run_a_released_entry_while_its_worker_joins(host):
     await host.adopt()

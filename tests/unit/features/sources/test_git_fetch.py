@@ -198,6 +198,7 @@ async def test_ssh_checks_both_keys(fetch, repository, ssh, tmp_path):
         assert message in await failure(fetch(ssh.url(repository), **ssh.credentials | change))
 
 
+@pytest.mark.full
 async def test_https_credentials(fetch, repository, https):
     url = https.url(repository)
     assert await fetch(url, password=f"\ufeff{PASSWORD}\r\n") == JOBS
@@ -220,6 +221,7 @@ async def test_https_errors(fetch, repository, https, monkeypatch):
     assert "not trusted" in await failure(fetch(https.url(repository)))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("scheme", ["ssh", "https"])
 async def test_proxy(fetch, repository, tmp_path, monkeypatch, request, scheme):
     server = request.getfixturevalue(scheme)

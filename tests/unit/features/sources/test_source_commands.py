@@ -38,6 +38,7 @@ def set_shop(croncord, node, shop):
     return run
 
 
+@pytest.mark.full
 def test_set_waits_for_the_sync_and_reports_its_result(croncord, shop, set_shop):
     commit = shop.push(report="")
     status, out, err = set_shop("--repository", shop.repository.url, "--path", "jobs/")
@@ -93,6 +94,7 @@ def test_suggested_exclusion_applies_to_syncs_and_plans(croncord, shop, set_shop
     assert "not a supported pattern" in croncord("source", "set", "shop", "--exclude", "**/a")[2]
 
 
+@pytest.mark.full
 def test_show_prints_warnings_and_jobs_name_a_failed_source(croncord, node, shop):
     node.do(shop.create())
     shop.push(report='after = ["extrcat"]')
@@ -115,6 +117,7 @@ def test_plan_warns_of_a_change_that_needs_an_admins_sync(croncord, node, shop):
     assert (status, "only an admin's `croncord source sync shop`" in err) == (0, True)
 
 
+@pytest.mark.full
 def test_password_file_from_powershell(croncord, shop, set_shop, tmp_path, monkeypatch):
     shop.push(report="")
     file = tmp_path / "token"
@@ -148,6 +151,7 @@ def test_sync_succeeds_only_if_the_commit_is_applied(croncord, node, shop):
     assert source["committed_at"] == "2026-03-01T12:00:00.000Z"
 
 
+@pytest.mark.full
 async def test_voter_reports_only_the_missing_programs_that_it_needs(
     backend, tmp_path, monkeypatch
 ):

@@ -121,6 +121,7 @@ async def test_rollback_outlasts_a_broken_commit_and_ends_quietly_with_a_revert(
     assert ((await shop.poll()).state, kinds(backend)) == ("synced", ["failure", "recovery"])
 
 
+@pytest.mark.full
 async def test_manual_sync_reports_that_it_ends_a_rollback(backend, shop):
     shop.push(bad="")
     await shop.sync(commit=shop.first)
@@ -164,6 +165,7 @@ async def test_confirming_an_earlier_held_commit_does_not_pin(backend, shop, hel
     assert (shown.state, shown.commit, names(backend)) == ("synced", head, ["newer", "report"])
 
 
+@pytest.mark.full
 async def test_confirmation_is_refused_after_a_later_commit_was_applied(backend, shop, held):
     shop.push(a="", b="")
     await shop.poll()
@@ -203,6 +205,7 @@ async def test_new_secret_applies_a_failed_commit_after_unrelated_commits(backen
     assert (await shop.poll()).state == "synced"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("prune", [True, False])
 async def test_failed_commit_applies_once_another_source_gives_up_the_job(backend, shop, prune):
     await shop.set(prune=prune)

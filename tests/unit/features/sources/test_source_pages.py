@@ -59,6 +59,7 @@ async def test_exclude_is_disabled_while_a_member_could_ignore_it(page_client, b
     assert ('name="exclude"' in disabled) == (level == 4)
 
 
+@pytest.mark.full
 async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, shop, backend):
     shown = shop.push(report=None, other="")
     await shop.poll()
@@ -115,6 +116,7 @@ async def test_only_admins_change_a_source(page_client, shop):
         assert (await page_client.get(path)).status == 403
 
 
+@pytest.mark.full
 async def test_failed_source_shows_on_its_jobs(page_client, shop):
     shop.push(broken='schedule = "soon"')
     await shop.poll()
@@ -125,6 +127,7 @@ async def test_failed_source_shows_on_its_jobs(page_client, shop):
         assert "(failed)" in await page_client.text("/jobs")
 
 
+@pytest.mark.full
 async def test_page_shows_warnings_and_offers_a_takeover_after_a_conflict(
     page_client, shop, backend
 ):

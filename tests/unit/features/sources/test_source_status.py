@@ -37,6 +37,7 @@ def warnings(shown):
     return [(it.job, it.text) for it in shown.warnings]
 
 
+@pytest.mark.full
 async def test_warning_about_a_definition_lasts_as_long_as_its_cause(backend, shop):
     expected = [("load", "Upstream job 'extrcat' does not exist yet.")]
     shop.push(load='after = ["extrcat"]')
@@ -62,6 +63,7 @@ async def test_warning_about_a_script_is_shown_but_not_replicated(backend, shop)
     assert "not expanded" not in repr(SOURCES.of(backend.replica.state)["shop"])
 
 
+@pytest.mark.full
 async def test_discarded_override_is_notified_and_shown_until_the_next_change(backend, shop):
     await backend.services.jobs.patch(OVERRIDING, "report", {"script": "false"})
     shop.push(report='owner = "ops"')
@@ -138,6 +140,7 @@ async def test_only_admins_see_the_user_name_in_the_url(backend):
     assert "t0ken" not in repr(await source.show(OPERATOR))
 
 
+@pytest.mark.full
 async def test_narrowed_grant_is_checked_against_unchanged_jobs(backend, shop):
     shop.push(report='tags = ["a"]\nuser = "root"')
     await shop.poll()

@@ -114,6 +114,7 @@ async def test_confirmation_covers_only_the_shown_commit(backend, shop):
     assert (names(backend), kinds(backend)) == (["report"], ["failure", "failure", "recovery"])
 
 
+@pytest.mark.full
 async def test_removal_of_the_last_file_is_held(backend, shop):
     shop.push(report=None)
     shown = await shop.poll()
@@ -144,6 +145,7 @@ async def test_changed_settings_apply_to_the_same_commit(backend, shop):
     assert names(backend) == ["other"]
 
 
+@pytest.mark.full
 async def test_manual_source_shows_its_plan(backend, shop):
     await shop.set(manual=True)
     shop.repository.commit({"README": "no job changes"})
@@ -182,6 +184,7 @@ async def test_rollback_lasts_until_the_jobs_change(backend, shop):
     assert ((await shop.poll()).state, len(names(backend))) == ("synced", 3)
 
 
+@pytest.mark.full
 async def test_only_a_manual_sync_takes_over_and_never_from_another_source(backend, shop):
     await backend.job("mine")
     shop.push(mine="")
@@ -253,6 +256,7 @@ async def test_deletion_releases_jobs_and_resolves_the_alert(backend, shop):
     assert headline(notices(backend)[1]) == "the git source shop was deleted"
 
 
+@pytest.mark.full
 async def test_failing_source_is_in_overview_and_metrics(backend, shop, page_client):
     shop.push(report='"<b>" = 1')
     await shop.poll()

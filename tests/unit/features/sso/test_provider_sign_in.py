@@ -272,6 +272,7 @@ LIES = {
 }
 
 
+@pytest.mark.full
 async def test_a_token_that_is_not_what_it_says_changes_nothing(page_client, company):
     for lie, sign in LIES.items():
         company.sign = signed

@@ -103,6 +103,7 @@ async def test_a_full_run_clears_a_failure_although_its_handler_does_not_run_aga
     assert (await workflow(backend)).status.outcome == "succeeded"
 
 
+@pytest.mark.full
 async def test_each_first_step_counts_toward_the_status(backend, page_client):
     await add(backend, "start")
     await add(backend, "frequent")

@@ -182,6 +182,7 @@ async def test_the_node_that_writes_does_not_copy_from_others(tmp_path):
         assert n2.server.asked == []
 
 
+@pytest.mark.full
 async def test_many_outputs_at_once_all_arrive(tmp_path):
     keys = [a_key(f"job {n}") for n in range(60)]
     async with members(tmp_path) as (n1, n2):
@@ -198,6 +199,7 @@ async def test_many_outputs_at_once_all_arrive(tmp_path):
         assert [n2.store.status(key).info for key in keys] == infos
 
 
+@pytest.mark.full
 async def test_any_node_reads_what_another_holds(tmp_path):
     async with members(tmp_path, 3) as (n1, _, n3):
         await write(n1.store, KEY, numbered(6000), end())

@@ -226,6 +226,7 @@ def read_piped(shell, stdin):
     return subprocess.run(command, input=stdin, capture_output=True, check=False)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("shell", ["sh", "bash"])
 @given(value=st.text(st.characters(codec="utf-8", min_codepoint=1)))

@@ -42,6 +42,7 @@ async def test_a_runtime_that_is_missing_fails_or_hangs_is_reported(tmp_path, mo
     assert await check() == "podman did not respond within 0.05 s"
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_a_real_runtime_passes(tmp_path):
     with private_runtime() as runtime:

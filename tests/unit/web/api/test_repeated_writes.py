@@ -118,6 +118,7 @@ async def test_repetition_needs_the_permission_again(api, method, path, body, st
     assert statuses[2] == status
 
 
+@pytest.mark.full
 async def test_known_key_does_not_confirm_a_different_password(api):
     await api.backend.add_user("zed")
     for password, status in (("first password", 204), ("other password", 422)):

@@ -62,6 +62,7 @@ def check_names():
     return {it for it in names if isinstance(it, str)}
 
 
+@pytest.mark.full
 async def test_every_page_is_reached_from_the_first_and_every_link_works(page_client):
     seen, todo, links = set(), {"/docs/"}, set()
     while todo:
@@ -75,6 +76,7 @@ async def test_every_page_is_reached_from_the_first_and_every_link_works(page_cl
     assert await broken(page_client, links) == []
 
 
+@pytest.mark.full
 async def test_every_link_from_the_product_leads_to_its_section(page_client):
     named = {
         link
@@ -171,6 +173,7 @@ async def test_search_text_stays_text(page_client, typed):
     assert "<b>" not in page
 
 
+@pytest.mark.full
 async def test_every_search_result_leads_to_its_section(page_client):
     found = Index(SOURCES).search("croncord job node run the", limit=10_000)
     assert len(found) > 300

@@ -39,6 +39,7 @@ def comparable(page):
     return re.sub(r"( data-(?:relative|elapsed)[^>]*>)[^<]*", r"\1", page)
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_one_run_costs_a_few_percent_of_the_job_list(backend, page_client):
     await crowd(backend, 70, strips=60)

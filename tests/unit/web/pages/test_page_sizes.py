@@ -24,6 +24,7 @@ PATHS = [
 ]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_no_page_of_a_list_is_over_150_kb_with_long_names_and_uneven_strips(backend):
     assert await crowd(backend, 1000, strips=90) == 1000

@@ -14,6 +14,7 @@ from tests.support.web.page_times import times_in_other_zones
 FOOTER = '<span data-live-region="zone">Times in Asia/Tokyo</span>'
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 async def test_no_page_shows_a_time_in_another_zone(page_client, backend):
     await fill(backend)

@@ -114,6 +114,7 @@ def test_active_entries_are_those_that_cron_runs(host):
     }
 
 
+@pytest.mark.full
 @on_private_host
 def test_option_for_lsb_names_changes_which_files_run(host):
     for name in ("plain", "Upper", "example.com-job", "a.dpkg-old"):

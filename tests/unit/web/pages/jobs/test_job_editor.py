@@ -249,6 +249,7 @@ async def conflicts_of(page_client, form):
     return set(re.findall(r'name="keep\.(.*?)"', page)), FormFields(page).values
 
 
+@pytest.mark.full
 async def test_a_field_that_both_changed_needs_a_choice_for_the_current_version(admin):
     await admin.backend.job()
     form = await form_at(admin, EDIT) | {"script": "mine", "owner": "me", "nice": "5"}

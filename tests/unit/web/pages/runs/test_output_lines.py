@@ -205,6 +205,7 @@ def test_characters_that_a_gap_cuts_are_dropped():
     assert read(parts)[1:] == ["ab"]
 
 
+@pytest.mark.full
 @pytest.mark.heavy
 @given(
     st.lists(st.sampled_from(["abcdefghi", "█", "\r", "\b", "\x1b[1m", "\n"]), min_size=30),

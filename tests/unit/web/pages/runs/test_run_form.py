@@ -196,6 +196,7 @@ async def test_a_part_of_a_flow_runs_again_with_other_values(page_client):
     assert (run.environment["CUSTOMER"], [it.name for it in run.secrets]) == ("4712", ["KEY"])
 
 
+@pytest.mark.full
 async def test_the_form_takes_a_file_and_offers_that_of_an_earlier_run(page_client):
     await page_client.sign_in("operator")
     asked = [{"name": "REPORT", "kind": "file", "required": True}]

@@ -28,6 +28,7 @@ async def note(page_client, answer):
     return page
 
 
+@pytest.mark.full
 async def test_a_user_is_added_limited_signed_out_and_removed(page_client):
     state = page_client.backend.replica.state
     fields = {"name": "zoë/1", "password": PASSWORD, "role": "operator"}
@@ -190,6 +191,7 @@ async def test_who_is_signed_in_changes_their_password_and_stays_signed_in(backe
         await backend.services.access.sign_in("the-viewer", NEW, "")
 
 
+@pytest.mark.full
 async def test_a_signed_in_program_keeps_its_session_too(backend):
     async with open_pages(backend) as page_client:
         await page_client.sign_in("viewer")
@@ -217,6 +219,7 @@ BOB = {"name": "bob", "password": PASSWORD, "role": "operator"}
 PICKER = {"access": "grants", "grants.0.role": "operator"}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "fields", [{"grants": "biling"}, PICKER | {"grants.0.other_tags": "biling"}]
 )
