@@ -242,7 +242,7 @@ def service_account_token(number):
     account = {"namespace": "cron", "serviceaccount": {"name": "croncord", "uid": "uid-1"}}
     claims = {"aud": ["vault"], "jti": str(number), "kubernetes.io": account}
     claims |= {"sub": "system:serviceaccount:cron:croncord", "exp": int(time.time()) + 3600}
-    claims["iat"] = claims["nbf"] = int(time.time())
+    claims["iat"] = claims["nbf"] = 1  # Vault keeps the real time if the clock is shifted
     parts = json.dumps({"alg": "RS256"}), json.dumps(claims), "signature"
     return ".".join(base64.urlsafe_b64encode(it.encode()).decode().rstrip("=") for it in parts)
 
