@@ -134,7 +134,6 @@ async def test_the_question_before_killing_tells_what_the_run_does_now(desk_wind
     await backend.finish(run.id)
 
 
-@pytest.mark.full
 async def test_nine_tabs_with_live_output_are_all_alive(desk_window, backend):
     pages = [desk_window.page]
     pages += [await desk_window.context.new_page() for _ in range(8)]

@@ -74,17 +74,12 @@ async def faults_of(person, lines, **options):
 
 @pytest.mark.parametrize("section", SECTIONS)
 @pytest.mark.parametrize(
-    ("count", "measures_all"),
-    [
-        pytest.param(1, False, id="first-state"),
-        pytest.param(None, False, id="each-look", marks=pytest.mark.full),
-        pytest.param(None, True, id="each-text", marks=pytest.mark.slow),
-    ],
+    "measures_all",
+    [False, pytest.param(True, marks=pytest.mark.slow)],
+    ids=["each-look", "each-text"],
 )
-async def test_every_page_in_every_state(browser, section, count, measures_all):
+async def test_every_page_in_every_state(browser, section, measures_all):
     states = {route: lines for route, lines in STATES.items() if section_of(route) == section}
-    if count:
-        states = {it: lines[:count] for it, lines in states.items() if it.startswith("GET")}
     assert states
     async with player(browser, fill, fill_corners) as person:
         person.watched.expect_status(401, 403, 404, 409, 412, 422, 503)
@@ -95,7 +90,6 @@ async def test_every_page_in_every_state(browser, section, count, measures_all):
         assert found == {}
 
 
-@pytest.mark.full
 async def test_sweep_finds_planted_faults_on_a_page_that_passed_before(browser):
     plant = "(css) => { const it = new CSSStyleSheet(); it.replaceSync(css); document.adoptedStyleSheets = [it]; }"
     async with player(browser, fill) as person:
@@ -121,7 +115,6 @@ async def test_sweep_finds_planted_faults_on_a_page_that_passed_before(browser):
     assert found[-1][0].endswith("px wide")
 
 
-@pytest.mark.full
 async def test_scripts_and_forms_work_below_the_path_of_a_public_address(browser):
     async with player(browser, fill, below="/tools/cron") as person:
         person.watched.expect_status(401, 422)
@@ -130,7 +123,6 @@ async def test_scripts_and_forms_work_below_the_path_of_a_public_address(browser
             assert person.page.url.startswith(person.backend.base), line
 
 
-@pytest.mark.full
 async def test_tab_comes_to_everything_in_order_and_the_focus_is_always_seen(browser):
     async with player(browser, fill, fill_corners) as person:
         for path in WALKED:
@@ -147,7 +139,6 @@ async def tab_faults(browser, html, backwards):
         return [fault for fault, _ in await walk(watched.page, backwards=backwards)]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("backwards", [False, True])
 @pytest.mark.parametrize(
     ("attribute", "fault"),
@@ -178,7 +169,6 @@ async def test_tab_check_accepts_a_page_that_changes_between_two_keys(browser, c
     assert await tab_faults(browser, html, backwards) == []
 
 
-@pytest.mark.full
 async def test_pages_on_which_nothing_is_yet_invite_to_go_on(browser):
     async with player(browser) as person:
         assert await faults_of(person, [path for path in PAGES if "backup" not in path]) == {}
@@ -189,7 +179,6 @@ async def test_pages_on_which_nothing_is_yet_invite_to_go_on(browser):
             await expect(steps.get_by_role("link", name=words, exact=True)).to_be_visible()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("state_of_things", "said"),
     [
@@ -208,7 +197,6 @@ async def test_without_a_leader_and_on_an_old_copy_each_page_says_so(
         assert await faults_of(person, lines) == {}
 
 
-@pytest.mark.full
 async def test_a_form_without_a_leader_and_a_fault_of_ours_are_told(browser):
     async with player(browser, fill) as person:
         await person.play("/")
@@ -221,7 +209,6 @@ async def test_a_form_without_a_leader_and_a_fault_of_ours_are_told(browser):
         assert await faults_of(person, ["/jobs/resting | see Internal error"]) == {}
 
 
-@pytest.mark.full
 async def test_ten_thousand_jobs_are_sixty_rows_and_one_step_to_any(browser):
     async with player(browser) as person:
         page = person.page

@@ -11,13 +11,13 @@ from tests.plugins.selection import suite_of
 from tests.support.nodes import fork_server
 
 BUDGETS = {
-    "unit": 470,
-    "smoke": 30,
-    "heavy": 650,
-    "simulation": 80,
-    "browser": 265,
-    "cluster": 300,
-    "hostile": 60,
+    "unit": 350,
+    "smoke": 40,
+    "heavy": 950,
+    "simulation": 100,
+    "browser": 200,
+    "cluster": 600,
+    "hostile": 80,
 }
 """CPU seconds in the gate. Machines differ too much for a budget to fail a run."""
 _REPORTED_FILES = 15

@@ -15,7 +15,7 @@ GATE_FILES = {
         stalled_leader team_isolation unix_users waiting_failover worker_identity workers
     """,
     "tests/browser": """
-        browser_failover browser_form browser_jobs browser_logs browser_sign_in browser_states
+        browser_failover browser_form browser_jobs browser_logs browser_sign_in
     """,
     "tests/simulation": """
         batch_simulation capability_simulation cluster_bugs cluster_every_second cluster_simulation

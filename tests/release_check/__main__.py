@@ -97,9 +97,9 @@ SOAK = f"{PYTHON} -m tests.soak"
 
 STEPS = [
     Step("full/static", "make --keep-going lint types ansible-lint helm-lint newest-python"),
-    *parts("full/tests", 5, FULL),
-    Step("full/alone", f"{PYTEST} -m 'not slow' {' '.join(ALONE)}"),
-    *parts("future/gate", 2, FUTURE),
+    *parts("full/tests", 6, FULL),
+    *(Step(f"full/alone-{n}", f"{PYTEST} -m 'not slow' {it}") for n, it in enumerate(ALONE, 1)),
+    *parts("future/gate", 3, FUTURE),
     Step("seeds/fresh", FRESH_SEEDS),
     Step("soaks/ledger", f"{SOAK}.ledger_soak --minutes 5"),
     Step("slow/linearizability", f"CRONCORD_TEST_ROUNDS=1 {PYTEST} -m slow tests/linearizability"),
