@@ -82,7 +82,11 @@ class Costs:
 def _cpu_seconds() -> float:
     """Return the CPU time of this process and its descendants, both running and ended."""
     total = sum(os.times()[:4]) + fork_server.cpu_seconds
-    for process in psutil.Process().children(recursive=True):
+    try:
+        running = psutil.Process().children(recursive=True)
+    except psutil.AccessDenied:  # /proc is mounted with hidepid
+        return total
+    for process in running:
         with suppress(psutil.NoSuchProcess):
             total += sum(process.cpu_times()[:4])
     return total
