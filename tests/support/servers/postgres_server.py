@@ -33,7 +33,8 @@ class PostgresServer:
         if user:
             shutil.chown(self._directory, user)
         (self._directory / "password").write_text(_PASSWORD)
-        options = {"cwd": self._directory, "user": user, "env": {}, "stdout": subprocess.DEVNULL}
+        options = {"cwd": self._directory, "user": user, "stdout": subprocess.DEVNULL}
+        options["env"] = {"UNSHIFTED_CLOCK": "1"}  # Vault sets expiry times by the real clock
         create = ["-D", "data", "-U", _ADMIN, "--pwfile=password", "-A", "scram-sha-256", "-N"]
         subprocess.run([self._programs / "initdb", *create], check=True, **options)
         serve = ["-D", "data", "-F", "-k", "", "-h", "127.0.0.1", "-p", str(self._port)]
