@@ -66,8 +66,7 @@ needs() {
         setpriv --reuid nobody env test -x "$PWD/.venv/bin/python" ;;
     chromium) debian chromium chromium-headless-shell fonts-dejavu-core ;;
     podman)
-      debian podman catatonit netavark busybox-static docker-registry apache2-utils
-      program runc runc ;;
+      debian podman runc catatonit netavark busybox-static docker-registry apache2-utils ;;
     helm) conda helm kubernetes-helm=4.2 vault=2.0 ;;
     *) echo "There is no group $1; see $0." >&2; exit 2 ;;
   esac
