@@ -1,6 +1,7 @@
 """Prints the CPU time of each suite, and the files that took longest."""
 
 import os
+import time
 from collections import Counter
 from contextlib import suppress
 
@@ -12,8 +13,8 @@ from tests.support.nodes import fork_server
 
 BUDGETS = {
     "unit": 350,
-    "smoke": 40,
-    "heavy": 950,
+    "smoke": 80,
+    "heavy": 910,
     "simulation": 100,
     "browser": 200,
     "cluster": 600,
@@ -21,7 +22,7 @@ BUDGETS = {
 }
 """CPU seconds in the gate. Machines differ too much for a budget to fail a run."""
 _REPORTED_FILES = 15
-_COUNTED = pytest.StashKey[float]()
+_COUNTED = pytest.StashKey[tuple[float, float]]()
 _ENDS_GROUP = pytest.StashKey[bool]()
 
 
@@ -31,7 +32,7 @@ def pytest_configure(config):
 
 
 def pytest_collection_finish(session):
-    session.config.stash[_COUNTED] = _cpu_seconds()
+    session.config.stash[_COUNTED] = _cpu_seconds(), time.process_time()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -46,9 +47,10 @@ def pytest_runtest_teardown(item, nextitem):
 def pytest_runtest_makereport(item):
     report = yield
     if item.stash.get(_ENDS_GROUP, False):
-        stash, now = item.config.stash, _cpu_seconds()
+        stash, now = item.config.stash, (_cpu_seconds(), time.process_time())
+        total, own = (new - old for new, old in zip(now, stash[_COUNTED], strict=True))
         # The total falls when a browser ends without waiting for its processes.
-        report.suite, report.cpu_seconds = suite_of(item), max(now - stash[_COUNTED], 0)
+        report.suite, report.cpu_seconds = suite_of(item), max(total, own)
         stash[_COUNTED] = now
     return report
 
