@@ -48,8 +48,10 @@ unset PYTHONPATH "${!CRONCORD_@}"
 cd "$work"
 "$python" -VV
 mkdir source
-tar -C "$checkout" --exclude=__pycache__ --exclude='zygote-*' -c \
-  croncord docs deploy/build_version.py constraints.txt setup.py pyproject.toml README.md CHANGELOG.md LICENSE | tar -C source -x
+# By file, because tar fails if a directory changes, as when a parallel make writes the version stamp.
+git -C "$checkout" ls-files -z --cached --others --exclude-standard -- \
+  croncord docs deploy/build_version.py constraints.txt setup.py pyproject.toml README.md CHANGELOG.md LICENSE |
+  tar -C "$checkout" -c --null --files-from - | tar -C source -x
 "$python" -m venv venv
 version=$("$python" "$checkout/deploy/build_version.py")
 CRONCORD_BUILD_VERSION=$version PIP_CONSTRAINT=source/constraints.txt PIP_BUILD_CONSTRAINT=source/constraints.txt \
