@@ -103,9 +103,9 @@ async def test_after_back_and_after_a_lost_connection_each_line_is_there_once(de
 async def test_a_refresh_keeps_the_progress_until_the_run_ends(desk_tab, backend):
     async def shown_after_a_refresh(zone):
         await backend.write(run, lines(1, 100))  # more than a refresh reads
-        # Only a region that has changed is replaced.
-        await desk_tab.run(f"document.cookie = 'croncord_zone={zone}; path=/'")
-        await desk_tab.run("document.querySelector('h1').id = 'old'")
+        # Only a changed region is replaced, so no refresh may come between the change and the mark.
+        change = f"document.cookie = 'croncord_zone={zone}; path=/'"
+        await desk_tab.run(f"({change}, document.querySelector('h1').id = 'old')")
         await desk_tab.until(f"({refresh}, !document.getElementById('old'))")
         return await desk_tab.run(shown)
 
