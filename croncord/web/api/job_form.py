@@ -3,7 +3,6 @@
 Invalid values stay text, so that validation reports them together with all other errors.
 """
 
-import asyncio
 import re
 from typing import Any, Final
 
@@ -19,7 +18,7 @@ from croncord.service.idempotency import note_content
 from croncord.text.files import decode_text
 from croncord.text.parsing import parse_list, parse_pair, parse_pairs
 from croncord.web import auth
-from croncord.web.api.body import BODY_SECONDS, object_in
+from croncord.web.api.body import object_in
 from croncord.web.forms import BodyLimit, Upload, form_of, limit_form
 
 JSON_PART: Final = "job.json"
@@ -65,11 +64,7 @@ async def read_script_form(request: web.Request) -> bytes:
 
 async def _read_parts(request: web.Request) -> dict[str, list[str]]:
     limit_form(request, _LIMIT)
-    try:
-        async with asyncio.timeout(BODY_SECONDS):
-            form = await form_of(request)
-    except TimeoutError:
-        raise Malformed(f"the form was not received within {BODY_SECONDS:.0f} seconds") from None
+    form = await form_of(request)
     parts: dict[str, list[str]] = {}
     for name, value in form.items():
         if not name.isprintable():
