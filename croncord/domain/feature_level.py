@@ -132,6 +132,7 @@ class Rule(Enum):
     WORKER_TOKEN = 5, "A member withholds reserved labels from the workers of worker_token_file"
     MASKED_CSRF_TOKENS = 5, "Pages hold masked CSRF tokens, which every member accepts"
     START_TIME_ZONES = 5, "Every member reads a start time in the time zone that its form names"
+    LATE_RETRIES = 6, "A lost run gets its retries if its node reports a failure later"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

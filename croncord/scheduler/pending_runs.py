@@ -414,6 +414,8 @@ class PendingRuns:
             self._miss(run, placed)  # a rollout does not wait for a node
             return
         self._scan.found_no_node(run)
+        if placed in (Reason.NODE_DOWN, Reason.NO_CAPACITY) and start_window.outlasts_shutdown(run):
+            return
         if run.trigger is not Trigger.BACKFILL:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:

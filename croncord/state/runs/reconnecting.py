@@ -19,7 +19,7 @@ from croncord.state.failures.recording import withdraw_loss
 from croncord.state.groups.group import retract_loss
 from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.claims import Claim
-from croncord.state.runs.retries import as_last_attempt
+from croncord.state.runs.retries import as_last_attempt, next_attempt_in
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -56,26 +56,40 @@ class ReconnectRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Re
         accepted = []
         for claim in self.claims:
             run = lost_attempt(state, self.node, claim.run_id, claim.attempt)
-            state_after = None if run is None else move(run.state, RunEvent.RECONNECT)
-            if run is None or state_after is None:
+            if run is None:
                 continue
-            retract_loss(state, run.id)
-            withdraw_loss(state, run.id)
-            state.reopen_run(
-                msgspec.structs.replace(
-                    as_reconnected(state, run, self.at),
-                    state=state_after,
-                    reason=None,
-                    finished_at=None,
-                    ended_by="",
-                    ended_term=0,
-                    log=LogInfo(),
-                    detail="",
-                )
-            )
-            update_next_due(state, state.jobs[run.job_id], self.at)
+            reopen(state, as_reconnected(state, run, self.at), self.at)
             accepted.append(run.id)
         return Outcome(tuple(accepted))
+
+
+def reopen(state: ClusterState, lost: Run, at: datetime) -> None:
+    """Make a lost run active again, and take back what its loss has counted."""
+    retract_loss(state, lost.id)
+    withdraw_loss(state, lost.id)
+    state.reopen_run(
+        msgspec.structs.replace(
+            lost,
+            state=move(lost.state, RunEvent.RECONNECT),
+            reason=None,
+            finished_at=None,
+            ended_by="",
+            ended_term=0,
+            log=LogInfo(),
+            detail="",
+        )
+    )
+    update_next_due(state, state.jobs[lost.job_id], at)
+
+
+def is_owed_retry(state: ClusterState, ended: Run) -> bool:
+    """Check whether a lost run's late result calls for a retry that no other run has replaced."""
+    if not state.has(Rule.LATE_RETRIES) or ended.id not in state.lost:
+        return False
+    failure = state.failures.of_run(ended.id)
+    if failure is None or failure.acknowledgment or next_attempt_in(state, ended) is None:
+        return False
+    return not state.has_run(ended.job_id, lambda it: it.rerun_of == ended.id)
 
 
 def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:

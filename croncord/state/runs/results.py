@@ -27,7 +27,7 @@ from croncord.state.groups.group import with_node_expected
 from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
-from croncord.state.runs.reconnecting import as_reconnected
+from croncord.state.runs.reconnecting import as_reconnected, is_owed_retry, reopen
 from croncord.state.runs.retries import as_last_attempt, queue_retry
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.waiting.progress import with_wait_warning
@@ -118,6 +118,8 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             ended = with_wait_warning(state, ended)
             if state.has(Rule.ATTEMPT_DETAILS):
                 ended = msgspec.structs.replace(ended, error=_error(ended, result))
+            if is_from_node and is_owed_retry(state, ended):
+                reopen(state, run, self.at)
             rows += skip_overlapped(state, ended, self)
             clock_is_sane = abs(result.finished_at - self.at) < _DAY
             rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)

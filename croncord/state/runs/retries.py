@@ -39,8 +39,8 @@ _DEFAULTS: Final = {
 
 def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
     """Queue the next attempt of a run whose attempt has ended, if the job's policy allows one."""
-    delay_seconds = _next_attempt_in(state, run)
-    if delay_seconds is None:
+    delay_seconds = next_attempt_in(state, run)
+    if delay_seconds is None or run.id not in state.open_runs:
         return False
     fields = _DEFAULTS | {
         "state": RunState.PENDING,
@@ -72,14 +72,11 @@ def _values(source: Run | Attempt | AttemptDetails, names: tuple[str, ...]) -> d
     return {name: getattr(source, name) for name in names}
 
 
-def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
-    """Return the seconds until the next attempt, or None if this was the last.
-
-    A run that was finalized as lost is not retried: its late result only corrects the record.
-    """
+def next_attempt_in(state: ClusterState, run: Run) -> float | None:
+    """Return the seconds until the next attempt, or None if this was the last."""
     job = state.job_version(run.job_id, run.job_version)
     now = state.jobs.get(run.job_id)
-    if job is None or now is None or run.kill is not None or run.id not in state.open_runs:
+    if job is None or now is None or run.kill is not None:
         return None
     if not _may_try_again(state, now, run) or forbids_retry(job.spec.exit_codes, run):
         return None
