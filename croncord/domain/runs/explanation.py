@@ -293,6 +293,8 @@ def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | N
 
 
 def _warning_cause(run: Run) -> tuple[str, str | None] | None:
+    if run.messages.warnings and run.detail.startswith(run.messages.warnings[-1]):
+        return "", None  # the node's own warning, which the detail has too
     if run.messages.warnings:
         return f': the script printed the warning "{run.messages.warnings[-1]}"', None
     if run.wait and run.wait.warning and run.detail:
@@ -422,7 +424,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.NOTHING_TO_DO: _plain(
             "there was nothing to do, so jobs that depend on its success do not start"
         ),
-        Reason.LIMIT_MEMORY: _plain("it exceeded its memory limit"),
+        Reason.LIMIT_MEMORY: _plain("it ran out of memory"),
         Reason.LIMIT_PROCESSES: _plain("it exceeded its process limit"),
         Reason.RUNNER_KILLED: _plain("the process that supervised the script was killed"),
         Reason.LIMIT_LOG: _plain("it exceeded its log size limit"),

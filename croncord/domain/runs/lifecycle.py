@@ -167,7 +167,7 @@ class Reason(StrEnum):
     DEPENDENCY_FAILED = "dependency_failed"
     """An upstream job did not succeed."""
     LIMIT_MEMORY = "limit_memory"
-    """The run exceeded `limits.memory_bytes`."""
+    """The run exceeded `limits.memory_bytes`, or its node ran out of memory."""
     LIMIT_PROCESSES = "limit_processes"
     """The run exceeded `limits.processes`."""
     LIMIT_LOG = "limit_log"
@@ -213,7 +213,7 @@ class Reason(StrEnum):
     ROLLOUT_HELD = "rollout_held"
     """A node that the rollout has changed is down."""
     NODE_STOPPED = "node_stopped"
-    """The run's node shut down, and terminated the script after `shutdown_wait_seconds`."""
+    """The run's host or container shut down, and the script was terminated."""
 
 
 WITHOUT_NODE = frozenset(

@@ -220,11 +220,24 @@ static size_t add_children(pid_t **pids, size_t count, pid_t parent) {
     return count;
 }
 
+static bool had_oom_kill(void) {
+    char path[4096], text[256];
+    snprintf(path, sizeof path, "%s/memory.events", run.request->cgroup);
+    char *kills = *run.request->cgroup && read_text(path, text, sizeof text) ? strstr(text, "oom_kill ") : NULL;
+    return kills && atoi(kills + strlen("oom_kill ")) > 0;
+}
+
+static bool had_sigterm(void) {
+    sigset_t pending;
+    return sigpending(&pending) == 0 && sigismember(&pending, SIGTERM);
+}
+
 static void sample_memory(void) {
     char path[64], text[128];
     double scan_started = now(CLOCK_MONOTONIC);
     snprintf(path, sizeof path, "/proc/self/task/%d/children", getpid());
     if (access(path, R_OK) != 0) hand_over(); /* this kernel does not list children in /proc */
+    if (had_oom_kill()) hand_over();
     size_t count = 1;
     pid_t *pids = malloc(sizeof *pids);
     if (pids) pids[0] = getpid();
@@ -247,6 +260,13 @@ static void sample_memory(void) {
 
 /* The script */
 
+static bool write_file(const char *name, const char *text) {
+    int file = open(name, O_CREAT | O_WRONLY | O_TRUNC | O_CLOEXEC, 0600);
+    bool is_complete = file >= 0 && write(file, text, strlen(text)) == (ssize_t)strlen(text);
+    if (file >= 0) close(file);
+    return is_complete;
+}
+
 static void exec_script(struct request *it, int out, int err) {
     sigset_t none;
     setsid();
@@ -254,6 +274,7 @@ static void exec_script(struct request *it, int out, int err) {
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     umask(it->umask);
+    write_file(OOM_SCORE_FILE, common.script_oom_score); /* some sandboxes forbid it */
     if (it->switches_user && (setgroups(it->group_count, it->groups) || setgid(it->gid) || setuid(it->uid))) return;
     if (dup2(out, 1) < 0 || dup2(err, 2) < 0 || chdir(it->workdir) != 0) return;
     int script = open(it->script, O_RDONLY | O_CLOEXEC);
@@ -302,13 +323,6 @@ static long long start_tick(pid_t pid) {
     char *field = strrchr(text, ')'); /* the end of field 2, the name, which may contain any character */
     for (int number = 2; field && number < 22; number++) field = strchr(field + 1, ' ');
     return field ? atoll(field) : 0;
-}
-
-static bool write_file(const char *temp_name, const char *text) {
-    int file = open(temp_name, O_CREAT | O_WRONLY | O_TRUNC | O_CLOEXEC, 0600);
-    bool is_complete = file >= 0 && write(file, text, strlen(text)) == (ssize_t)strlen(text);
-    if (file >= 0) close(file);
-    return is_complete;
 }
 
 /* Like `take` in `shim/rundir.py`: only the process that creates the file may start the script. */
@@ -442,7 +456,7 @@ void become_shim(struct request *it) {
         poll_once();
         has_pipes = run.pipes[0] >= 0 || run.pipes[1] >= 0;
     }
-    if (run.has_children || has_pipes) hand_over(); /* the Python shim reports leftover processes */
+    if (run.has_children || has_pipes || had_oom_kill() || had_sigterm()) hand_over(); /* which reports these */
     write_result();
     _exit(0);
 }

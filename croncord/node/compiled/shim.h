@@ -6,6 +6,7 @@
 #include <sys/types.h>
 
 enum { GROUPS_MAX = 256 };
+#define OOM_SCORE_FILE "/proc/self/oom_score_adj"
 
 struct request {
     const char *id, *directory, *cgroup, *workdir, *script; /* cgroup: empty for none */
@@ -25,6 +26,7 @@ struct context {
     int code;            /* the Python shim: the descriptor of its archive, and its interpreter */
     const char *python;
     char boot_id[64];
+    char script_oom_score[16]; /* empty if it cannot be read */
 };
 
 extern struct context common;

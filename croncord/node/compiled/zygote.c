@@ -28,6 +28,7 @@ possibly without sending an event of its own. */
 #include <unistd.h>
 
 enum { REQUEST_BYTES = 64 * 1024, FIELDS_MAX = 4096, CGROUP_TRIES = 5 };
+enum { OOM_SCORE_STEP = 900, OOM_SCORE_MAX = 1000 }; /* see `shim/spawn.py` */
 
 /* From linux/sched.h, which is missing with musl and lacks these before Linux 5.7. */
 #ifndef SYS_clone3
@@ -158,6 +159,10 @@ int main(int argc, char **argv) {
     if (close(0) != 0 || open("/dev/null", O_RDONLY) != 0 || dup2(1, 2) != 2) return 1;
     if (!read_text("/proc/sys/kernel/random/boot_id", common.boot_id, sizeof common.boot_id)) return 1;
     common.boot_id[strcspn(common.boot_id, "\n")] = 0;
+    if (read_text(OOM_SCORE_FILE, text, sizeof text)) {
+        int score = atoi(text) + OOM_SCORE_STEP;
+        sprintf(common.script_oom_score, "%d", score < OOM_SCORE_MAX ? score : OOM_SCORE_MAX);
+    }
     /* Scripts must not inherit signals that the daemon's parent process ignored. */
     for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
     for (const int *number = IGNORED; *number; number++) signal(*number, SIG_IGN);
@@ -166,6 +171,8 @@ int main(int argc, char **argv) {
     sigprocmask(SIG_SETMASK, &watched, NULL);
     common.signals = signalfd(-1, &watched, SFD_NONBLOCK | SFD_CLOEXEC);
     if (common.signals < 0) return 1;
+    sigaddset(&watched, SIGTERM); /* see `hold_sigterm` in `shim/supervisor.py` */
+    sigprocmask(SIG_SETMASK, &watched, NULL);
 
     struct pollfd polled[] = {{common.signals, POLLIN, 0}, {common.daemon, POLLIN, 0}};
     for (;;) {

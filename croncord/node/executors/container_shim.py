@@ -116,6 +116,7 @@ def _become_driver(descriptors: set[int]) -> None:
     signal.set_wakeup_fd(-1)
     for number in IGNORED:  # unlike an ignored signal, a handler is not inherited by the runtime
         signal.signal(number, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_SETMASK, [])
     for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - {0, 1, 2, *descriptors}:  # noqa: PTH208
         os.closerange(descriptor, descriptor + 1)
 

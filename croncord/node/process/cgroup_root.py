@@ -2,15 +2,13 @@
 
 A node uses only the subtree that was delegated to it:
 
-- cgroup v2: the parent of its own cgroup if that is named `daemon` (a systemd service with
-  `Delegate=yes` and `DelegateSubgroup=daemon`), otherwise its own cgroup.
+- cgroup v2: the parent of its own cgroup if that is named `daemon`, otherwise its own cgroup.
 - cgroup v1, as root: its own cgroup in each controller.
 
 Root can write anywhere, so under systemd the delegation mark decides. Limits need controllers, and
-v2 passes those down only from a cgroup without processes of its own. A daemon that runs directly in
-the delegated cgroup can therefore track and kill runs but not limit them. It does not move itself
-out: systemd would put the next daemon process in the original cgroup, and so fail to restart the
-service while earlier scripts are still running.
+v2 passes those down only from a cgroup without processes of its own. The daemon therefore moves
+into `daemon`, but only if its unit turns the controllers off when it exits: systemd starts the next
+daemon in the delegated cgroup, which fails while they are on.
 """
 
 import contextlib
@@ -20,13 +18,15 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, OUTSIDE, PROCESSES, Cgroup
+from croncord.node.process.node_memory import NodeMemory
+from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, OUTSIDE, PROCESSES, Cgroup, read_file
 
 SUBGROUP: Final = "daemon"
 """Name of the daemon's own cgroup below the delegated one."""
 
 _CONTROLLERS: Final = (MEMORY, PROCESSES, CPU)
 _FREEZER: Final = "freezer"
+_MOVE_ROUNDS: Final = 10
 _MARKS: Final = ("trusted.delegate", "user.delegate")
 
 
@@ -49,9 +49,20 @@ class CgroupRoot:
     """
 
     def __init__(
-        self, places: Mapping[str, Path], lacking: str = "", own: Path | None = None
+        self,
+        places: Mapping[str, Path],
+        lacking: str = "",
+        own: Path | None = None,
+        *,
+        memory: NodeMemory | None = None,
+        service: Path | None = None,
     ) -> None:
-        """`own` is the daemon's cgroup in the hierarchy that tracks membership."""
+        """`own` is the daemon's cgroup in the hierarchy that tracks membership.
+
+        `service` is the cgroup in which systemd will start the next daemon.
+        """
+        self.memory = memory or NodeMemory(None)
+        self._service = service
         self._places = dict(places)
         self._own = own
         self.lacking = lacking
@@ -101,6 +112,10 @@ class CgroupRoot:
 
         Returns False if a run is still in it; the next daemon process finds the run there.
         """
+        if self._service is not None:
+            # The unit does this too, but not if it is that of an older release.
+            with contextlib.suppress(OSError):
+                _disable_controllers(self._service)
         for place in dict.fromkeys(self._places.values()):
             with contextlib.suppress(OSError):
                 place.rmdir()
@@ -126,31 +141,40 @@ def remove_home(runs: Path) -> None:
 
 
 def find_home(
-    label: str, proc: Path = Path("/proc/self"), systemd: Path = Path("/run/systemd/system")
+    label: str,
+    proc: Path = Path("/proc/self"),
+    systemd: Path = Path("/run/systemd/system"),
+    *,
+    is_service: bool = False,
+    may_move: bool = False,
 ) -> CgroupRoot:
     """Return the parent cgroup, named after `label`, that this process may use. Blocks.
 
-    If the host allows none, the result is unused and `lacking` gives the reason.
+    If the host allows none, the result is unused and `lacking` gives the reason. `is_service`: this
+    is the main process of a systemd service. `may_move`: its unit turns the controllers off.
     """
     try:
-        return _find_home(label, proc, systemd)
+        return _find_home(label, proc, systemd, is_service=is_service, may_move=may_move)
     except OSError as error:
         return CgroupRoot({}, f"cannot read cgroups: {error}")
 
 
-def _find_home(label: str, proc: Path, systemd: Path) -> CgroupRoot:
+def _find_home(
+    label: str, proc: Path, systemd: Path, *, is_service: bool, may_move: bool
+) -> CgroupRoot:
     found = _hierarchies(proc)
     name = f"croncord-{label}"
     places: dict[str, Path] = {}
     lacking = "this host does not support cgroups"
-    own: Path | None = None
+    own = base = None
     unified = next((one for one in found if not one.controllers), None)
     if unified is not None:
         base = _base(unified.own, is_systemd=systemd.exists())
         if base is None:
             lacking = f"the cgroup {unified.own} is not delegated to the daemon"
         else:
-            places[MEMBERS], own = base / name, unified.own
+            places[MEMBERS] = base / name
+            own = _settle(base, unified.own, may_move=may_move)
             enabled, lacking = _enable_controllers(base, base / name)
             places |= dict.fromkeys(enabled, base / name)
     if os.geteuid() == 0:
@@ -158,7 +182,11 @@ def _find_home(label: str, proc: Path, systemd: Path) -> CgroupRoot:
         places |= _version_1(delegated, places, name)
     if set(_CONTROLLERS) <= places.keys():
         lacking = ""
-    return CgroupRoot(places, lacking, own)
+    with_memory = [one.own for one in found if MEMORY in one.controllers]
+    if unified is not None:
+        with_memory.append(base or unified.own)
+    memory = NodeMemory(with_memory[0] if with_memory else None)
+    return CgroupRoot(places, lacking, own, memory=memory, service=base if is_service else None)
 
 
 def _base(own: Path, *, is_systemd: bool) -> Path | None:
@@ -170,9 +198,37 @@ def _base(own: Path, *, is_systemd: bool) -> Path | None:
     return None
 
 
+def _settle(base: Path, own: Path, *, may_move: bool) -> Path:
+    """Make the delegated cgroup usable, and return the daemon's cgroup. Raises OSError."""
+    if read_file(str(base), "cgroup.type").strip() == "domain threaded":
+        _disable_controllers(base)  # left by release 0.5.0; no subgroup can hold a process
+    if not may_move:
+        return own
+    own = base / SUBGROUP
+    own.mkdir(exist_ok=True)
+    for _ in range(_MOVE_ROUNDS):  # scripts of an older release may be here, and fork meanwhile
+        for pid in read_file(str(base), "cgroup.procs").split():
+            with contextlib.suppress(ProcessLookupError):
+                (own / "cgroup.procs").write_text(pid)
+    return own
+
+
+def _disable_controllers(base: Path) -> None:
+    for directory, _, _ in os.walk(base, topdown=False):
+        for controller in read_file(directory, "cgroup.subtree_control").split():
+            Path(directory, "cgroup.subtree_control").write_text(f"-{controller}")
+
+
 def _enable_controllers(base: Path, home: Path) -> tuple[list[str], str]:
     """Enable the controllers for `home`; return the enabled ones and why any is missing."""
     offered = (base / "cgroup.controllers").read_text().split()
+    # The kernel would accept `cpu` and `pids`, and then no process in any subgroup. Only the host's
+    # root cgroup, which has no type, is exempt.
+    if (base / "cgroup.type").exists() and read_file(str(base), "cgroup.procs"):
+        return [], (
+            f"the cgroup {base} has processes of its own; run the daemon with CronCord's systemd "
+            f"unit, or in a subgroup named {SUBGROUP}"
+        )
     enabled: list[str] = []
     lacking = ""
     for controller in _CONTROLLERS:
@@ -183,11 +239,8 @@ def _enable_controllers(base: Path, home: Path) -> tuple[list[str], str]:
             _enable(controller, base)
             home.mkdir(exist_ok=True)
             _enable(controller, home)
-        except OSError:  # the kernel cannot enforce this limit, and the message says why
-            lacking = (
-                f"the daemon runs directly in the cgroup {base}, not in a subgroup; set DelegateSubgroup={SUBGROUP} in "
-                "the daemon's systemd unit (requires systemd 254 or later)"
-            )
+        except OSError as error:
+            lacking = f"cannot enable the {controller} controller in {base}: {error.strerror}"
             continue
         enabled.append(controller)
     return enabled, lacking

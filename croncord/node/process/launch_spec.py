@@ -172,6 +172,7 @@ def draw_up(
         "cpu_percent": request.cpu_percent,
         "files": files.get("CRONCORD_FILES"),
         "group": groups.places(name, _roles(request)),
+        "oom_kills": groups.memory.oom_kills(),
     }
     return Draft(directory, order, request, account, prepared.content, homes)
 

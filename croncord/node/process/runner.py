@@ -27,6 +27,8 @@ from croncord.node.process.launcher import Launcher
 from croncord.node.process.orphaned_attempt import plain_result
 from croncord.node.process.supervision import Supervision, process_end
 from croncord.node.shim import rundir
+from croncord.node.shim.cgroup import group_of
+from croncord.node.shim.order import read_order
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
@@ -95,6 +97,7 @@ class ProcessRunner:
             )
         self._attempts: dict[LogKey, _Attempt] = {}
         self._burst = Burst(0.0)
+        self._is_host_stopping = False
         self._watch: asyncio.Task[None] | None = None
 
     def active_attempts(self) -> list[LogKey]:
@@ -221,6 +224,10 @@ class ProcessRunner:
         self._known(key).supervision.note_shutdown()
         await self.kill(key, grace_seconds=grace_seconds)
 
+    def note_host_shutdown(self) -> None:
+        """Name the host's shutdown in the results of the attempts that end from now on."""
+        self._is_host_stopping = True
+
     async def forget(self, *keys: LogKey) -> None:
         """Remove the directories of ended attempts. Raises Conflict when one still runs."""
         running = [key for key in keys if self._is_running(key)]
@@ -327,6 +334,7 @@ class ProcessRunner:
                 launch_spec.remove_directory(directory)
             else:
                 keys.append(key)
+                _restore_limits(directory)
         self._groups.tidy(launch_spec.directory_name(key) for key in keys)
         return keys
 
@@ -342,10 +350,28 @@ class ProcessRunner:
         return attempt
 
     def _supervision(self, key: LogKey) -> Supervision:
-        return Supervision(key, self._directory(key), self._logs)
+        return Supervision(
+            key,
+            self._directory(key),
+            self._logs,
+            self._groups.memory,
+            lambda: self._is_host_stopping,
+        )
 
     def _directory(self, key: LogKey) -> Path:
         return self._runs / launch_spec.directory_name(key)
+
+
+def _restore_limits(directory: Path) -> None:
+    """Set a run's limits again: the service turns its cgroup controllers off when it stops."""
+    order = read_order(str(directory))
+    group = group_of(order)
+    if group is None or not group.pids():
+        return
+    try:
+        group.limit(order)
+    except OSError as error:
+        log.warning("cannot restore the resource limits of run %s: %s", order["run_id"], error)
 
 
 def _names(key: LogKey) -> tuple[int, str]:

@@ -24,10 +24,14 @@ from croncord.errors import CronCordError, Forbidden
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files
 from croncord.node.process.diagnosis import LogEnd, execution_of
+from croncord.node.process.node_memory import NodeMemory
+from croncord.node.process.outside_causes import with_oom_kill, with_shutdown
 from croncord.node.process.shim_handle import ShimHandle
 from croncord.node.shim import rundir
+from croncord.node.shim.kill import boot_id
 from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import INCOMPLETE, ITEMS_INCOMPLETE, MASKED, unmasked_output
+from croncord.node.shim.usage import NODE_OUT_OF_MEMORY
 from croncord.protocol.log_frames import (
     END,
     HEADER_BYTES,
@@ -116,6 +120,9 @@ _RETRY_SECONDS = 1.0
 _NAMED_SURVIVORS = 10
 _NAMED_OUTPUTS = 3
 _STOPPED_DETAIL = "the run did not finish within the node's shutdown_wait_seconds"
+_HOST_STOPPED_DETAIL = (
+    "the host shut down, and the run did not finish within the node's host_shutdown_wait_seconds"
+)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _NO_MESSAGES = Messages()
@@ -126,15 +133,24 @@ T = TypeVar("T")
 class Supervision:
     """Supervises one attempt until it finishes."""
 
-    def __init__(self, key: LogKey, directory: Path, logs: ScriptOutputs) -> None:
+    def __init__(
+        self,
+        key: LogKey,
+        directory: Path,
+        logs: ScriptOutputs,
+        memory: NodeMemory,
+        is_host_stopping: Callable[[], bool],
+    ) -> None:
         self.key = key
+        self._memory = memory
+        self._is_host_stopping = is_host_stopping
         self._directory = directory
         self._logs = logs
         self._spool: Spool | None = None
         self._messages = MessageReader()
         self._log_end = LogEnd()
         self._log = LogInfo()
-        self._is_stopped = False
+        self._terminated_for = ""
         self.shim = ShimHandle(key, directory)
         self.order = cast("Order", {})
         """Set by the executor, or read from the directory of an adopted attempt."""
@@ -153,9 +169,11 @@ class Supervision:
 
     def note_shutdown(self) -> None:
         """Record that a kill is due to a shutdown, also for the node's next start."""
-        self._is_stopped = True
+        self._terminated_for = _HOST_STOPPED_DETAIL if self._is_host_stopping() else _STOPPED_DETAIL
         try:
-            rundir.write_json(str(self._directory), rundir.STOPPED, {})
+            rundir.write_json(
+                str(self._directory), rundir.STOPPED, {"detail": self._terminated_for}
+            )
         except OSError as error:
             log.warning("cannot record why run %s is terminated: %s", self.key.run_id, error)
 
@@ -176,13 +194,7 @@ class Supervision:
             log.exception("could not store the logs of run %s", self.key.run_id)
             note = f"could not store the run's logs: {error.message}"
         text = spool.result or self._written_result() or await self._ensure_result(spool, None)
-        result: dict[str, Any] = json.loads(text)
-        if self.shim.forced_at is not None and result["outcome"] == "exited":
-            # The shim kept running and cannot know that the daemon killed the script.
-            signalled_ms = milliseconds(self.shim.forced_at)
-            result |= {"outcome": "killed", "signalled_ms": signalled_ms}
-        if result["outcome"] == "killed" and self._was_stopped():
-            result |= {"outcome": "node_stopped", "detail": _STOPPED_DETAIL}
+        result = self._with_cause(json.loads(text))
         files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
         messages, unmasked = await self._final_messages(spool, result, is_log_read=not note)
         if cause := result.get("log_gap"):
@@ -190,10 +202,14 @@ class Supervision:
             messages = msgspec.structs.replace(
                 messages, items=(), items_error=cause, rejected_outputs=rejected
             )
+        if warning := result.get("warning"):
+            messages = msgspec.structs.replace(messages, warnings=messages.warnings or (warning,))
         note = "; ".join(filter(None, (note, left_out, _rejected_note(messages))))
         error_line = ""
         if result["outcome"] == "node_stopped":
             error_line = "the node shut down"
+        elif result["outcome"] == "limit_memory" and NODE_OUT_OF_MEMORY in result["detail"]:
+            error_line = NODE_OUT_OF_MEMORY
         elif (result["outcome"], result["exit_code"]) != ("exited", 0):
             error_line = await asyncio.to_thread(self._log_end.error, result)
         return msgspec.structs.replace(
@@ -206,8 +222,22 @@ class Supervision:
             unmasked_outputs=unmasked,
         )
 
-    def _was_stopped(self) -> bool:
-        return self._is_stopped or (self._directory / rundir.STOPPED).exists()
+    def _with_cause(self, result: dict[str, Any]) -> dict[str, Any]:
+        """Add what the shim cannot know about the script's end."""
+        if self.shim.forced_at is not None and result["outcome"] == "exited":
+            # The shim kept running while the daemon killed the script.
+            result |= {"outcome": "killed", "signalled_ms": milliseconds(self.shim.forced_at)}
+        if (stopped := rundir.read_json(str(self._directory), rundir.STOPPED)) is not None:
+            self._terminated_for = str(stopped.get("detail", _STOPPED_DETAIL))  # empty in 0.5.0
+        meta = self.shim.meta or rundir.read_json(str(self._directory), rundir.META) or {}
+        has_rebooted = meta.get("boot", boot_id()) != boot_id()
+        result = with_shutdown(
+            result,
+            terminated_for=self._terminated_for,
+            is_host_stopping=self._is_host_stopping(),
+            has_rebooted=has_rebooted,
+        )
+        return result if has_rebooted else with_oom_kill(result, self.order, self._memory)
 
     async def _final_messages(
         self, spool: Spool, result: dict[str, Any], *, is_log_read: bool

@@ -7,7 +7,7 @@ Imported by the shim: standard library only.
 """
 
 # No pathlib: every shim loads this module, and pathlib costs memory.
-# ruff: noqa: PTH103, PTH106, PTH110, PTH118, PTH120, PTH123
+# ruff: noqa: PTH103, PTH106, PTH110, PTH116, PTH118, PTH120, PTH123
 
 import contextlib
 import os
@@ -44,6 +44,8 @@ class Cgroup:
         self._outside = self._places.pop(OUTSIDE, "")
         self._directories = list(dict.fromkeys(self._places.values()))
         self.is_inside = is_inside
+        self._memory_file = 0
+        """The inode of a file of the memory controller, which changes if that is turned off."""
         self._own_seconds = 0.0
         """CPU time this process used in the cgroup; while inside, minus its total on entry."""
 
@@ -61,8 +63,13 @@ class Cgroup:
         """Create the cgroup with the limits of a launch spec. Raises OSError."""
         for directory in self._directories:
             make_group(directory)
+        self.limit(order)
+
+    def limit(self, order: Order) -> None:
+        """Apply the limits of a launch spec. Raises OSError."""
         if order["memory_bytes"] is not None and self.holds_memory:
             self._limit_memory(self._places[MEMORY], order["memory_bytes"])
+            self._memory_file = self._memory_inode()
         if order["processes"] is not None and self.holds_processes:
             _write(self._places[PROCESSES], "pids.max", order["processes"])
         if order["cpu_percent"] is not None and CPU in self._places:
@@ -87,11 +94,11 @@ class Cgroup:
             self._own_seconds += time.process_time()
             self.is_inside = False
 
-    def pids(self) -> list[int]:
+    def pids(self, role: str = MEMBERS) -> list[int]:
         """Return the cgroup's processes, including those in subgroups that a script created."""
         found: list[int] = []
-        for directory, _, _ in os.walk(self._places[MEMBERS]):
-            found += [int(pid) for pid in _read(directory, "cgroup.procs").split()]
+        for directory, _, _ in os.walk(self._places[role]):
+            found += [int(pid) for pid in read_file(directory, "cgroup.procs").split()]
         return found
 
     def kill(self) -> None:
@@ -118,24 +125,43 @@ class Cgroup:
         """
         if memory and self.holds_memory:
             place = self._places[MEMORY]
-            events = _counts(place, "memory.events", "memory.oom_control")
+            events = read_counts(place, "memory.events", "memory.oom_control")
             # An OOM kill caused by the host or a parent cgroup is not this run's limit.
             if events.get("oom_kill") and (events["oom"] if "oom" in events else _was_full(place)):
                 return "limit_memory"
         if (
             processes
             and self.holds_processes
-            and _counts(self._places[PROCESSES], "pids.events").get("max")
+            and read_counts(self._places[PROCESSES], "pids.events").get("max")
         ):
             return "limit_processes"
         return ""
+
+    def oom_kills(self) -> int:
+        """Return how many of the run's processes the kernel has killed for lack of memory."""
+        return oom_kills_in(self._places[MEMORY]) if self.holds_memory else 0
+
+    def counted_pids(self) -> set[int]:
+        """Return the processes whose memory has counted toward the limit since the start.
+
+        `su` moves a process to another cgroup, and a restart of the service resets the count.
+        """
+        if not self.holds_memory or self._memory_inode() != self._memory_file:
+            return set()
+        return set(self.pids(MEMORY))
+
+    def _memory_inode(self) -> int:
+        try:
+            return os.stat(os.path.join(self._places[MEMORY], "memory.stat")).st_ino
+        except OSError:  # the controller is off
+            return 0
 
     def cpu_seconds(self) -> float | None:
         """Return the CPU time of all past and present members except this process.
 
         Returns None if the kernel does not account for it.
         """
-        used = _counts(self._places[MEMBERS], "cpu.stat").get("usage_usec")
+        used = read_counts(self._places[MEMBERS], "cpu.stat").get("usage_usec")
         if used is None:
             return None
         own_seconds = self._own_seconds + (time.process_time() if self.is_inside else 0.0)
@@ -200,8 +226,12 @@ def make_group(directory: str) -> None:
     return os.makedirs(directory, mode=0o755, exist_ok=True)
 
 
+def oom_kills_in(directory: str) -> int:
+    return read_counts(directory, "memory.events", "memory.oom_control").get("oom_kill", 0)
+
+
 def _remove_parent_if_unused(home: str) -> None:
-    if not _read(home, "cgroup.subtree_control").strip():
+    if not read_file(home, "cgroup.subtree_control").strip():
         with contextlib.suppress(OSError):  # other runs are in it
             os.rmdir(home)
 
@@ -209,7 +239,7 @@ def _remove_parent_if_unused(home: str) -> None:
 def _was_full(place: str) -> bool:
     """Check whether a v1 cgroup ever reached its memory limit; `failcnt` stays 0 on Linux 6.18."""
     most, limit = (
-        int(_read(place, f"memory.{name}_in_bytes") or 0) for name in ("max_usage", "limit")
+        int(read_file(place, f"memory.{name}_in_bytes") or 0) for name in ("max_usage", "limit")
     )
     return most > limit - _REQUEST_BYTES
 
@@ -223,7 +253,7 @@ def _write(directory: str, name: str, value: int | str) -> None:
         os.close(descriptor)
 
 
-def _read(directory: str, name: str) -> str:
+def read_file(directory: str, name: str) -> str:
     try:
         with open(os.path.join(directory, name), encoding="ascii") as file:
             return file.read()
@@ -231,8 +261,8 @@ def _read(directory: str, name: str) -> str:
         return ""
 
 
-def _counts(directory: str, *names: str) -> dict[str, int]:
+def read_counts(directory: str, *names: str) -> dict[str, int]:
     """Parse the first of these files that exists, as lines of a name and a number."""
-    text = next((text for name in names if (text := _read(directory, name))), "")
+    text = next((text for name in names if (text := read_file(directory, name))), "")
     pairs = (line.split() for line in text.splitlines())
     return {pair[0]: int(pair[1]) for pair in pairs if len(pair) == 2 and pair[1].isdigit()}

@@ -102,6 +102,8 @@ class Order(_CommonFields, total=False):
     cpu_percent: int | None
     group: dict[str, str] | None
     """The directories of the run's `Cgroup`."""
+    oom_kills: int
+    """`NodeMemory.oom_kills` before the start. Release 0.5.0 omits it."""
 
 
 def read_order(directory: str, name: str = rundir.ORDER) -> Order:

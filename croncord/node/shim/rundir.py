@@ -20,7 +20,8 @@ Each file, with its writer:
 - `given` (daemon): input files, in one directory per parameter.
 - `contents` (daemon): the packed artifacts.
 - `packed` (daemon): the artifact count, as JSON. Written when `contents` is complete.
-- `stopped` (daemon): exists if the node has terminated the script in order to shut down.
+- `stopped` (daemon): exists if the node has terminated the script in order to shut down, and
+  has the run's `detail`, as JSON.
 - `container` (container driver): its latest report, as JSON.
 - `docker-config` (container driver): the Docker client's settings without its proxies.
 - `oom` (Podman's conmon): exists if a process of the container ran out of memory.

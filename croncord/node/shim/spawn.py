@@ -6,10 +6,12 @@ every page that either process writes, which doubles the cost of a shim.
 The shim imports this module, so it uses only the standard library.
 """
 
+import contextlib
 import os
 import select
 import signal
 import time
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from croncord.node.shim.cgroup import Cgroup
@@ -27,7 +29,12 @@ IGNORED: Final = (
 them ignored."""
 FALLBACK_DIRECTORY: Final = "/"
 FALLBACK_NOTE: Final = f"the script ran in {FALLBACK_DIRECTORY}"
+OOM_SCORE_STEP: Final = 900
+"""Added to a script's `oom_score_adj`, so that the kernel kills it before the daemon or a shim.
+The systemd unit lowers the daemon's by as much, which leaves scripts at 0, as under cron."""
 
+_OOM_SCORE = "/proc/self/oom_score_adj"
+_OOM_SCORE_MAX = 1000
 _OWN_UMASK = 0o077
 
 
@@ -69,6 +76,53 @@ def close_from(first: int) -> None:
     at the highest open descriptor, since some containers set the open file limit to a billion.
     """
     os.closerange(first, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208  no pathlib in a shim
+
+
+@contextlib.contextmanager
+def script_oom_score() -> Iterator[None]:
+    """Give the processes that are started inside the OOM score of a script."""
+    added = _add_oom_score(OOM_SCORE_STEP)
+    try:
+        yield
+    finally:
+        _add_oom_score(-added)
+
+
+def _add_oom_score(step: int) -> int:
+    """Return how much was added."""
+    try:
+        file = os.open(_OOM_SCORE, os.O_RDWR)
+        try:
+            own = int(os.read(file, 16))
+            step = min(step, _OOM_SCORE_MAX - own)
+            os.write(file, b"%d" % (own + step))
+        finally:
+            os.close(file)
+    except OSError:  # some sandboxes forbid it
+        return 0
+    return step
+
+
+def discard_output(pipe: int) -> None:
+    """Leave a process that reads the pipe to its end, so that no writer gets SIGPIPE.
+
+    Raises OSError.
+    """
+    os.set_blocking(pipe, True)
+    if os.fork():
+        return
+    try:
+        os.chdir("/")
+        null_device = os.open(os.devnull, os.O_WRONLY)
+        for wanted, file in enumerate((pipe, null_device, null_device)):
+            os.dup2(file, wanted)
+        close_from(3)
+        with contextlib.suppress(OSError):  # it may stay for months, and is smaller than Python
+            os.execve("/bin/cat", ["cat"], {})  # noqa: S606
+        while os.read(0, 65_536):
+            pass
+    finally:
+        os._exit(0)
 
 
 class Started(NamedTuple):

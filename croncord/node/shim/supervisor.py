@@ -29,7 +29,7 @@ from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
 from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.secret_masking import Mask
-from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime
+from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime, discard_output, script_oom_score
 from croncord.node.shim.usage import Gauge, cpu_seconds
 
 DRAIN_SECONDS: Final = 2.0
@@ -64,6 +64,7 @@ def become_shim(
     failure is recorded, or with an error message if no result can be written. If the directory is
     already taken, the process exits without calling it.
     """
+    hold_sigterm()
     os.setsid()
     os.umask(0o077)
     set_subreaper(is_enabled=True)
@@ -80,6 +81,11 @@ def become_shim(
     if shim is not None:
         shim.supervise(lambda: report("", meta))
     os._exit(0)
+
+
+def hold_sigterm() -> None:
+    """Keep a SIGTERM pending for the result: it shows that the system has stopped the script."""
+    signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGTERM])
 
 
 def set_subreaper(*, is_enabled: bool) -> None:
@@ -175,7 +181,8 @@ class Shim:
         try:
             self._make_group()
             self._wait_ahead()
-            launched = self._launch() if self._ending is None else None
+            with script_oom_score():
+                launched = self._launch() if self._ending is None else None
         except LaunchError as error:
             self._outcome, self._notes = "start_failed", [str(error)]
             launched = None
@@ -193,6 +200,7 @@ class Shim:
         """Take over a running script from the compiled shim (`hand_over` in `compiled/shim.c`)."""
         self._watch_children()
         self._group = group_of(self._order, is_inside=self._is_inside)
+        self._gauge = Gauge(None, None, self._group)
         self._main = handoff["main"]
         self._started, self._started_ms = handoff["started"], handoff["started_ms"]
         self._cpu_seconds = handoff["cpu_seconds"]
@@ -212,6 +220,7 @@ class Shim:
             if handoff[name] >= 0:
                 self._follow(handoff[name], stream)
         self._reap()
+        self._check_kernel_limits()
         self._run_to_end()
 
     def _run_to_end(self) -> None:
@@ -420,6 +429,7 @@ class Shim:
 
     def _write_result(self) -> None:
         self._note_leftovers()
+        self._release_pipes()
         self._capture.flush()
         survivors = list(self._ending.survivors) if self._ending else []
         if len(survivors) > _NAMED_SURVIVORS:
@@ -441,6 +451,8 @@ class Shim:
             "detail": "; ".join(self._notes)[:_DETAIL_CHARACTERS],
         }
         result |= self._exit_fields()
+        if sigterm := signal.sigtimedwait([signal.SIGTERM], 0):
+            result["sigterm_from"] = sigterm.si_pid
         if not self._record_outputs():
             result["outputs_lost"] = True
         text = json.dumps(result).encode()
@@ -491,6 +503,18 @@ class Shim:
             self._notes.append(
                 f"{len(left)} processes started by the script are still running and were not killed (pid {named})"
             )
+
+    def _release_pipes(self) -> None:
+        """Let background processes go on writing after this shim has exited."""
+        if not self._pipes:
+            return
+        try:
+            for pipe in self._pipes:
+                discard_output(pipe)
+        except OSError as error:
+            self._notes.append(f"background processes fail at their next output: {error.strerror}")
+        else:
+            self._notes.append("later output is discarded; redirect it to a file to keep it")
 
 
 def _empty(descriptor: int) -> None:

@@ -14,14 +14,20 @@ from typing import Any
 
 from croncord.node.shim import rundir
 from croncord.node.shim.order import read_order
-from croncord.node.shim.supervisor import Files, Shim, redirect_descriptors, set_process_name
+from croncord.node.shim.supervisor import (
+    Files,
+    Shim,
+    hold_sigterm,
+    redirect_descriptors,
+    set_process_name,
+)
 
 
 def main() -> None:
     """Resume from the JSON state in the first argument."""
     handoff: dict[str, Any] = json.loads(sys.argv[1])
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    signal.pthread_sigmask(signal.SIG_SETMASK, [])
+    hold_sigterm()
     set_process_name()
     with contextlib.suppress(OSError):  # the script removed its directory
         redirect_descriptors()

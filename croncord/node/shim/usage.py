@@ -23,6 +23,8 @@ FIRST_SAMPLE_SECONDS: Final = 0.25
 LONGEST_PAUSE_SECONDS: Final = 10.0
 """For a run without limits, the sampling interval grows up to this value."""
 
+NODE_OUT_OF_MEMORY: Final = "the node ran out of memory"
+
 _COST_FACTOR = 20  # sampling takes at most 5% of the time
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -44,12 +46,12 @@ def measure(root: int) -> Usage:
     return Usage(threads, sum(_resident_bytes(process.pid) for process in found))
 
 
-def proportional_bytes(root: int) -> int:
+def proportional_bytes(root: int, *, with_files: bool = True) -> int:
     """Return the proportional set size (PSS) of the live descendants of `root`.
 
     This is slower than `measure`, because the kernel walks the page tables.
     """
-    return sum(_proportional_bytes(process.pid) for process in below([root]))
+    return sum(_proportional_bytes(process.pid, with_files=with_files) for process in below([root]))
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
@@ -76,8 +78,8 @@ def threads_of_user(uid: int) -> int:
 class Gauge:
     """Monitors the descendants of this process and reports which limit they exceeded.
 
-    Times come from `time.monotonic`, and None means no limit. For limits that the run's cgroup
-    enforces, it only checks whether the kernel had to intervene.
+    Times come from `time.monotonic`, and None means no limit. It also polls the limits that the
+    run's cgroup enforces, because a process can leave that cgroup.
     """
 
     def __init__(
@@ -110,8 +112,8 @@ class Gauge:
         return broken
 
     def ask(self) -> str:
-        """Return the limit that the kernel enforced, or "". Does no I/O if there are no limits."""
-        if self._group is None or not self._has_limits:
+        """Return the limit that the kernel enforced, or "". The node's own memory is one."""
+        if self._group is None:
             return ""
         has_memory, has_processes = self._memory_bytes is not None, self._processes is not None
         broken = self._group.broken(memory=has_memory, processes=has_processes)
@@ -123,24 +125,37 @@ class Gauge:
             self.detail = (
                 f"the script tried to exceed its limit of {self._processes} processes and threads"
             )
+        elif kills := self._group.oom_kills():
+            self.detail = (
+                f"{NODE_OUT_OF_MEMORY}, and the kernel killed {kills} of the script's processes"
+            )
+            return "limit_memory"
         return broken
 
     def _broken(self, usage: Usage) -> str:
-        is_held = self._group is not None and self._group.holds_processes
-        if self._processes is not None and not is_held and usage.threads > self._processes:
+        if self._processes is not None and usage.threads > self._processes:
             self.detail = (
                 f"the script had {usage.threads} processes and threads at once, more than its limit of "
                 f"{self._processes}"
             )
             return "limit_processes"
-        is_held = self._group is not None and self._group.holds_memory
-        if self._memory_bytes is None or is_held or usage.resident_bytes <= self._memory_bytes:
+        if self._memory_bytes is None or usage.resident_bytes <= self._memory_bytes:
             return ""
-        used = proportional_bytes(os.getpid())
+        used = self._polled_bytes()
         if used <= self._memory_bytes:
             return ""
         self.detail = f"the script used {used} bytes of memory, more than its limit of {self._memory_bytes} bytes"
         return "limit_memory"
+
+    def _polled_bytes(self) -> int:
+        """Return the tree's memory; 0 if the kernel counts all of it, which is more exact."""
+        if self._group is None or not self._group.holds_memory:
+            return proportional_bytes(os.getpid())
+        tree = {process.pid for process in below([os.getpid()])}
+        uncounted = map(look, tree - self._group.counted_pids())
+        if not any(process and process.is_alive for process in uncounted):
+            return 0
+        return proportional_bytes(os.getpid(), with_files=False)  # the kernel would evict those
 
 
 def _resident_bytes(pid: int) -> int:
@@ -151,15 +166,13 @@ def _resident_bytes(pid: int) -> int:
         return 0
 
 
-def _proportional_bytes(pid: int) -> int:
+def _proportional_bytes(pid: int, *, with_files: bool) -> int:
     try:
         with open(f"/proc/{pid}/smaps_rollup", "rb") as file:
-            for line in file:
-                if line.startswith(b"Pss:"):
-                    return int(line.split()[1]) * 1024
+            sizes = {it[0]: int(it[1]) * 1024 for it in map(bytes.split, file) if it[-1] == b"kB"}
     except OSError:  # the process changed user or exited, or Linux is older than 4.14
         return _resident_bytes(pid)
-    return 0
+    return sizes.get(b"Pss:", 0) - (0 if with_files else sizes.get(b"Pss_File:", 0))
 
 
 def _cpu_ticks(pid: int) -> int:
