@@ -10,6 +10,7 @@ import msgspec
 
 from croncord.config.settings import (
     CONTAINER_SHUTDOWN_WAIT_SECONDS,
+    HOST_SHUTDOWN_WAIT_SECONDS,
     SECRET_CHARACTERS_MIN,
     SERVICE_ACCOUNT_TOKEN,
     TOKEN_CHARACTERS_MIN,
@@ -83,6 +84,11 @@ SETTING_GROUPS: Final = MappingProxyType({
             "shutdown_wait_seconds", "N",
             "how long a node that gets SIGTERM waits for its active runs before it terminates them",
             f"{CONTAINER_SHUTDOWN_WAIT_SECONDS} in a container; otherwise the node exits at once and its scripts continue",
+        ),
+        Setting(
+            "host_shutdown_wait_seconds", "N",
+            "how long a node waits for its active runs when its host shuts down, before it terminates them",
+            f"shutdown_wait_seconds if that is set, otherwise {HOST_SHUTDOWN_WAIT_SECONDS}",
         ),
         Setting(
             "discovery", "",

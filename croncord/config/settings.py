@@ -32,6 +32,7 @@ from croncord.text.parsing import parse_pairs
 
 SECRET_CHARACTERS_MIN = 16
 TOKEN_CHARACTERS_MIN = 16
+HOST_SHUTDOWN_WAIT_SECONDS = 30
 CONTAINER_SHUTDOWN_WAIT_SECONDS = 5
 """By default, Docker and Podman kill a container 10 seconds after SIGTERM."""
 SERVICE_ACCOUNT_TOKEN = Path("/var/run/secrets/kubernetes.io/serviceaccount/token")
@@ -79,6 +80,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     label: tuple[str, ...] = ()
     max_runs: int = 0
     run_jobs: bool = True
+    host_shutdown_wait_seconds: int | None = None
     shutdown_wait_seconds: int | None = None
     discovery: Literal["off", "read", "adopt"] = "adopt"
     discovery_samples: Path | None = None

@@ -117,10 +117,9 @@ def _check_health_address(settings: Settings) -> None:
 
 
 def _check_counts(settings: Settings) -> None:
-    if not 0 <= (wait := settings.shutdown_wait_seconds or 0) <= _SHUTDOWN_WAIT_SECONDS_MAX:
-        raise ConfigError(
-            f"shutdown_wait_seconds is {wait}, but must be 0 to {_SHUTDOWN_WAIT_SECONDS_MAX:,}"
-        )
+    for name in ("shutdown_wait_seconds", "host_shutdown_wait_seconds"):
+        if not 0 <= (wait := getattr(settings, name) or 0) <= _SHUTDOWN_WAIT_SECONDS_MAX:
+            raise ConfigError(f"{name} is {wait}, but must be 0 to {_SHUTDOWN_WAIT_SECONDS_MAX:,}")
     half = "run logs may use up to half of the disk's total size"
     for name, zero_meaning in (("max_runs", "no limit"), ("output_bytes", half)):
         if (value := getattr(settings, name)) < 0:

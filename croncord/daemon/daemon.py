@@ -1,8 +1,8 @@
 """The member daemon: builds the components, starts them in order and stops them in reverse.
 
 On shutdown the node stops accepting work, transfers leadership, closes the HTTP server, and finally
-stops the replica and the stores. Running scripts continue; the next start adopts them. In a
-container they cannot, so the node first brings them to an end (`container.shutdown`).
+stops the replica and the stores. Running scripts continue; the next start adopts them. When the
+host or container stops they cannot, so the node first ends them (`container.shutdown`).
 """
 
 import asyncio
@@ -443,8 +443,7 @@ class Daemon(BackgroundTasks):
             name=settings.name, replica=replica, clock=clock, node_reports=self._node_reports
         )
         self._in_background("dispatcher", self._dispatcher.run())
-        levels = LevelKeeper(name=settings.name, replica=replica, clock=clock, boot=boot_id())
-        self._in_background("level", levels.run())
+        self._in_background("level", self._keep_level())
         self._supervise("staged-parts", StagingCleaner(replica, clock).run)
         reporter = Reporter(
             name=settings.name,
@@ -553,6 +552,11 @@ class Daemon(BackgroundTasks):
     def _authority(self) -> str:
         return self._tls.authority if self._tls is not None and self._tls.required else ""
 
+    async def _keep_level(self) -> None:
+        await self._execution.mounts.wait(self._clock.machine)
+        name = self._settings.name
+        await LevelKeeper(name=name, replica=self._replica, clock=self._clock, boot=boot_id()).run()
+
     async def _introduce(self) -> None:
         has_joined = await join_listed_cluster(
             self._settings,
@@ -571,6 +575,7 @@ class Daemon(BackgroundTasks):
             lost=self._node_dir.record().lost,
             boot=boot_id(),
         )
+        await self._execution.mounts.wait(self._clock.machine)
         is_first_time = await introduction.run()
         self._node_dir.settle(self._replica.state.nodes.get(self._settings.name))
         needs_access = is_founder and self._first_token is None
@@ -627,14 +632,17 @@ class Daemon(BackgroundTasks):
             log.warning("could not transfer leadership: %s", error)
 
     def _on_signal(self) -> None:
-        seconds = shutdown.wait_seconds(self._settings)
-        if seconds is None or not self._is_serving:
+        if not self._is_serving:
             self._end(0)
         elif not self._services.cluster.is_stopping and not self.over.done():
             self._services.cluster.is_stopping = True
-            self._in_background("shutdown", self._end_after_runs(seconds), endless=False)
+            self._in_background("shutdown", self._end_after_runs(), endless=False)
 
-    async def _end_after_runs(self, seconds: int) -> None:
+    async def _end_after_runs(self) -> None:
+        seconds = await shutdown.begin(self._settings, self._execution)
+        if seconds is None:
+            self._end(0)
+            return
         self.liveness.waiting_for_runs(seconds + shutdown.AFTER_WAIT_SECONDS)
         uncopied = self._sole_copies().logs_among if self._other_addresses() else None
         await asyncio.gather(

@@ -27,6 +27,7 @@ from croncord.daemon.setup import service_unit
 from croncord.daemon.setup.ownership import check_not_started_by_root, checked_place_of
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.host.daemon_process import raise_open_files
+from croncord.node.host.systemd import START_WAIT_SECONDS, MountWait
 from croncord.state.tables.digest_check import check_digest_encoding
 from croncord.storage.heap import use_one_arena
 
@@ -52,9 +53,9 @@ You can also set options with CRONCORD_<NAME> environment variables or in the TO
 --config. Flags override environment variables, which override the file.
 
 On SIGTERM or SIGINT, the node transfers leadership, stops accepting runs and exits with code 0.
-Running jobs continue, and the node picks them up again when it restarts. In a container, or with
---shutdown-wait-seconds, it first waits for them and terminates the rest. SIGHUP reloads the TLS
-certificate and the log level. Restarting does not help after exit code 78 (invalid
+Running jobs continue, and the node picks them up again when it restarts. When the host shuts down,
+in a container, or with --shutdown-wait-seconds, it first waits for them and terminates the rest.
+SIGHUP reloads the TLS certificate and the log level. Restarting does not help after exit code 78 (invalid
 configuration) or 79 (this node was removed from its cluster). It may help after 75, which means
 that a port is in use or an address is not assigned yet, for example."""
 
@@ -137,6 +138,7 @@ def _serve(args: argparse.Namespace) -> int:
 
 def _run_node(args: argparse.Namespace) -> int:
     faulthandler.enable()  # print tracebacks when the watchdog sends SIGABRT
+    _wait_for_mounts()
     try:
         settings = read_settings(args)
         check_not_started_by_root(settings.data_dir, sys.argv[1:])
@@ -163,6 +165,17 @@ def _run_node(args: argparse.Namespace) -> int:
         # systemd treats an exit before READY=1 as a failed start, even with a success status.
         ServiceManager.from_environment(environment, os.getpid()).ready()
     return status
+
+
+def _wait_for_mounts() -> None:
+    """Wait for a limited time, because the node's own files may be on one of them."""
+    mounts = MountWait()
+    if mounts.reason:
+        note(f"This node is {mounts.reason}.")
+        manager = ServiceManager.from_environment(dict(os.environ), os.getpid())
+        manager.status(mounts.reason)
+        manager.extend_timeout(3 * START_WAIT_SECONDS)
+        mounts.block()
 
 
 def _starts_as_worker(settings: Settings, node_dir: DataDir) -> bool:

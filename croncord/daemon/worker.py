@@ -326,6 +326,7 @@ class Worker:
     async def _introduce(self) -> None:
         """Keep this worker's attributes up to date in the replicated state."""
         settings = self._settings
+        await self._execution.mounts.wait(self._clock)
         while True:
             known = self._attachment.state.nodes.get(settings.name)
             if known is not None:
@@ -438,7 +439,7 @@ class Worker:
 
     async def _stop_on_signal(self, liveness: Watchdog) -> None:
         await self._must_stop.wait()
-        if (seconds := shutdown.wait_seconds(self._settings)) is not None:
+        if (seconds := await shutdown.begin(self._settings, self._execution)) is not None:
             liveness.waiting_for_runs(seconds + shutdown.AFTER_WAIT_SECONDS)
             await shutdown.end_runs(seconds, self._execution, self._attachment, self._clock)
         self._end()

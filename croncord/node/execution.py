@@ -15,6 +15,7 @@ from croncord.node.agent.journal import FileJournal
 from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
+from croncord.node.host.systemd import MountWait, prepare_own_unit
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.job_home import configured_files
@@ -31,6 +32,8 @@ class Execution(NamedTuple):
     files: FileWatcher
     probe: VitalsProbe
     agent: Agent
+    mounts: MountWait
+    """Wait for it before the node reports its boot ID, which starts the `on_boot` jobs."""
 
 
 def build_execution(
@@ -53,7 +56,10 @@ def build_execution(
     `Agent` and `VitalsProbe` describe the arguments. Only a member has the last three.
     """
     runs = settings.data_dir / "runs"
-    groups = find_home(label_of(runs))
+    unit, mounts = prepare_own_unit(), MountWait()
+    groups = find_home(
+        label_of(runs), is_service=unit.is_main, may_move=unit.is_main and not unit.fault
+    )
     runner = ProcessRunner(
         runs,
         logs,
@@ -81,6 +87,8 @@ def build_execution(
         checks=checks,
         counts=counts,
         certificate_end=certificate_end,
+        mount_wait=lambda: mounts.reason,
+        unit_fault=unit.fault,
     )
     agent = Agent(
         name=settings.name,
@@ -98,4 +106,4 @@ def build_execution(
         capabilities=settings.capabilities,
         check_files=scans.check,
     )
-    return Execution(runner, journal, scans, files, probe, agent)
+    return Execution(runner, journal, scans, files, probe, agent, mounts)

@@ -1,4 +1,4 @@
-"""Faults of a node's container runtime and secret stores, as `Vitals.faults` reports them.
+"""Faults of a node's host, container runtime and secret stores, as `Vitals.faults` reports them.
 
 Members add the verdict and the advice, so that a worker cannot choose either.
 """
@@ -14,10 +14,20 @@ VOLUMES: Final = "volumes"
 """Not a capability: a missing path affects only the jobs that mount it."""
 VAULT_LEASES: Final = "vault-leases"
 """Not a capability: the node can still read secrets."""
+MOUNTS: Final = "mounts"
+UNIT: Final = "unit"
 _FAULTS_MAX: Final = 6
 _KEY_CHARACTERS_MAX: Final = 100
 _TEXT_CHARACTERS_MAX: Final = 240
 _CHECKS: Final = {
+    MOUNTS: (
+        "mounts",
+        "The node starts no runs until then. Run `systemctl list-jobs` on it, and repair or stop the mount that hangs.",
+    ),
+    UNIT: (
+        "systemd unit",
+        "On that node, make sure that D-Bus is installed, and run as root: croncord service --update-unit && systemctl restart croncord",
+    ),
     CONTAINERS: (
         "container runtime",
         "Install or start the runtime, and test it as the daemon's user; or remove container_runtime.",

@@ -47,6 +47,7 @@ _GUIDES: Final = {
     "data_dir": "operate/recovery#data-directory",
     "role": "operate/high-availability#node-roles",
     "label": "jobs/placement",
+    "host_shutdown_wait_seconds": "operate/systemd#boot-and-shutdown",
     "shutdown_wait_seconds": "operate/container-image#stopping-a-node",
     "health_http": "operate/monitoring#health-checks",
     "run_jobs": "operate/workers#members-without-jobs",

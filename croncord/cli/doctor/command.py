@@ -19,12 +19,13 @@ from croncord.cli.parser import Nouns, add_verb
 from croncord.client.connection import Connection, find_connection, is_this_machine, local_data_dir
 from croncord.client.http import Transport
 from croncord.config.last_failure import last_failure
-from croncord.domain.health import HealthCheck
+from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError, NotFound
 from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import Input, ReadInput
 from croncord.operations.cluster import GET_CLUSTER, GET_CONSISTENCY, GET_JOB_CHECKS
 from croncord.operations.health_checks import health_of
+from croncord.operations.nodes import NodeView
 from croncord.text.manual import check_link, installed_file
 from croncord.text.os_errors import os_error_text
 
@@ -71,6 +72,7 @@ async def _checks(
         return [
             *found,
             *health_of(cluster).checks,
+            *_limit_checks(cluster.nodes),
             *await _consistency_checks(client),
             *[it for check in feature_checks for it in await check(client)],
             *await _job_checks(client),
@@ -83,6 +85,21 @@ async def _checks(
         return found
     # Another program may be using the node's port.
     return _with_local_failure(found, data_dir) or found
+
+
+def _limit_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
+    """Say which limits the nodes enforce. `job targets` warns if a job needs more."""
+    names: dict[str, list[str]] = {}
+    for node in nodes:
+        if node.holds_cpu is None:
+            continue
+        text = "the kernel enforces memory, process and CPU limits"
+        if node.groups_lack:
+            cpu = "enforced" if node.holds_cpu else "not available"
+            text = f"memory and process limits are polled, and CPU limits are {cpu}: {node.groups_lack}"
+        names.setdefault(text, []).append(node.name)
+    for text, affected in names.items():
+        yield HealthCheck("limits", "ok", f"{named(affected)}: {text}")
 
 
 async def _consistency_checks(client: Transport) -> list[HealthCheck]:

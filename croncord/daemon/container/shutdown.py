@@ -1,4 +1,4 @@
-"""Graceful shutdown, for a node whose scripts cannot outlive it.
+"""Graceful shutdown, for a node whose scripts cannot outlive it: its container or host stops.
 
 The node stops taking runs, waits for the active ones, terminates the rest, and delivers their
 results and logs. What it cannot deliver in time stays in the data directory for the next start.
@@ -11,10 +11,15 @@ from contextlib import suppress
 from typing import Final
 
 from croncord.clock import Clock
-from croncord.config.settings import CONTAINER_SHUTDOWN_WAIT_SECONDS, Settings
+from croncord.config.settings import (
+    CONTAINER_SHUTDOWN_WAIT_SECONDS,
+    HOST_SHUTDOWN_WAIT_SECONDS,
+    Settings,
+)
 from croncord.errors import CronCordError
 from croncord.node.execution import Execution
 from croncord.node.host.daemon_process import is_main_process_of_container
+from croncord.node.host.systemd import is_host_stopping
 from croncord.protocol.ports import LogKey
 from croncord.state.port import ReplicatedState
 
@@ -30,8 +35,12 @@ AFTER_WAIT_SECONDS: Final = 45
 _LOOK_SECONDS = 0.1
 
 
-def wait_seconds(settings: Settings) -> int | None:
+async def begin(settings: Settings, execution: Execution) -> int | None:
     """Return how long a shutdown waits for active runs; None if they continue without the node."""
+    if await asyncio.to_thread(is_host_stopping):
+        execution.runner.note_host_shutdown()
+        waits = (settings.host_shutdown_wait_seconds, settings.shutdown_wait_seconds)
+        return next((it for it in waits if it is not None), HOST_SHUTDOWN_WAIT_SECONDS)
     if settings.shutdown_wait_seconds is not None:
         return settings.shutdown_wait_seconds
     return CONTAINER_SHUTDOWN_WAIT_SECONDS if is_main_process_of_container() else None
@@ -67,7 +76,7 @@ async def end_runs(
     while has_runs(wait_until):
         await clock.sleep(_LOOK_SECONDS)
     if left := agent.unfinished():
-        log.warning("terminating %d runs that are still active (shutdown_wait_seconds)", left)
+        log.warning("terminating %d runs that are still active after %d s", left, seconds)
     killed_by = clock.monotonic() + KILL_GRACE_SECONDS_MAX
     while has_runs(killed_by):
         agent.terminate(KILL_GRACE_SECONDS_MAX)

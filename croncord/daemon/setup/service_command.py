@@ -12,6 +12,7 @@ from croncord.config.settings import Settings
 from croncord.daemon.setup import accounts, systemd_service, user_change
 from croncord.daemon.setup.file_transfer import NodeFiles
 from croncord.errors import ConfigError
+from croncord.node.host.systemd import update_unit
 
 _EXAMPLES = """examples:
   croncord service
@@ -42,6 +43,11 @@ def add_parser(nouns: Nouns[Any]) -> None:
         metavar="FILE",
         help="configuration file of the node (default: the one that the service reads)",
     )
+    add(
+        "--update-unit",
+        action="store_true",
+        help="add the settings that a unit from an older release lacks; they apply from the next restart",
+    )
     add("--json", action="store_true", help="print the result as JSON")
 
 
@@ -52,6 +58,8 @@ def service(args: argparse.Namespace) -> int:
             "croncord.service is not installed on this host",
             hint="Set up the node with `croncord cluster init` or `croncord join`. Both accept --run-as.",
         )
+    if args.update_unit:
+        _update_unit()
     changed = args.run_as is not None and _change(args.run_as, args.config)
     user = systemd_service.running_user() or systemd_service.existing_user()
     is_started = not systemd_service.is_stopped()
@@ -72,6 +80,18 @@ def service(args: argparse.Namespace) -> int:
     if args.run_as is None:
         echo(accounts.HOW_TO_CHANGE)
     return 0
+
+
+def _update_unit() -> None:
+    try:
+        drop_in = update_unit(systemd_service.UNIT_FILE.name)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot update croncord.service: {error}",
+            hint="Run the command as root, and see `systemctl cat croncord`.",
+        ) from None
+    if drop_in:
+        note(f"Installed {drop_in}. It applies from the next restart of the service.")
 
 
 def _change(name: str, config_file: Path | None) -> bool:

@@ -11,6 +11,7 @@ from typing import Final
 from croncord.config.settings import Settings
 from croncord.errors import NodeRemoved
 from croncord.net.proxy_variables import PROXY_VARIABLES, has_credentials
+from croncord.node.host.systemd import HOST_LINES
 from croncord.tls.trust import CA_VARIABLES
 
 OPTION: Final = "--print-unit"
@@ -23,7 +24,7 @@ _JOIN_TOKEN_VARIABLE: Final = "CRONCORD_JOIN_TOKEN"  # noqa: S105 - a name
 
 _UNIT: Final = """[Unit]
 Description=CronCord node
-After=network-online.target time-sync.target nss-user-lookup.target
+After=network-online.target time-sync.target nss-user-lookup.target dbus.service
 Wants=network-online.target
 # Disable the start rate limit, so that the scheduler does not stay down after five failures.
 StartLimitIntervalSec=0
@@ -53,7 +54,7 @@ TasksMax=infinity
 # The daemon raises its own limit. Jobs start with the lower limit, which select(2) requires.
 LimitNOFILE=1024:65536
 UMask=0077
-
+{host_lines}
 [Install]
 WantedBy=multi-user.target"""
 
@@ -113,6 +114,7 @@ def write_unit(
             f"Environment={_quoted(f'{name}={value}')}\n" for name, value in environment.items()
         ),
         environment_file=ENVIRONMENT_FILE,
+        host_lines=HOST_LINES,
         user=user,
         directory=str(directory).replace("%", "%%"),
         wrong_settings=EXIT_INVALID_SETTINGS,

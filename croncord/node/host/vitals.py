@@ -13,6 +13,7 @@ from croncord.domain.health import HealthCheck
 from croncord.node.host.pressure import Resources, pressure
 from croncord.node.host.user_probe import UserProbe
 from croncord.node.process.cgroup_root import CgroupRoot
+from croncord.protocol.capability_faults import MOUNTS, UNIT
 from croncord.protocol.file_checks import FileStatuses
 from croncord.protocol.vitals import Vitals
 
@@ -42,6 +43,8 @@ class VitalsProbe:
         clock_offset_ms: Callable[[], int | None] = lambda: None,
         checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
         counts: Callable[[], bool] = lambda: True,
+        mount_wait: Callable[[], str] = str,
+        unit_fault: str = "",
     ) -> None:
         """Create the probe with the host's clock and callbacks for the other values.
 
@@ -49,7 +52,10 @@ class VitalsProbe:
         - `clock_offset_ms`: how far the host's clock is ahead of the leader's.
         - `checks`: the node's health problems.
         - `counts`: whether the node may vote, if it is a voter.
+        - `mount_wait`, `unit_fault`: see `MountWait.reason` and `OwnUnit.fault`.
         """
+        self._mount_wait = mount_wait
+        self._unit_fault = unit_fault
         self._checks = checks
         self._counts = counts
         self._clock_offset_ms = clock_offset_ms
@@ -63,7 +69,7 @@ class VitalsProbe:
         self._users = UserProbe(clock, requested_users)
         self.withheld = ""
         """A phrase that says why the node takes no new runs, apart from resource pressure."""
-        self.pressure = ""
+        self.pressure = mount_wait()
         """Resource pressure at the last measurement, or `withheld` if that is set."""
         self.faults: dict[str, str] = {}
         """The latest result of `croncord.node.host.capability_checks`."""
@@ -75,26 +81,28 @@ class VitalsProbe:
 
     def measure(self, running_runs: int, applied_index: int) -> Vitals:
         """Return the current vitals. CPU usage is the mean since the previous measurement."""
-        memory = psutil.virtual_memory()
+        host = psutil.virtual_memory()
+        available, total = self._groups.memory.within(host.available, host.total)
         disk = psutil.disk_usage(str(self._directory))
         threads, threads_total = _threads() if self._counts_threads else (0, 0)
         room = Resources(
-            memory_bytes=memory.available,
-            memory_total_bytes=memory.total,
+            memory_bytes=available,
+            memory_total_bytes=total,
             disk_bytes=disk.free,
             disk_total_bytes=disk.total,
             threads=threads_total - threads,
             threads_total=threads_total,
         )
-        self.pressure = self.withheld or pressure(room)
+        self.pressure = self.withheld or self._mount_wait() or pressure(room)
+        host_faults = {MOUNTS: self._mount_wait(), UNIT: self._unit_fault}
         users = self._users.latest()
         return Vitals(
             name=self._name,
             at=self._clock.now(),
             cpu_percent=psutil.cpu_percent(interval=None),
             load_1m=psutil.getloadavg()[0],
-            memory_bytes=memory.total - memory.available,
-            memory_total_bytes=memory.total,
+            memory_bytes=total - available,
+            memory_total_bytes=total,
             disk_bytes=disk.used,
             disk_total_bytes=disk.total,
             running_runs=running_runs,
@@ -112,7 +120,7 @@ class VitalsProbe:
             certificate_expires_at=self._certificate_end(),
             clock_offset_ms=self._clock_offset_ms(),
             checks=self._checks(),
-            faults=self.faults,
+            faults=self.faults | {key: text for key, text in host_faults.items() if text},
             counts=self._counts(),
         )
 

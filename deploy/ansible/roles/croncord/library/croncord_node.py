@@ -288,6 +288,8 @@ class Node:
                 f"A drop-in makes {UNIT} run `{command}`, so the role cannot choose the release. "
                 "Remove its ExecStart lines; see `systemctl cat croncord`."
             )
+        # 2: releases up to 0.5.0 have no such option.
+        self._run(self._program, "service", "--update-unit", accept=2)
         self._run("systemctl", "reenable", UNIT)
 
     def _restart(self) -> str:

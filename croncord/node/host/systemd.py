@@ -1,0 +1,158 @@
+"""What a node needs from systemd: whether the host is booting or stopping, and lines in its unit."""
+
+import asyncio
+import logging
+import os
+import re
+import subprocess
+import time
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from croncord.clock import Clock
+from croncord.node.shim.spawn import OOM_SCORE_STEP
+
+log = logging.getLogger(__name__)
+
+HOST_LINES: Final = rf"""# When memory runs out, scripts are killed before the daemon. They run with the default score.
+OOMScoreAdjust=-{OOM_SCORE_STEP}
+# Keep the mounts until the node has stopped. With After= in this unit, a hung mount would keep the
+# node from starting; the daemon waits for mounts by itself.
+ExecStartPost=-+/bin/sh -c 'umask 022; unit=/run/systemd/system/%N-mounts.target; [ -e $$unit ] || {{ \
+  printf "%%s\\n" "[Unit]" "Description=File systems for %n" IgnoreOnIsolate=yes Before=%n \
+    "After=remote-fs.target autofs.service dbus.service docker.service"; \
+  systemctl list-unit-files --full --no-legend "*.mount" "*.automount" | sed "s/ .*//; s/^/After=/"; \
+  }} >$$unit; systemctl start --no-block --job-mode=ignore-dependencies %N-mounts.target'
+# systemd cannot start the next daemon in a cgroup that passes controllers down to running scripts.
+ExecStopPost=-+/bin/sh -c 'off() {{ for group in "$$1"/*/; do [ ! -d "$$group" ] || off "$$group"; done; \
+  read -r names <"$$1/cgroup.subtree_control"; \
+  for name in $$names; do echo "-$$name" >"$$1/cgroup.subtree_control"; done; }}; \
+  own=/sys/fs/cgroup$$(sed -n "s/^0:://p" /proc/self/cgroup); \
+  case $$own in */.control) [ ! -d "$$own" ] || off "$$own/..";; esac'
+"""
+"""For the [Service] section. They do not call CronCord, so they also work after a downgrade."""
+START_WAIT_SECONDS: Final = 60
+"""How long the daemon's start waits for mounts. Runs wait without a limit."""
+UNITS: Final = Path("/etc/systemd/system")
+RUNTIME_UNITS: Final = Path("/run/systemd/system")
+
+_MOUNT_UNITS: Final = ("remote-fs.target", "autofs.service", "nss-user-lookup.target")
+"""What Debian's cron and cronie wait for."""
+_SYSTEMCTL_SECONDS: Final = 30
+_POLL_SECONDS: Final = 1.0
+
+
+def _systemctl(*arguments: str) -> str:
+    """Return the command's output. Raises OSError."""
+    command = ("systemctl", "--no-ask-password", *arguments)
+    try:
+        done = subprocess.run(  # noqa: S603
+            command, capture_output=True, errors="replace", check=False, timeout=_SYSTEMCTL_SECONDS
+        )
+    except subprocess.TimeoutExpired:
+        raise TimeoutError(f"`systemctl {arguments[0]}` timed out") from None
+    if done.returncode:
+        raise OSError(f"`systemctl {arguments[0]}` failed: {done.stderr.strip()}")
+    return done.stdout
+
+
+def _starting(*units: str) -> list[str]:
+    """Return those of the units that systemd is about to start. Raises OSError."""
+    if not RUNTIME_UNITS.exists():
+        return []
+    jobs = map(str.split, _systemctl("list-jobs", "--full", "--no-legend", *units).splitlines())
+    return [job[1] for job in jobs if job[2:3] == ["start"]]
+
+
+def is_host_stopping() -> bool:
+    """Blocks."""
+    try:
+        return bool(_starting("shutdown.target"))
+    except OSError as error:
+        log.warning("cannot determine whether the host is shutting down: %s", error)
+        return False
+
+
+class MountWait:
+    """The wait for the host's network mounts and user lookup at boot. The constructor blocks."""
+
+    def __init__(self) -> None:
+        self.reason = ""
+        """Completes "The node is ..."; empty once the wait is over."""
+        self._polling = asyncio.Lock()
+        self._look()
+
+    def _look(self) -> None:
+        try:
+            units = " and ".join(_starting(*_MOUNT_UNITS))
+        except TimeoutError:  # a busy boot
+            units = "systemd"
+        except OSError as error:
+            log.warning("cannot determine whether the host's mounts are ready: %s", error)
+            return
+        self.reason = units and f"waiting for the host's mounts and users ({units})"
+
+    def block(self) -> None:
+        """Wait for at most `START_WAIT_SECONDS`."""
+        until = time.monotonic() + START_WAIT_SECONDS
+        while self.reason and time.monotonic() < until:
+            time.sleep(_POLL_SECONDS)
+            self._look()
+
+    async def wait(self, clock: Clock) -> None:
+        async with self._polling:
+            while self.reason:
+                await clock.sleep(_POLL_SECONDS)
+                await asyncio.to_thread(self._look)
+
+
+class OwnUnit(NamedTuple):
+    """The system service of this process."""
+
+    is_main: bool = False
+    """Whether this is known to be its main process."""
+    fault: str = ""
+    """Why the node cannot follow the host's boot and shutdown."""
+
+
+def prepare_own_unit(cgroup: Path = Path("/proc/self/cgroup")) -> OwnUnit:
+    """Examine this process's unit, and update it if this user may. Blocks."""
+    if not RUNTIME_UNITS.exists() or os.getppid() != 1:
+        return OwnUnit()
+    found = re.search(r"/([^/\n]+\.service)(/daemon)?$", cgroup.read_text(), re.MULTILINE)
+    try:
+        if not found or _property(found[1], "MainPID") != str(os.getpid()):
+            return OwnUnit()
+    except OSError as error:
+        return OwnUnit(fault=f"the node cannot detect a boot or a shutdown: {error}")
+    try:
+        if drop_in := update_unit(found[1]):
+            log.info("updated %s with %s", found[1], drop_in)
+    except OSError as error:
+        fault = f"{found[1]} is from an older release, and the node cannot update it: {error}"
+        return OwnUnit(is_main=True, fault=fault)
+    return OwnUnit(is_main=True)
+
+
+def update_unit(name: str) -> Path | None:
+    """Add `HOST_LINES` to a unit that lacks them, and return the new file. Raises OSError."""
+    if _has_host_lines(name):
+        return None
+    drop_in = UNITS / f"{name}.d" / "05-host.conf"
+    if not drop_in.parent.exists():
+        drop_in.parent.mkdir()
+        drop_in.parent.chmod(0o755)
+    drop_in.write_text(f"[Service]\n{HOST_LINES}", encoding="utf-8")
+    drop_in.chmod(0o644)
+    _systemctl("daemon-reload")
+    if not _has_host_lines(name):
+        raise OSError("another drop-in resets ExecStopPost=")
+    return drop_in
+
+
+def _has_host_lines(name: str) -> bool:
+    return "cgroup.subtree_control" in _property(name, "ExecStopPost")
+
+
+def _property(unit: str, name: str) -> str:
+    return _systemctl("show", "--value", f"--property={name}", unit).strip()
