@@ -157,8 +157,16 @@ class PendingRuns:
                     self._miss(run, Reason.NODE_DOWN)
                 else:
                     self._place(run)
-            elif lost:
+            elif lost and not self._was_claimed_on_return(run, name):
                 self._conclude(run, RunState.LOST, Reason.NODE_DOWN)
+
+    def _was_claimed_on_return(self, run: Run, name: str) -> bool:
+        """Whether a node that is down recently claimed the run: its status report comes later."""
+        node = self._state.nodes.get(name)
+        if node is None or node.up or run.claimed_at is None or run.claimed_at <= node.changed_at:
+            return False
+        age = abs(self._facts.now - run.claimed_at)  # the node's clock may be ahead
+        return age.total_seconds() <= self._limits.lost_after_seconds
 
     def _ends_with_its_worker(self, run: Run) -> bool:
         """End a pending run for an ephemeral worker that has left; returns whether it did."""

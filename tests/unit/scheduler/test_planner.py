@@ -209,6 +209,21 @@ def test_pending_runs_of_a_silent_node_move_and_running_ones_are_lost_after_a_wh
     ]
 
 
+def test_run_claimed_before_the_first_report_of_a_returning_node_is_not_lost():
+    cluster = Cluster("n1", "n2", "n3")
+    cluster.trigger(cluster.add_job(schedule="@manual", target=Target(nodes=("n2",))))
+    cluster.decide()
+    cluster.silent = {"n2": 6}
+    cluster.decide()
+    cluster.now, cluster.silent = at(80), {"n2": 86}
+    cluster.claim_all()
+    cluster.decide()
+    assert [run.state for run in cluster.open_runs()] == ["running"]
+    cluster.now, cluster.silent = at(141), {"n2": 147}
+    cluster.decide()
+    assert [row.state for row in cluster.rows] == ["lost"]
+
+
 def test_a_lost_run_is_launched_again_only_when_delivery_is_at_least_once():
     cluster = Cluster("n1", "n2", "n3")
     job = cluster.add_job(schedule="@manual", delivery="at_least_once")
