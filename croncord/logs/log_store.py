@@ -100,6 +100,12 @@ class LogStore:
     async def close(self, key: LogKey) -> LogInfo:
         return await self.local.seal(key)
 
+    async def reopen_recovered(self, key: LogKey) -> None:
+        """Unseal the local copy if it lacks the end frame."""
+        status = self.status(key)
+        if status is not None and not status.info.complete:
+            await self.local.reopen(key)
+
     def rest(self, key: LogKey) -> None:
         """Mark a log as idle because its writer has disconnected; see `LocalLogs.rest`."""
         self.local.rest(key, lost_writer=True)

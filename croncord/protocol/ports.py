@@ -163,6 +163,9 @@ class OutputBehind(Exception):
 class RunLogs(ScriptOutputs, Protocol):
     """The log store: local writes, replication from peers and reads from any node."""
 
+    async def reopen_recovered(self, key: LogKey) -> None:
+        """Let the writer continue a log that was closed before its end, because its run was lost."""
+
     def rest(self, key: LogKey) -> None:
         """Mark the log's writer as disconnected, so that readers use another node."""
 

@@ -371,7 +371,7 @@ class LocalLogs(HeldLogs):
         return LogStatus(size=size, complete=False, info=info, durable_bytes=info.bytes)
 
     async def reopen(self, key: LogKey) -> None:
-        """Unseal a log, keeping its data, because a longer version was committed."""
+        """Unseal a log, keeping its data, because a longer version exists."""
         raw_key = pack(key)
         row = self._row(raw_key)
         if self._live.get(raw_key) is not None or row is None or not row.sealed:

@@ -4,7 +4,8 @@ As in BookKeeper, the committed log is authoritative, and no copy, not even the 
 unilaterally. While the run still counts as lost, its node may *propose* its additional data if the
 committed log is a prefix of its own copy. The longer log and its digest are then committed like any
 other change to the run record, and the other nodes copy it. Otherwise, and always if another
-attempt took over, the node's copy is reset to the committed log.
+attempt took over, the node's copy is reset to the committed log. For a worker, the member that
+received its log proposes it.
 """
 
 import asyncio
@@ -69,9 +70,18 @@ class RejoinReconciler:
     async def settle(self) -> None:
         """Propose data that only this node has, and fetch what it lacks. Raises CronCordError."""
         for run in list(self._replica.state.lost.values()):
+            key = LogKey(run.id, run.attempt)
             if run.node == self._name and run.log.recovered:
-                await self._settle(LogKey(run.id, run.attempt), run, run.log)
+                await self._settle(key, run, run.log)
+            elif run.log.recovered:
+                await self._settle_upload(key, run.log)
             await asyncio.sleep(0)
+
+    async def _settle_upload(self, key: LogKey, state: LogInfo) -> None:
+        """Propose a worker's whole log. After a reboot its result is `lost`, which commits none."""
+        status = self._local.status(key)
+        if status and status.info.complete and await self._goes_beyond(key, status.info, state):
+            await self._propose(key, state, status.info)
 
     async def _settle(self, key: LogKey, run: Run, state: LogInfo) -> None:
         status = self._local.status(key)

@@ -21,7 +21,7 @@ from croncord.state.command import Command
 from croncord.state.heartbeats import AttachPingLog
 from croncord.state.port import Replica
 from croncord.state.runs.claims import ClaimRuns
-from croncord.state.runs.logs import CloseLogs
+from croncord.state.runs.logs import CloseLogs, awaits_result
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import ConcludeRuns, FinishRuns
@@ -79,7 +79,7 @@ class MissingCopy(NamedTuple):
     sources: tuple[str, ...]
     closed: LogInfo
     is_deferred: bool
-    """This node wrote it and may still have more than was committed, so it must not be fetched yet."""
+    """This node may have more from the writer than was committed, so it must not be fetched yet."""
 
 
 class RequiredCopies:
@@ -157,13 +157,16 @@ class RequiredCopies:
                 # Fencing: the writer was declared lost and another attempt took over. Its later
                 # writes are not part of the log, so it is no longer a source.
                 sources = sources[1:]
-            is_deferred = is_own and bool(closed.recovered) and self._may_have_more(key)
+            is_deferred = bool(closed.recovered) and self._may_have_more(key, is_own=is_own)
             yield MissingCopy(key, sources, closed, is_deferred)
 
-    def _may_have_more(self, key: LogKey) -> bool:
-        """Check whether the run is still lost or this node is still writing the log."""
-        run = self._replica.state.lost.get(key.run_id)
-        return (run is not None and run.attempt == key.attempt) or self._held.is_written(key)
+    def _may_have_more(self, key: LogKey, *, is_own: bool) -> bool:
+        """Check whether the log is still being written here, or a late result may need this copy."""
+        if self._held.is_written(key):
+            return True
+        status = self._held.status(key)
+        has_end = status is not None and status.info.complete  # a worker can upload to any member
+        return (is_own or has_end) and awaits_result(self._replica.state, key.run_id, key.attempt)
 
     def _is_whole(self, key: LogKey, closed: LogInfo) -> bool:
         if self._held.is_given_up(key):

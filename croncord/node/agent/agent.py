@@ -347,6 +347,11 @@ class Agent:
         state = self._replica.state
         return bool(running_beside(state, run) or state.lock_blocker(run.id, run.locks))
 
+    def _has_late_result(self, run: Run) -> bool:
+        """Check whether the previous attempt has ended here unreported. A claim would void it."""
+        key = LogKey(run.id, run.attempt - 1)
+        return key in self._launched and not self._runner.is_alive(key)
+
     def _is_lost_and_runs(self, key: LogKey) -> bool:
         """Check whether an attempt that is marked as lost still runs here and may continue."""
         state = self._replica.state
@@ -400,6 +405,7 @@ class Agent:
             if early[key] <= 0
             and not self._is_too_late(run, now)
             and not self._is_held(run)
+            and not self._has_late_result(run)
             and not (me is not None and was_given_to_worker(run, me))
         ]
         shortage = self._check_pressure() if due else ""

@@ -58,17 +58,10 @@ async def keep_files(
 
     Idempotent. The run's result does not wait for a failing store.
     """
-    if not _has_artifacts(order.get("files")):  # earlier releases provided no directory
-        return NO_FILES, ""
     packed = None
     try:
-        packed = rundir.read_json(str(directory), rundir.PACKED)
-        if packed is None:
-            meta = rundir.read_json(str(directory), rundir.META) or {}
-            if meta.get("boot") != boot_id():  # the files written last may be truncated
-                raise StoreError("the host rebooted before the artifacts were stored")
-            packed = await asyncio.to_thread(_pack, directory, order)
-        if not packed["count"] and not packed["left_out"]:
+        packed = await pack_files(directory, order)
+        if packed is None or not (packed["count"] or packed["left_out"]):
             return NO_FILES, ""
         started_at = datetime.fromtimestamp(order["prepared_ms"] / 1000).astimezone()
         stored = await _store(logs, key, directory / rundir.CONTENTS, started_at)
@@ -80,6 +73,18 @@ async def keep_files(
         count=packed["count"], bytes=packed["bytes"], left_out=packed["left_out"], stored=stored
     )
     return files, packed["told"]
+
+
+async def pack_files(directory: Path, order: Order) -> dict[str, Any] | None:
+    """Pack an ended run's artifacts once; return their summary. Raises StoreError, OSError."""
+    packed = rundir.read_json(str(directory), rundir.PACKED)
+    # Earlier releases provided no directory.
+    if packed is not None or not _has_artifacts(order.get("files")):
+        return packed
+    meta = rundir.read_json(str(directory), rundir.META) or {}
+    if meta.get("boot") != boot_id():  # the files written last may be truncated
+        raise StoreError("the host rebooted before the artifacts were stored")
+    return await asyncio.to_thread(_pack, directory, order)
 
 
 def _has_artifacts(directory: str | None) -> bool:

@@ -12,6 +12,7 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
@@ -22,7 +23,7 @@ from croncord.domain.runs.annotations import MessageReader
 from croncord.domain.runs.record import LogInfo, Messages, milliseconds
 from croncord.errors import CronCordError, Forbidden
 from croncord.node.process import orphaned_attempt
-from croncord.node.process.artifacts import keep_files
+from croncord.node.process.artifacts import keep_files, pack_files
 from croncord.node.process.diagnosis import LogEnd, execution_of
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.process.outside_causes import with_oom_kill, with_shutdown
@@ -114,6 +115,8 @@ log = logging.getLogger(__name__)
 
 STORE_SECONDS: Final = 30.0
 """How long a finished run's result is delayed while the store rejects its log."""
+PACK_SECONDS: Final = 5.0
+"""Interval of the check for a script that has ended while its log cannot be stored."""
 
 _POLL_SECONDS = 0.05
 _RETRY_SECONDS = 1.0
@@ -186,7 +189,7 @@ class Supervision:
         self.order = self.order or read_order(str(self._directory))
         note = ""
         try:
-            await self._follow(spool)
+            await self._follow_and_pack(spool)
         except Forbidden as error:  # a worker's result was committed just before it was killed
             note = f"could not store the run's logs: {error.message}"
             log.info("the cluster no longer accepts logs for run %s", self.key.run_id)
@@ -267,6 +270,21 @@ class Supervision:
             self._spool.close()
             self._spool = None
         self.shim.close()
+
+    async def _follow_and_pack(self, spool: Spool) -> None:
+        """Store the log. If it has to wait for the cluster, make the artifacts safe from a reboot."""
+        following = asyncio.create_task(self._follow(spool))
+        try:
+            while not following.done():
+                await asyncio.wait([following], timeout=PACK_SECONDS)
+                if not following.done() and self._written_result():
+                    with suppress(CronCordError, OSError):  # `keep_files` retries and reports it
+                        await pack_files(self._directory, self.order)
+                    break
+            await following
+        finally:
+            if following.cancel():
+                await asyncio.wait([following])
 
     async def _follow(self, spool: Spool) -> None:
         """Store and finalize the whole log. Raises the store's error if it persists."""

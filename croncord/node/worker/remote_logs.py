@@ -128,8 +128,9 @@ class RemoteLogs:
             try:
                 return await upload.link.ask(question, kind)
             except CronCordError as error:
-                if not upload.link.is_closed:
-                    raise  # the store rejected the request
+                if not upload.link.is_closed:  # the store rejected the request
+                    upload.link = None  # a retry reopens a log that was closed as lost meanwhile
+                    raise
                 log.info(
                     "sending the logs of run %s to another member: %s", key.run_id, error.message
                 )

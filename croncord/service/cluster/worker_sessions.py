@@ -84,6 +84,7 @@ from croncord.state.commands import decode_command
 from croncord.state.port import Replica
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import ReportKill
+from croncord.state.runs.logs import awaits_result
 from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.workflows.upstream_runs import FindRun
@@ -548,9 +549,12 @@ class ConnectedWorker:
         logs = self._sessions.logs
         match question:
             case OpenOutput():
-                await self._require(may_write, question.key)
-                end = await logs.open(question.key, started_at=question.started_at)
-                self._sessions.feeding[question.key] = self
+                key = question.key
+                await self._require(may_write, key)
+                if awaits_result(self._sessions.replica.state, key.run_id, key.attempt):
+                    await logs.reopen_recovered(key)
+                end = await logs.open(key, started_at=question.started_at)
+                self._sessions.feeding[key] = self
                 return end
             case AppendOutput():
                 await self._require(may_write, question.key)

@@ -64,3 +64,11 @@ def _closed(run: Run, closure: LogClosure) -> Run | None:
         for attempt in run.attempts
     )
     return None if attempts == run.attempts else msgspec.structs.replace(run, attempts=attempts)
+
+
+def awaits_result(state: ClusterState, run_id: str, attempt: int) -> bool:
+    """Check whether the attempt is running, or is lost and no other attempt has started since."""
+    run = state.open_runs.get(run_id) or state.lost.get(run_id)
+    if run is not None and run.state is RunState.PENDING:
+        return any((it.number, it.state) == (attempt, RunState.LOST) for it in run.attempts[-1:])
+    return run is not None and run.attempt == attempt

@@ -325,6 +325,34 @@ async def test_what_a_writer_printed_after_another_attempt_took_over_is_cut_off(
         assert b"too late" not in await text(it.writer.store, it.key)
 
 
+async def test_writer_keeps_its_whole_log_while_the_next_attempt_has_not_started(tmp_path):
+    async with scene(tmp_path, delivery="at_least_once") as it:
+        await it.until_held(await it.write(INLINE), it.one, it.two)
+        await it.stop(it.writer)
+        await it.lose()
+        await it.one.closer.run_once()
+        await it.start(it.writer)
+        assert not it.writer.replicator.wanted
+
+
+async def test_log_that_a_rebooted_worker_uploads_to_another_member_reaches_all_copies(tmp_path):
+    async with scene(tmp_path) as it:
+        await it.until_held(await it.write(LINES), it.one, it.two)
+        await it.lose()
+        await it.one.closer.run_once()
+        await it.until_whole(it.one, it.two)
+        await it.one.store.reopen_recovered(it.key)
+        rest = out("the last words\n") + end()
+        await it.one.store.append(it.key, await it.one.store.open(it.key, started_at=NOMINAL), rest)
+        await it.one.store.close(it.key)
+        await it.stop(it.one)
+        await it.start(it.one)
+        assert not it.one.replicator.wanted, "the longer copy is not reset"
+        await it.one.returning.settle()
+        await it.until_whole(it.writer, it.one, it.two)
+        assert await framed(it.two.store, it.key) == LINES + rest
+
+
 async def test_a_byte_is_confirmed_once_a_majority_has_it_on_disk(tmp_path):
     async with scene(tmp_path) as it:
         await it.write(LINES)

@@ -13,7 +13,8 @@ import pytest
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import InputFiles, Run, RunFiles
 from croncord.errors import StoreError
-from croncord.node.process import artifacts, launch_spec
+from croncord.node.process import artifacts, launch_spec, supervision
+from croncord.node.shim import rundir
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import LogKey
 from tests.support.backend.artifacts import MEGABYTE, keep, leave, run_directory
@@ -279,3 +280,22 @@ async def test_a_script_outside_the_data_directory_lies_where_its_user_alone_may
     key, _ = await bench.run('stat -c "%a %U" "$(dirname "$0")"', user="nobody")
     assert bench.logs.output(key) == b"700 nobody\n"
     await bench.runner.forget(key)
+
+
+async def test_artifacts_survive_a_reboot_while_the_log_waits_for_the_cluster(bench, monkeypatch):
+    is_connected, open_log = asyncio.Event(), bench.logs.open
+
+    async def open_when_connected(key, **options):
+        await is_connected.wait()
+        return await open_log(key, **options)
+
+    monkeypatch.setattr(bench.logs, "open", open_when_connected)
+    monkeypatch.setattr(supervision, "PACK_SECONDS", 0.01)
+    key = await bench.launch('echo 1 >"$CRONCORD_FILES/a"', files_bytes=MEGABYTE)
+    directory = bench.runs / launch_spec.directory_name(key)
+    await eventually((directory / rundir.PACKED).exists)
+    monkeypatch.setattr(artifacts, "boot_id", lambda: "another")
+    (directory / rundir.FILES / "a").unlink()  # those of other users are in a temporary directory
+    is_connected.set()
+    end = await bench.runner.wait(key)
+    assert await contents(bench.logs, key, end.files) == {"a": b"1\n"}

@@ -10,6 +10,7 @@ from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict, StoreError
 from croncord.node.worker import connection
 from croncord.node.worker.remote_logs import RemoteLogs
+from croncord.protocol.log_frames import STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Attach, CatchUp, NumberedRequest
 from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer
@@ -22,6 +23,7 @@ from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns, RunResult
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.state import ClusterState
 from tests.support.backend.member_and_worker import DISK, ME, Site, vitals
 from tests.support.backend.peer_server import SECRET
@@ -112,6 +114,68 @@ async def test_what_was_taken_for_lost_runs_again_when_the_worker_is_back(site):
     assert site.machine.running()
     site.exit_script(id_)
     await site.in_state(id_, RunState.SUCCEEDED)
+
+
+async def close_log_as_lost(site, id_):
+    lost = Conclusion(run_id=id_, attempt=1, state=RunState.LOST, reason=Reason.NODE_DOWN)
+    await site.propose(ConcludeRuns, term=1, conclusions=(lost,))
+    site.logs.rest(LogKey(id_, 1))
+    await site.logs.fence(LogKey(id_, 1))
+    await site.logs.local.begin(LogKey(id_, 1), repairs=True)
+    await site.logs.close(LogKey(id_, 1))
+
+
+@pytest.mark.parametrize("delivery", ["at_most_once", "at_least_once"])
+async def test_late_result_brings_its_log(site, delivery):
+    spec = JobSpec(name="late", script="true", delivery=delivery)
+    await site.propose(PutJob, job_id="k", spec=spec, next_due=None)
+    site.begin()
+    id_ = await site.run(Play(seconds=600, output=b"during\n"), job="k")
+    await eventually(site.machine.running)
+    await site.end()
+    await close_log_as_lost(site, id_)
+    site.exit_script(id_)
+    site.begin()
+    await eventually(lambda: not site.machine.parts)
+    assert await text_of(site.logs, id_) == b"during\n"
+    assert site.replica.state.run(id_).state is RunState.SUCCEEDED
+
+
+async def test_lost_attempt_is_not_repeated_while_its_log_is_uploaded(site, monkeypatch):
+    spec = JobSpec(name="late", script="true", delivery="at_least_once")
+    await site.propose(PutJob, job_id="k", spec=spec, next_due=None)
+    site.begin()
+    id_ = await site.run(Play(seconds=600), job="k")
+    await eventually(site.machine.running)
+    may_close, close = asyncio.Event(), RemoteLogs.close
+
+    async def slow_close(logs, key):
+        await may_close.wait()
+        return await close(logs, key)
+
+    monkeypatch.setattr(RemoteLogs, "close", slow_close)
+    site.exit_script(id_)
+    lost = Conclusion(run_id=id_, attempt=1, state=RunState.LOST, reason=Reason.NODE_DOWN)
+    await site.propose(ConcludeRuns, term=1, conclusions=(lost,))
+    again = Assignment(run_id=id_, attempt=2, node=ME, replicas=("n1",))
+    await site.propose(AssignRuns, term=1, assignments=(again,))
+    await site.in_state(await site.run(Play(seconds=600)), RunState.RUNNING)
+    assert site.replica.state.run(id_).state is RunState.PENDING
+    may_close.set()
+    assert (await site.in_state(id_, RunState.SUCCEEDED)).attempt == 1
+
+
+async def test_retry_continues_a_log_that_was_closed_during_its_upload(site):
+    site.begin()
+    id_ = await site.run(Play(seconds=600))
+    await eventually(site.machine.running)
+    logs, key, line = RemoteLogs(site.attachment), LogKey(id_, 1), encode_frame(STDOUT, b"a\n", 0)
+    at = await logs.append(key, await logs.open(key, started_at=site.clock.now()), line)
+    await close_log_as_lost(site, id_)
+    with pytest.raises(Conflict):
+        await logs.append(key, at, line)
+    await logs.append(key, at, line)
+    assert await text_of(site.logs, id_) == b"a\na\n"
 
 
 async def test_a_run_waits_for_another_that_came_back_elsewhere(site):
