@@ -417,17 +417,21 @@ class PendingRuns:
                     else date_for_command(self._state.level, job.spec, run.nominal_time),
                 )
             )
-            return
-        if placed in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
-            self._miss(run, placed)  # a rollout does not wait for a node
+        else:
+            self._wait_for_node(run, job, placed)
+
+    def _wait_for_node(self, run: Run, job: Job, reason: Reason) -> None:
+        """Let a run that no node can take wait, or end it as missed."""
+        if reason in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
+            self._miss(run, reason)  # a rollout does not wait for a node
             return
         self._scan.found_no_node(run)
-        if placed in (Reason.NODE_DOWN, Reason.NO_CAPACITY) and start_window.outlasts_shutdown(run):
+        if reason in (Reason.NODE_DOWN, Reason.NO_CAPACITY) and start_window.outlasts_shutdown(run):
             return
         if run.trigger is not Trigger.BACKFILL:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:
-                self._miss(run, placed)
+                self._miss(run, reason)
 
     def _has_outlasted_deferral(self, run: Run, job: Job) -> bool:
         """Whether a deferred run is past its wait and its window, because no plan ran meanwhile."""
