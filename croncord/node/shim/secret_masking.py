@@ -2,20 +2,32 @@
 
 It finds the literal value and the forms in which a shell prints it: unquoted, or traced by `set
 -x`. It does not find values that a script transforms (Base64, a hash, a substring). Each longer
-line of a multi-line value is also masked on its own.
+line of a multi-line value is also masked on its own. Escape sequences within a value do not hide
+it, because every view of a log removes or renders them.
 
 Imported by the shim: standard library only.
 """
 
 import re
+from bisect import bisect_right
 from collections.abc import Iterable
+from itertools import accumulate
 from typing import Final
+
+from croncord.text.cuts import without_open_end
 
 STARS: Final = b"***"
 CHARACTERS_MIN: Final = 4
 """A shorter value would match everywhere."""
 _LINE_BYTES_MIN: Final = 8
 _LOOK_BYTES: Final = 16
+_ESCAPE: Final = b"\x1b"
+_SEQUENCE: Final = re.compile(
+    rb"(\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)|[ -/]*[0-~]?)\x0f?)"
+)
+"""What `croncord.text.ansi` removes, and the shift-in that `tput sgr0` can append."""
+_HELD_SEQUENCE_BYTES_MAX: Final = 4096
+"""Beyond this, sequences overtake the text that is held back, which bounds the memory."""
 _QUOTED_BY_BASH: Final = re.compile(rb"""['"\\|&;()<>!{}*\[?\]^$`]|^[#~]|[=:]~""")
 
 
@@ -32,34 +44,82 @@ class Mask:
         firsts = b"".join(sorted({form[:1] for form in known}))
         self._beginning = re.compile(b"[" + re.escape(firsts) + b"]") if known else None
         self._held = b""
+        self._held_raw = b""
+        """Held back by the second pass over data with escape sequences. It precedes `_held`."""
 
     def feed(self, data: bytes) -> bytes:
         """Return the masked data that is safe to write now."""
-        if self._pattern is None or not data:
-            return data
-        data = self._held + data
-        parts: list[bytes] = []
-        at = 0
-        while True:
-            open_at = self._open_at(data, at)
-            found = self._pattern.search(data, at)
-            if found is None or found.start() >= open_at:
-                break
-            parts += (data[at : found.start()], STARS)
-            at = found.end()
-        parts.append(data[at:open_at])
-        self._held = data[open_at:]
-        return b"".join(parts)
+        return self._mask(data, is_last=False) if data else data
 
     def end(self) -> bytes:
         """Return the held-back data, masked, at the end of the stream."""
-        held, self._held = self._held, b""
-        return held if self._pattern is None else self._pattern.sub(STARS, held)
+        return self._mask(b"", is_last=True)
 
     def find(self, text: str) -> list[str]:
         """Return the secrets that occur in a text, in the form in which they occur."""
-        found = self._pattern.findall(text.encode()) if self._pattern else []
+        if self._pattern is None:
+            return []
+        data = text.encode()
+        found = self._pattern.findall(data)
+        if _ESCAPE in data:
+            found += self._pattern.findall(_SEQUENCE.sub(b"", data))
         return [form.decode(errors="replace") for form in found]
+
+    def _mask(self, data: bytes, *, is_last: bool) -> bytes:
+        if self._pattern is None:
+            return data
+        data = self._held + data
+        if _ESCAPE not in data and not self._held_raw:
+            masked, self._held = self._mask_bytes(data, is_last=is_last)
+            return masked
+        masked, self._held = self._mask_text(data, is_last=is_last)
+        # A secret can also be inside an escape sequence, such as in the URL of a link.
+        masked, self._held_raw = self._mask_bytes(self._held_raw + masked, is_last=is_last)
+        return masked
+
+    def _mask_bytes(self, data: bytes, *, is_last: bool) -> tuple[bytes, bytes]:
+        """Return the masked data, and the rest to hold back."""
+        spans, open_at = self._scan(data, is_last=is_last)
+        return _starred(data[:open_at], spans), data[open_at:]
+
+    def _mask_text(self, data: bytes, *, is_last: bool) -> tuple[bytes, bytes]:
+        """Like `_mask_bytes`, but skip escape sequences. Those in a secret follow its stars."""
+        whole = data if is_last else without_open_end(data)
+        pieces = _SEQUENCE.split(whole)
+        texts, sequences = pieces[::2], pieces[1::2]
+        text = b"".join(texts)
+        spans, open_at = self._scan(text, is_last=is_last)
+        ends = list(accumulate(map(len, texts[:-1])))
+        skipped = [0, *accumulate(map(len, sequences))]
+
+        def position(index: int) -> int:
+            return index + skipped[bisect_right(ends, index)]
+
+        parts: list[bytes] = []
+        at = 0
+        for start, end in spans:
+            inside = sequences[bisect_right(ends, start) : bisect_right(ends, end)]
+            parts += (whole[at : position(start)], STARS, *inside)
+            at = position(end)
+        parts.append(whole[at : position(open_at)])
+        held = whole[position(open_at) :]
+        if len(held) > len(text) - open_at + _HELD_SEQUENCE_BYTES_MAX:
+            parts += sequences[bisect_right(ends, open_at) :]
+            held = text[open_at:]
+        return b"".join(parts), held + data[len(whole) :]
+
+    def _scan(self, data: bytes, *, is_last: bool) -> tuple[list[tuple[int, int]], int]:
+        """Return the spans of the secrets, and where the data to hold back starts."""
+        assert self._pattern is not None
+        spans: list[tuple[int, int]] = []
+        at = 0
+        while True:
+            open_at = len(data) if is_last else self._open_at(data, at)
+            found = self._pattern.search(data, at)
+            if found is None or found.start() >= open_at:
+                return spans, open_at
+            spans.append(found.span())
+            at = found.end()
 
     def _open_at(self, data: bytes, start: int) -> int:
         """Return where a possibly incomplete secret starts, or `len(data)` if there is none."""
@@ -75,6 +135,15 @@ class Mask:
                 if form.startswith(look) and form.startswith(data[at:]):
                     return at
         return len(data)
+
+
+def _starred(data: bytes, spans: Iterable[tuple[int, int]]) -> bytes:
+    parts: list[bytes] = []
+    at = 0
+    for start, end in spans:
+        parts.append(data[at:start])
+        at = end
+    return STARS.join([*parts, data[at:]])
 
 
 def _forms(value: str) -> list[bytes]:

@@ -8,6 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from croncord.node.shim.secret_masking import STARS, Mask
+from croncord.text.ansi import plain_text
 
 
 def masked(values, *pieces):
@@ -92,3 +93,44 @@ def test_a_long_secret_costs_no_time_on_long_output():
     out = b"".join([mask.feed(b"x" * 65_000) for _ in range(50)] + [mask.end()])
     assert len(out) == 50 * 65_000
     assert masked([secret], b"a" * 10_000, secret.encode()) == b"a" * 10_000 + STARS
+
+
+@pytest.mark.parametrize(
+    ("printed", "out"),
+    [
+        (b"a hu\x1b[01;31m\x1b[Knt\x1b[m\x1b[Ker2 b", b"a ***\x1b[01;31m\x1b[K\x1b[m\x1b[K b"),
+        (b"\x1b[1mhun\x1b(B\x1b[m\x0fter2", b"\x1b[1m***\x1b(B\x1b[m\x0f"),
+        (b"hun\x1b]8;;http://a/\x1b\\ter2", b"***\x1b]8;;http://a/\x1b\\"),
+        (b"\x1b]8;;http://a/hunter2\x07link", b"\x1b]8;;http://a/***\x07link"),
+        (b"\x1b[hunter2", b"\x1b[***"),
+        (b"hunter2\x1b[m-long", b"***\x1b[m"),
+        (b"with\x1b[1mcode", b"***"),
+        (b"hun\x1b[1mgry\x1b[", b"hun\x1b[1mgry\x1b["),
+    ],
+)
+def test_escape_sequences_do_not_hide_a_secret(printed, out):
+    values = ["hunter2", "hunter2-long", "with\x1b[1mcode"]
+    for cut in range(len(printed)):
+        assert masked(values, printed[:cut], printed[cut:]) == out
+
+
+@pytest.mark.heavy
+@given(
+    values=st.lists(st.text("am", min_size=4, max_size=5), min_size=1, max_size=3),
+    words=st.lists(st.sampled_from(["a", "m", "am", "\x1b[m", "\x1b]0;a\x07"]), min_size=8),
+    size=st.integers(1, 9),
+)
+def test_no_secret_is_left_with_or_without_colors(values, words, size):
+    data = "".join(words).encode()
+    out = masked(values, *(data[at : at + size] for at in range(0, len(data), size)))
+    assert not any(value in out.decode() or value in plain_text(out) for value in values)
+
+
+def test_endless_escape_sequences_are_not_held_back():
+    mask, colors = Mask(["hunter2"]), b"\x1b[m" * 2000
+    assert mask.feed(b"hun" + colors) == colors
+    assert mask.feed(b"ter2") == STARS
+
+
+def test_colored_secret_is_found_in_an_output():
+    assert Mask(["hunter2"]).find("a hun\x1b[1mter2") == ["hunter2"]
