@@ -115,6 +115,10 @@ def _response_errors(call: UrlCall) -> Iterator[FieldError]:
         yield FieldError("expected_text", "cannot be checked, because a HEAD response has no body")
 
 
+def _has_variable(text: Text) -> bool:
+    return any(isinstance(piece, Variable) for piece in text)
+
+
 def _sends_body(call: UrlCall) -> bool:
     # Some servers reject these methods without a Content-Length.
     return bool(shown(call.body)) or call.method in _METHODS_WITH_BODY
@@ -123,23 +127,28 @@ def _sends_body(call: UrlCall) -> bool:
 def _request_lines(call: UrlCall) -> Iterator[str]:
     """Assign the request to variables, so that an unset variable stops the script before curl."""
     yield f"url={_word(call.url)}"
+    if _has_variable(call.url):
+        yield "[[ $url != *[[:space:]]* ]] || fail 'the URL contains a space or a line break'"
     if call.headers:
         yield "headers=("
         for name, value in call.headers:
             # For curl, `Name:` removes a header and `Name;` sends an empty one.
             yield "  " + _word([f"{name}: ", *value] if shown(value).strip() else [f"{name};"])
         yield ")"
-    if any(isinstance(piece, Variable) for _, value in call.headers for piece in value):
+    if any(_has_variable(value) for _, value in call.headers):
         yield "[[ ${headers[*]} != *[$'\\r\\n']* ]] || fail 'a header contains a line break'"
     if _sends_body(call):
         yield f"body={_word(call.body)}"
 
 
 def _curl_lines(call: UrlCall) -> Iterator[str]:
-    """Headers and body go through pipes, because every user of a host can read a command line."""
+    """Possible secrets go through pipes, because every user of a host can read a command line."""
     # --disable skips ~/.curlrc, and works only as the first option.
-    yield "status=$(curl --disable --silent --show-error --globoff --compressed"
+    yield "status=$(curl --disable --silent --show-error --globoff"
     options = ["--max-time", str(call.timeout_seconds)] if call.timeout_seconds else []
+    # Only on request, because curl then fails on a faulty Content-Encoding, such as UTF-8.
+    if has_header(call.headers, "Accept-Encoding"):
+        options += ["--compressed"]
     if call.method == "HEAD":
         options += ["--head"]
     # With --request, curl would keep the method but drop the body after a redirect.
@@ -156,7 +165,8 @@ def _curl_lines(call: UrlCall) -> Iterator[str]:
         # curl would otherwise declare every body to be a form.
         no_type = "" if has_header(call.headers, "Content-Type") else " --header Content-Type:"
         yield f'--data-binary @<(printf %s "$body"){no_type}'
-    yield '--output "$response" --write-out \'%{http_code}\' --url "$url")'
+    url = '--config <(echo "url = $url")' if _has_variable(call.url) else '--url "$url"'
+    yield f"--output \"$response\" --write-out '%{{http_code}}' {url})"
 
 
 def _check_lines(call: UrlCall) -> Iterator[str]:

@@ -34,6 +34,8 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(int(self.path[-3:]) if is_moved else server.status)
         self.send_header("Location", "/new")
         self.send_header("Content-Length", str(len(server.response)))
+        if server.encoding:
+            self.send_header("Content-Encoding", server.encoding)
         self.end_headers()
         if self.command != "HEAD":
             self.wfile.write(server.response)
@@ -51,6 +53,7 @@ class UrlTarget(ThreadingHTTPServer):
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         self.requests, self.status, self.response = [], 200, b"all fine"
+        self.encoding = ""
         self.closing = threading.Event()
         self.on_request = lambda: None
 

@@ -1,7 +1,9 @@
 """Scripts that call a URL, judged by what a server received from curl and by their exit code."""
 
+import gzip
 import socket
 
+import psutil
 import pytest
 
 from croncord.errors import Invalid
@@ -197,3 +199,26 @@ def test_invalid_values_are_rejected_by_field(fields):
     with pytest.raises(Invalid) as raised:
         curl_script(UrlCall(**{"url": ["http://localhost"], **fields}))
     assert [it.field for it in raised.value.errors] == [next(iter(fields))]
+
+
+def test_faulty_content_encoding_is_ignored(call, target):
+    target.encoding = "UTF-8"
+    assert call(expected_text="all fine").returncode == 0
+
+
+def test_response_is_decompressed_if_a_header_asks_for_compression(call, target):
+    target.encoding, target.response = "gzip", gzip.compress(b"packed")
+    assert call(headers=[("Accept-Encoding", ["gzip"])]).stdout == "HTTP 200\n< packed\n"
+
+
+def test_variable_in_the_url_is_not_in_the_process_list(call, target):
+    commands, key = [], 'hush"\\n=$(x)'
+    target.on_request = lambda: commands.extend(
+        it.info["cmdline"] or () for it in psutil.process_iter(["cmdline"])
+    )
+    url = [f"{target.url}/?key=", Variable("KEY")]
+    assert call(url=url, variables={"KEY": key}).returncode == 0
+    assert [it.path for it in target.requests] == [f"/?key={key}"]
+    assert not any(target.url in word for command in commands for word in command)
+    refused = call(url=url, variables={"KEY": "a\nverbose"})
+    assert refused.stderr == "error: the URL contains a space or a line break\n"

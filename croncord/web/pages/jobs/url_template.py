@@ -44,10 +44,10 @@ def script_from(values: Mapping[str, str]) -> str:
         kind = "application/json" if is_json else "application/x-www-form-urlencoded"
         headers.append(("Content-Type", [kind]))
     call = UrlCall(
-        url=[text["url"]],
+        url=_with_escapes(text["url"]),
         method=text["method"] or "GET",
         headers=headers,
-        body=[text["body"]],
+        body=_with_escapes(text["body"]),
         timeout_seconds=timeout,
         statuses=text["statuses"].lower().replace(",", " ").split() or ["2xx"],
         expected_text=text["expected_text"],
@@ -60,6 +60,15 @@ def script_from(values: Mapping[str, str]) -> str:
 
 def _header(line: str) -> tuple[str, Text]:
     name, colon, value = line.partition(":")
-    pieces = _VARIABLE.split(value.strip())
-    text = [Variable(piece) if number % 2 else piece for number, piece in enumerate(pieces)]
+    text = _with_variables(value.strip())
     return name.strip() if colon else "", text  # an empty name is reported as an error
+
+
+def _with_variables(text: str) -> Text:
+    pieces = _VARIABLE.split(text)
+    return [Variable(piece) if number % 2 else piece for number, piece in enumerate(pieces)]
+
+
+def _with_escapes(text: str) -> Text:
+    """Like `_with_variables`, but `$${` stands for a literal `${`."""
+    return [piece for part in text.split("$${") for piece in ("${", *_with_variables(part))][1:]

@@ -153,17 +153,17 @@ async def test_a_stored_script_is_not_taken_for_the_template(admin, script):
 async def test_the_url_template_becomes_the_script_without_javascript(admin, tmp_path):
     with url_target() as target:
         call = {
-            "call.url": f"{target.url}/hook",
+            "call.url": f"{target.url}/hook?key=${{TOKEN}}",
             "call.method": "POST",
             "call.headers": "Authorization: Bearer ${TOKEN}\r\nX-Price: $5 $HOME\r\n",
-            "call.body": '{"a":\r\n"${TOKEN}"}',
+            "call.body": '{"a":\r\n"${TOKEN} $${TOKEN} $TOKEN"}',
             "call.statuses": "200, 3XX",
             "call.expected_text": "fine",
         }
         await admin.post("/jobs/new", await form_at(admin, "/jobs/new") | {"name": "backup"} | call)
         assert run_script(saved(admin).script, tmp_path, TOKEN="hush").returncode == 0
     ((method, path, headers, body),) = target.requests
-    assert (method, path, body) == ("POST", "/hook", b'{"a":\n"${TOKEN}"}')
+    assert (method, path, body) == ("POST", "/hook?key=hush", b'{"a":\n"hush ${TOKEN} $TOKEN"}')
     sent = [headers[it] for it in ("Authorization", "X-Price", "Content-Type")]
     assert sent == ["Bearer hush", "$5 $HOME", "application/json"]
 
