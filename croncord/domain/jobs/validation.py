@@ -161,10 +161,19 @@ def _check_size(fields: Mapping[str, Any]) -> None:
 
 
 def tidy_script(text: str) -> str:
-    """Strip a byte order mark, and convert CRLF to LF unless the line endings are mixed."""
+    """Strip a byte order mark, and convert CRLF or CR to LF unless the line endings are mixed."""
     text = text.removeprefix(BOM)
+    if has_cr_line_ends(text):
+        return text.replace("\r\n", "\n").replace("\r", "\n")
     lines = text.count("\n")
     return text.replace("\r\n", "\n") if lines and text.count("\r\n") == lines else text
+
+
+def has_cr_line_ends(text: str) -> bool:
+    """Check for classic Mac line endings. In a one-line command, a CR can be an argument."""
+    body = text.removeprefix(BOM).replace("\r\n", "\n").rstrip("\n")
+    is_file = body.lstrip().startswith("#") or body.endswith("\r")
+    return is_file and "\r" in body and "\n" not in body
 
 
 def decode_script(data: bytes) -> str:

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
-from croncord.domain.jobs.validation import tidy_script
+from croncord.domain.jobs.validation import has_cr_line_ends, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Execution
 from croncord.operations.job_plans import ABOUT_VARIABLE
@@ -40,6 +40,7 @@ _WHOLE_WORD: Final = re.compile(r"(?<![^\s:/=])\$[A-Z][A-Z0-9_]+(?![^\s:/@])")
 _USUAL_VARIABLE: Final = re.compile(
     r"(?:PYTHON|LD_LIBRARY_)?PATH|HOME|USER|LOGNAME|HOSTNAME|PWD|TMPDIR|CRONCORD_\w{1,64}"
 )
+_STRAY_RETURN: Final = "a carriage return (CR) does not end this line. If it should, save the script with LF line endings"
 _EXPANDED_BY_SHELLS: Final = ("BASH_ENV", "ENV", "PS1", "PS4")
 
 
@@ -66,7 +67,7 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     script = as_it_runs(text)
     first = script.partition("\n")[0]
     interpreter = "/bin/sh" if in_container else "/bin/bash"
-    findings = []
+    findings = [(1, _STRAY_RETURN)] if "\r" in first.rstrip("\r") else []
     if has_shebang := first.startswith("#!"):
         interpreter = first[2:].strip(" \t")
         findings += [(1, it) for it in _shebang_findings(interpreter)]
@@ -112,7 +113,9 @@ def _has_crlf_shebang(script: str) -> bool:
 def _normalization_notes(text: str, line_ends: str) -> Iterator[Finding]:
     if text.startswith(_BOM):
         yield 1, "the byte order mark (BOM) at the start of the script will be removed"
-    if line_ends == "crlf":
+    if has_cr_line_ends(text):
+        yield 1, "classic Mac line endings (CR) will be converted to LF"
+    elif line_ends == "crlf":
         yield 1, "Windows line endings (CRLF) will be converted to LF"
     elif line_ends == "mixed" and _has_crlf_shebang(text.removeprefix(_BOM)):
         message = (

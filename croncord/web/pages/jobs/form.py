@@ -20,7 +20,7 @@ from croncord.domain.jobs.field_text import (
     parse_share,
     split_items_note,
 )
-from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, tidy_script
+from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, has_cr_line_ends, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.operations.jobs import JobAnswer
@@ -163,7 +163,9 @@ def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
         typed.notes.append(f"The byte order mark at the start of {filename} was removed.")
     elif data != text.encode():
         typed.notes.append(f"{filename} was converted from UTF-16 to UTF-8.")
-    if breaks and "\r\n" not in tidy:
+    if has_cr_line_ends(text):
+        typed.notes.append(f"Classic Mac line endings (CR) in {filename} were converted to LF.")
+    elif breaks and "\r\n" not in tidy:
         typed.notes.append(
             f"{breaks:,} Windows line endings (CRLF) in {filename} were converted to LF."
         )
