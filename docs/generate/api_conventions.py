@@ -48,15 +48,18 @@ To read a node's local copy even when there is a leader, add `?stale=allow` to t
 
 ## Conditional requests
 
-The `ETag` of a job is the version number of its definition. Use it to avoid overwriting another user's changes.
+The `ETag` of a job names the version of its definition and the job's ID, such as `"3-9f2c41d07be6a583"`. Send it back
+unchanged to avoid overwriting another user's changes.
 
 | Request | Header | Effect |
 |---|---|---|
-| Write | `If-Match: "3"` | Changes the job only if it is at version 3. Otherwise returns 412. |
+| Write | `If-Match: ETAG` | Changes the job only if it is the same job at the same version. Otherwise returns 412. |
 | Write | `If-None-Match: *` | Creates the job only if it does not exist. Otherwise returns 412. |
-| `GET` | `If-None-Match: "3"` | Returns 304 if the job is still at version 3, even if its runs or state have changed. |
+| `GET` | `If-None-Match: ETAG` | Returns 304 if it is the same job at the same version, even if its runs or state have changed. |
 
-Both `If-Match` and `If-None-Match` also accept a list of ETags.
+Both `If-Match` and `If-None-Match` also accept a list of ETags, and a version number alone, such as `"3"`. A number also
+matches a new job with the name of a deleted one, unless the URL has the job's ID. Below cluster feature level 6, the
+`ETag` is only the number.
 
 A write that changes nothing keeps the version. Pausing and resuming keep it too, so `PUT` and `jobs:apply`
 [keep a pause](../jobs/pausing.md#saving-a-paused-job) unless you ask to end it.

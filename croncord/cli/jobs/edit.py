@@ -150,7 +150,7 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     if fields:
         # The new lists were computed from this version, so a concurrent edit must not be overwritten.
         version = job.value.version if changes else None
-        update = ops.JobUpdate(job=args.jobs[0], body=fields, override=args.override)
+        update = ops.JobUpdate(job=job.value.id, body=fields, override=args.override)
         changed = await client.call(ops.PATCH_JOB, update, if_match=version)
     else:
         changed = await _edit_in_editor(client, job, args.override)

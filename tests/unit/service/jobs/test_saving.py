@@ -171,9 +171,9 @@ async def test_an_unchanged_put_is_no_creation_also_when_it_is_repeated(api):
     async def put(key):
         headers = {"Idempotency-Key": key}
         answer = await api.ask("PUT", "/api/v1/jobs/a", json=JOB, headers=headers)
-        return answer.status, answer.headers["ETag"]
+        return answer.status, (await answer.json())["version"]
 
-    assert [await put(key) for key in "xyxy"] == [(201, '"1"'), (200, '"1"')] * 2
+    assert [await put(key) for key in "xyxy"] == [(201, 1), (200, 1)] * 2
     entries = (await api.get("/api/v1/audit"))["items"]
     assert [it["action"] for it in entries if it["action"].startswith("job.")] == ["job.create"]
 

@@ -1,5 +1,6 @@
 """Jobs over HTTP: versions, preconditions, scripts as files."""
 
+import aiohttp
 import msgspec
 import pytest
 
@@ -15,8 +16,8 @@ async def test_a_created_job_tells_its_address_and_version(api):
     answer = await api.ask("POST", JOBS, role="operator", json=GOOD)
     assert answer.status == 201
     assert answer.headers["Location"] == f"{JOBS}/night%20job"
-    assert answer.headers["ETag"] == '"1"'
     made = await answer.json()
+    assert answer.headers["ETag"] == f'"1-{made["id"]}"'
     assert await api.get(answer.headers["Location"], role="viewer") == made
     assert await api.get(f"{JOBS}/{made['id']}") == made
 
@@ -31,7 +32,7 @@ async def test_put_creates_then_replaces(api):
     first = await api.ask("PUT", f"{JOBS}/x", json={"script": "true\n"})
     second = await api.ask("PUT", f"{JOBS}/x", json={"script": "false\n"})
     assert (first.status, second.status) == (201, 200)
-    assert second.headers["ETag"] == '"2"'
+    assert second.headers["ETag"].startswith('"2-')
 
 
 @pytest.mark.parametrize(
@@ -100,6 +101,32 @@ async def test_a_change_is_made_when_its_conditions_hold(api, method, path, body
     assert (200 if answer.status < 300 else answer.status) == status, await answer.text()
 
 
+@pytest.mark.parametrize(("method", "path", "body"), CHANGES)
+async def test_etag_of_a_deleted_job_does_not_match_its_successor(api, method, path, body):
+    url = f"{JOBS}/backup"
+
+    async def create():
+        return (await api.ask("PUT", url, json={"script": "true\n"})).headers["ETag"]
+
+    async def change(tag, key):
+        headers = {"If-Match": tag, "Idempotency-Key": key}
+        return (await api.ask(method, url + path, headers=headers, **body)).status
+
+    old = await create()
+    await api.ask("DELETE", url)
+    assert await change(old, "a") == await change('"1"', "b")
+    new = await create()
+    assert (await api.ask("GET", url, headers={"If-None-Match": old})).status == 200
+    assert await change(old, "c") == 412
+    assert await change(new, "d") == await change(new, "d") < 300
+
+
+async def test_etag_is_a_number_while_older_members_may_receive_it(api):
+    await api.backend.job()
+    api.backend.replica.state.level = 5
+    assert (await api.ask("GET", f"{JOBS}/backup")).headers["ETag"] == '"1"'
+
+
 async def test_if_none_match_star_only_creates(api):
     star = {"If-None-Match": "*", "Idempotency-Key": "k1"}
     made = await api.ask("PUT", f"{JOBS}/x", headers=star, json={"script": "a\n"})
@@ -113,11 +140,11 @@ async def test_if_none_match_star_only_creates(api):
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 async def test_who_has_the_version_gets_304_and_no_body(api, method):
-    await api.backend.job()
-    for known in ('"1"', 'W/"1"', '"7", "1"', "*"):
+    tag = f'"1-{(await api.backend.job()).id}"'
+    for known in (tag, f"W/{tag}", '"1"', 'W/"1"', '"7", "1"', "*"):
         answer = await api.ask(method, f"{JOBS}/backup", headers={"If-None-Match": known})
         assert (answer.status, await answer.read()) == (304, b""), known
-        assert (answer.headers["ETag"], answer.headers["Cache-Control"]) == ('"1"', "no-store")
+        assert (answer.headers["ETag"], answer.headers["Cache-Control"]) == (tag, "no-store")
         assert "Content-Type" not in answer.headers
     answer = await api.ask(method, f"{JOBS}/backup", headers={"If-None-Match": '"2"'})
     assert answer.status == 200
@@ -286,3 +313,27 @@ async def test_a_change_repeated_under_its_key_happens_once_and_gets_the_first_a
         "POST", "/api/v1/jobs", json=body, headers={"Idempotency-Key": "k" * 129}
     )
     assert status == 400
+
+
+@pytest.mark.parametrize(
+    ("sent", "stored"),
+    [
+        ("#!/bin/bash\recho a", "#!/bin/bash\necho a"),
+        ("\ufeff# note\recho a\r\n", "# note\necho a\n"),
+        ("echo a\recho b\r", "echo a\necho b\n"),
+    ],
+)
+async def test_cr_line_endings_are_converted(api, sent, stored):
+    form = aiohttp.FormData()
+    form.add_field("script", sent.encode(), filename="a.sh")
+    ways = [("", {"json": {"script": sent}}), ("", {"data": form}), ("/script", {"data": sent})]
+    for path, body in ways:
+        answer = await api.ask("PUT", f"{JOBS}/x{path}", **body)
+        assert (await answer.json())["script"] == stored
+
+
+async def test_cr_inside_a_command_is_kept_with_a_warning(api):
+    script = "tr -d '\r' <in >out\n"
+    job = await (await api.ask("PUT", f"{JOBS}/x", json={"script": script})).json()
+    assert job["script"] == script
+    assert "carriage return" in str(job["warnings"])

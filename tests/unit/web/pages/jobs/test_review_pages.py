@@ -104,7 +104,8 @@ async def test_an_earlier_version_is_compared_opened_and_restored(page_client):
     assert "compared with the current version 2" in page
     assert '<span class="d-add">+ echo one' in page
     assert "\necho one\n" in await page_client.text("/jobs/backup/edit?version=1")
-    path = "/jobs/backup/versions/1/restore"
+    path = f"/jobs/{(await job(page_client)).id}/versions/1/restore"
+    assert f'action="{path}"' in page, "another job can get the name while the page is open"
     assert (await page_client.post(path, if_match="1")).status == 412
     assert (await page_client.post(path, if_match="2")).headers["Location"] == "/jobs/backup"
     restored = await job(page_client)
