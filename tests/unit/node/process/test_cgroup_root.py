@@ -45,10 +45,10 @@ class Machine:
         (directory / "cgroup.procs").touch()
         return directory
 
-    def home(self):
+    def home(self, **unit):
         (self.proc / "mountinfo").write_text("\n".join(self.mounts))
         (self.proc / "cgroup").write_text("\n".join(self.lines))
-        return find_home("me", self.proc, self.systemd)
+        return find_home("me", self.proc, self.systemd, **unit)
 
 
 @pytest.fixture
@@ -107,12 +107,24 @@ def test_a_machine_that_lacks_a_controller_still_finds_and_ends_by_group(machine
     assert set(home.places("r.1", ["memory", "cpu"])) == {"members", "outside"}
 
 
-def test_a_kernel_that_refuses_to_hand_on_is_told_with_the_remedy(machine):
+def test_no_controller_is_enabled_in_a_cgroup_with_processes(machine):
     own = machine.version_2("/system.slice/croncord.service")
-    (own / "cgroup.subtree_control").unlink()
+    (own / "cgroup.type").write_text("domain\n")
+    (own / "cgroup.procs").write_text("77\n")
     home = machine.home()
     assert (home.is_used, home.holds_cpu) == (True, False)
-    assert "DelegateSubgroup=daemon" in home.lacking
+    assert (own / "cgroup.subtree_control").read_text() == ""
+    assert "in a subgroup named daemon" in home.lacking
+
+
+def test_threaded_cgroup_is_repaired_and_its_processes_are_moved(machine):
+    own = machine.version_2("/system.slice/croncord.service")
+    (own / "cgroup.type").write_text("domain threaded\n")
+    (own / "cgroup.procs").write_text("77\n")
+    (own / "cgroup.subtree_control").write_text("pids")
+    assert machine.home(may_move=True).places("r.1", [])["outside"] == str(own / "daemon")
+    assert (own / "cgroup.subtree_control").read_text() == "-pids"
+    assert (own / "daemon/cgroup.procs").read_text() == "77"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can write where nothing was delegated")

@@ -1,0 +1,22 @@
+"""Retries since feature level 6."""
+
+from croncord.domain.model import Retries
+from croncord.domain.runs.lifecycle import Reason, RunState
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
+
+
+@scene
+def late_failures_are_retried() -> Scene:
+    """A lost run that turns out to have failed is retried, unless a later run has succeeded."""
+    cluster = listened("chat")
+    job = cluster.job("load", retries=Retries(count=1))
+    for is_replaced in (True, False):
+        run = cluster.conclude(cluster.start(cluster.run(job)), RunState.LOST, Reason.NODE_DOWN)
+        cluster.wait(600)
+        if is_replaced:
+            cluster.finish(cluster.start(cluster.run(job)))
+        run = cluster.finish(run, RunState.FAILED, reason=Reason.NODE_STOPPED)
+    cluster.wait(600)
+    cluster.finish(cluster.start(run))
+    return cluster

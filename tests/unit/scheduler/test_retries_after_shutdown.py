@@ -1,0 +1,82 @@
+"""The time for which a host stays off does not decide whether its runs are repeated."""
+
+from datetime import timedelta
+
+import pytest
+
+from croncord.domain.model import Retries, Target
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.state.cluster.nodes import RemoveNode
+from tests.support.builders import Cluster
+
+RETRIES = {"retries": Retries(count=1, delay_seconds=1)}
+
+
+def running(**fields):
+    cluster = Cluster("n1", "n2")
+    job = cluster.add_job(schedule="@manual", **{"target": Target(nodes=("n2",))} | fields)
+    cluster.trigger(job)
+    cluster.decide()
+    (run,) = cluster.claim_all()
+    return cluster, job, run
+
+
+def stay_off(cluster):
+    cluster.silent = {"n2": 100}
+    for _ in range(3):
+        cluster.decide()
+        cluster.now += timedelta(days=30)
+    cluster.silent = {}
+
+
+def report(cluster, run):
+    cluster.finish(run, RunState.FAILED, reason=Reason.NODE_STOPPED)
+
+
+@pytest.mark.parametrize(
+    "policy", [RETRIES, {"delivery": "at_least_once"}], ids=["retries", "delivery"]
+)
+@pytest.mark.parametrize("is_reported_late", [False, True])
+def test_run_is_repeated_after_months(policy, is_reported_late):
+    cluster, _, run = running(**policy)
+    if not is_reported_late:
+        report(cluster, run)
+    stay_off(cluster)
+    report(cluster, run)
+    cluster.now += timedelta(seconds=1)
+    cluster.decide()
+
+    (second,) = cluster.claim_all()
+    assert (second.id, [it.reason for it in second.attempts]) == (run.id, [Reason.NODE_STOPPED])
+    cluster.finish(second)
+    assert not cluster.state.failures
+
+
+def test_late_failure_is_not_retried_after_a_later_success():
+    cluster, job, run = running(**RETRIES)
+    stay_off(cluster)
+    cluster.trigger(job)
+    cluster.decide()
+    cluster.finish(*cluster.claim_all())
+    report(cluster, run)
+    assert cluster.state.run(run.id).state is RunState.FAILED
+
+
+def test_failed_retry_of_a_late_failure_stays_an_open_failure():
+    cluster, _, run = running(**RETRIES)
+    stay_off(cluster)
+    report(cluster, run)
+    cluster.now += timedelta(seconds=1)
+    cluster.decide()
+    cluster.finish(*cluster.claim_all(), RunState.FAILED)
+    assert cluster.state.failures.of_run(run.id).count == 1
+
+
+@pytest.mark.parametrize("every_node", [False, True])
+def test_retry_ends_when_its_only_node_is_removed(every_node):
+    cluster, _, run = running(**RETRIES, target=Target(nodes=("n2",), every_node=every_node))
+    report(cluster, run)
+    stay_off(cluster)
+    cluster.do(RemoveNode(at=cluster.now, name="n2", force=True))
+    cluster.decide()
+    assert cluster.state.run(run.id).state is RunState.FAILED
