@@ -5,6 +5,7 @@ import os
 import pytest
 
 from tests.guest.machine import SUITES, booted
+from tests.guest.node import Node
 
 CHOSEN = os.environ.get("CRONCORD_TEST_DEBIAN", "").split()
 
@@ -22,3 +23,8 @@ def debian(request):
 def guest(debian):
     with booted(debian) as running:
         yield running
+
+
+@pytest.fixture(scope="module")
+def node(guest):
+    return Node(guest)

@@ -74,6 +74,14 @@ def files_of(suite, only_default=None):
             yield Step(f"{suite}/{name}-{number}", f"{command} -k '{tests}'", is_default)
 
 
+def guest_steps():
+    packages = "package package_13 package_0_5 package_0_5_13"
+    yield Step("guest/build", f"{PYTHON} -m tests.testbed.builds {packages}")
+    for debian in (12, 13):
+        for it in files_of("guest"):
+            yield Step(f"{it.name}-{debian}", f"CRONCORD_TEST_DEBIAN={debian} {it.command}")
+
+
 def container_steps():
     selections = {
         "jobs": "tests/unit tests/cluster",
@@ -105,7 +113,7 @@ STEPS = [
     Step("slow/linearizability", f"CRONCORD_TEST_ROUNDS=1 {PYTEST} -m slow tests/linearizability"),
     Step("slow/packages", f"{PYTEST} -m slow tests/packages"),
     Step("slow/upgrades", f"{PYTEST} -m slow tests/cluster/test_rolling_upgrade.py"),
-    *files_of("guest"),
+    *guest_steps(),
     Step("rollout/build", f"{PYTHON} -m tests.testbed.builds ansible package old_package"),
     *files_of("rollout", {"rollout", "adoption", "role-restore"}),
     *files_of("hosts"),

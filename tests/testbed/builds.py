@@ -24,6 +24,7 @@ WORK = Path(os.environ.get("CRONCORD_TEST_WORK") or ROOT / "build/testbed").abso
 LOCK_FILE = ROOT / "constraints.txt"
 OLD_COMMIT = "9111ae15fd187b8780b36c6b2183ee3f3d4c96db"
 """Release 0.4.0. The tests that install it are about that release, not about the latest."""
+COMMIT_0_5 = "7d01b1cc025354a405dc6f8a99bb88c68f34475e"
 BUILDS: dict[str, Callable[[], Path]] = {}
 
 
@@ -105,6 +106,16 @@ def old_wheelhouse() -> Path:
 
 
 @_replaceable
+def package_0_5() -> Path:
+    return _only(_release("0.5-debian-12", COMMIT_0_5, 12), "*.deb")
+
+
+@_replaceable
+def package_0_5_13() -> Path:
+    return _only(_release("0.5-debian-13", COMMIT_0_5, 13), "*.deb")
+
+
+@_replaceable
 def ansible() -> Path:
     def build(directory: Path) -> None:
         _run(sys.executable, "-m", "venv", directory)
@@ -119,14 +130,18 @@ def _current(debian: int) -> Path:
 
 
 def _old() -> Path:
+    return _release("old", OLD_COMMIT, 12)
+
+
+def _release(name: str, commit: str, debian: int) -> Path:
     def build(directory: Path) -> None:
         source = directory / "source"
         _run("git", "clone", "--quiet", "--no-checkout", ROOT, source)
-        _run("git", "-C", source, "checkout", "--quiet", OLD_COMMIT)
-        _make_deb(source, 12, directory)
+        _run("git", "-C", source, "checkout", "--quiet", commit)
+        _make_deb(source, debian, directory)
         shutil.rmtree(source)
 
-    return cached("old", lambda: OLD_COMMIT, build)
+    return cached(name, lambda: commit, build)
 
 
 def _source() -> str:

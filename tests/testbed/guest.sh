@@ -74,12 +74,14 @@ create_disk
 
 accelerators=(-accel tcg)
 [ ! -w /dev/kvm ] || accelerators=(-accel kvm -accel tcg)
+# With random addresses, the emulator translates a program again each time it starts.
+faster='norandmaps mitigations=off tsc=reliable init_on_alloc=0'
 # The cloud kernel has NVMe and ext4 built in, so it needs no initial RAM disk.
 # --pdeathsig ends the guest with this script, and --foreground keeps it in the caller's process group.
 qemu_status=0
 setpriv --pdeathsig TERM timeout --foreground --kill-after 10 "$seconds" \
   qemu-system-x86_64 "${accelerators[@]}" -smp 1 -m 1500 -nic none -display none -monitor none \
-  -kernel "$base/vmlinuz" -append 'root=/dev/nvme0n1 rootwait rw console=ttyS0 no_timer_check quiet' \
+  -kernel "$base/vmlinuz" -append "root=/dev/nvme0n1 rootwait rw console=ttyS0 no_timer_check quiet $faster" \
   -drive "file=$SCRATCH/disk,format=raw,if=none,id=disk,cache=unsafe" -device nvme,drive=disk,serial=1 \
   -serial "file:$SCRATCH/console" -serial stdio -serial "file:$SCRATCH/status" || qemu_status=$?
 
