@@ -30,7 +30,7 @@ ExecStopPost=-+/bin/sh -c 'off() {{ for group in "$$1"/*/; do [ ! -d "$$group" ]
   own=/sys/fs/cgroup$$(sed -n "s/^0:://p" /proc/self/cgroup); \
   case $$own in */.control) [ ! -d "$$own" ] || off "$$own/..";; esac'
 """
-"""For the [Service] section. They do not call CronCord, so they also work after a downgrade."""
+"""For the [Service] section. They do not call CronCord, so that root runs none of its files."""
 START_WAIT_SECONDS: Final = 60
 """How long the daemon's start waits for mounts. Runs wait without a limit."""
 UNITS: Final = Path("/etc/systemd/system")
