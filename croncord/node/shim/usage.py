@@ -166,7 +166,7 @@ def _resident_bytes(pid: int) -> int:
         return 0
 
 
-def _proportional_bytes(pid: int, *, with_files: bool) -> int:
+def _proportional_bytes(pid: int, *, with_files: bool = True) -> int:
     try:
         with open(f"/proc/{pid}/smaps_rollup", "rb") as file:
             sizes = {it[0]: int(it[1]) * 1024 for it in map(bytes.split, file) if it[-1] == b"kB"}
