@@ -43,8 +43,6 @@ class ParserLimit(TooLarge):
 
 class LargeInputs:
     def __init__(self) -> None:
-        self.uploads = Slots("large uploads", 2)
-        """For receiving a body and keeping its bytes, so that a slow client delays no parsing."""
         self._slots = Slots("large inputs", 1)
         self._holder: object = None
 

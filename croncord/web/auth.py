@@ -73,12 +73,12 @@ async def identify(request: web.Request) -> None:
         request[_CALLER] = found
 
 
-async def is_anonymous(request: web.Request) -> bool:
-    """Whether the request lacks valid credentials at this moment."""
+async def find_caller(request: web.Request) -> Caller | None:
+    """Return the caller, also before `identify`; None without valid credentials."""
     try:
-        return await _authenticate(request) is None
+        return request.get(_CALLER) or await _authenticate(request)
     except (Unauthenticated, NotReady):
-        return True
+        return None
 
 
 async def _authenticate(request: web.Request) -> Caller | None:

@@ -9,12 +9,17 @@ from typing import IO, Final, NamedTuple
 from aiohttp import BodyPartReader, web
 from aiohttp.http_exceptions import BadHttpMessage
 from multidict import MultiDict, MultiDictProxy
+from yarl import query_to_pairs
 
 from croncord.errors import Malformed, StoreError, TooLarge
 from croncord.service.runs.input_files import BYTES_MAX, InputFile, file_name
 from croncord.text.os_errors import os_error_text
+from croncord.text.parsing import size_text
+from croncord.web.incoming_body import BODY, SMALL_BYTES
 
 MULTIPART: Final = "multipart/form-data"
+CARRIED_PATH: Final = "carried_path"
+"""The field of a sign-in form that precedes the fields of an interrupted form."""
 FILES_BYTES_MAX: Final = 2 * 2**20
 """Total size limit for the files of a form. A field may have a lower limit."""
 PIECE_SECONDS: Final = 60.0
@@ -31,7 +36,7 @@ _STARTS_RUN: Final = frozenset(
 
 
 class BodyLimit(NamedTuple):
-    """Size limit for a multipart form, and the hint for a form that exceeds it."""
+    """Size limit for a form, and the hint for a form that exceeds it."""
 
     size: int
     hint: str
@@ -39,9 +44,10 @@ class BodyLimit(NamedTuple):
     def check(self, size: int | None) -> None:
         """Raise TooLarge if a declared or received size exceeds the limit."""
         if size is not None and size > self.size:
-            raise TooLarge(f"the form is larger than {self.size // 2**20} MiB", hint=self.hint)
+            raise TooLarge(f"the form is larger than {size_text(self.size)}", hint=self.hint)
 
 
+SIGN_IN_LIMIT: Final = BodyLimit(SMALL_BYTES, "Enter only your username and password, or a token.")
 ANONYMOUS_LIMIT: Final = BodyLimit(4 * 2**20, "Sign in, then send the form again.")
 NO_FILES_LIMIT: Final = BodyLimit(4 * 2**20, "The job has no file parameter. Omit the files.")
 _PAGE_LIMIT: Final = BodyLimit(
@@ -65,7 +71,7 @@ class Upload(NamedTuple):
 
 
 Form = MultiDictProxy[str | Upload]
-_FORM: web.RequestKey[Form] = web.RequestKey("form", MultiDictProxy)
+_FORM: web.RequestKey[Form | None] = web.RequestKey("form")
 _LIMIT: web.RequestKey[BodyLimit] = web.RequestKey("form_limit", BodyLimit)
 _STORED: web.RequestKey[list[IO[bytes]]] = web.RequestKey("stored", list)
 
@@ -80,19 +86,25 @@ async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form
 
     An oversized file does not fail the request, so that the page can show a field error and keep
     the other input. If `keeps_run_files` is false (for anonymous callers), only the names of input
-    files are kept. Raises TooLarge, Malformed.
+    files are kept. Raises TooLarge, Malformed, NoRoom.
     """
     if _FORM not in request:
+        request[_FORM] = None  # after a failure, the rest of the body must not count as a form
         is_multipart = request.content_type == MULTIPART and request.method in (
             "POST",
             "PUT",
             "PATCH",
         )
-        fields = await (
-            _parts(request, keeps_run_files=keeps_run_files) if is_multipart else _pairs(request)
-        )
+        async with request[BODY].receiving("the form"):
+            fields = await (
+                _parts(request, keeps_run_files=keeps_run_files)
+                if is_multipart
+                else _pairs(request)
+            )
         request[_FORM] = MultiDictProxy(fields)
-    return request[_FORM]
+    if (form := request[_FORM]) is None:
+        raise Malformed("the form is incomplete")
+    return form
 
 
 def has_input_files(request: web.Request) -> bool:
@@ -127,12 +139,13 @@ async def store(
 ) -> tuple[IO[bytes], int]:
     """Copy the data from `read` to a temporary file, and return the file and its size.
 
-    The file exists until the request ends. Raises TooLarge, Malformed if the upload stalls, and
-    StoreError if this node cannot write the file.
+    The file exists until the request ends. Raises TooLarge, NoRoom, Malformed if the upload stalls,
+    and StoreError if this node cannot write the file.
     """
     size = 0
     if request.content_type != MULTIPART and (request.content_length or 0) > max_bytes:
         raise _files_too_large()
+    await request[BODY].reserve(_CHUNK_BYTES)
     try:
         file: IO[bytes] = await asyncio.to_thread(tempfile.TemporaryFile)
         request[_STORED] = [*request.get(_STORED, ()), file]
@@ -165,56 +178,93 @@ def _check_received(request: web.Request) -> None:
     _limit_of(request).check(request.content.total_bytes)
 
 
-def close_uploads(request: web.Request) -> None:
-    """Close the request's temporary files, which deletes them."""
+def discard_form(request: web.Request) -> None:
+    """Forget the request's form, and close its temporary files, which deletes them."""
+    request[_FORM] = None
     for file in request.get(_STORED, ()):
         file.close()
 
 
 async def _pairs(request: web.Request) -> MultiDict[str | Upload]:
-    if (size := request.content_length or 0) > request.client_max_size:
-        raise web.HTTPRequestEntityTooLarge(request.client_max_size, size)
-    pairs = (await request.post()).items()
-    return MultiDict((name, value) for name, value in pairs if isinstance(value, str))
+    body, at_most = request[BODY], request.client_max_size
+    if (size := request.content_length or 0) > at_most:
+        raise web.HTTPRequestEntityTooLarge(at_most, size)
+    is_form = request.content_type in ("", "application/x-www-form-urlencoded")
+    if not is_form or request.method not in request.POST_METHODS:
+        return MultiDict()
+    if _limit_of(request) is SIGN_IN_LIMIT:
+        start = await body.read(SIGN_IN_LIMIT.size)
+        if f"{CARRIED_PATH}=".encode() not in start:
+            SIGN_IN_LIMIT.check(len(start))
+    data = await body.read(at_most)
+    if len(data) > at_most:
+        raise web.HTTPRequestEntityTooLarge(at_most, len(data))
+    if data.count(b"&") >= request.client_max_fields:
+        raise _too_many_fields(request)
+    charset = request.charset or "utf-8"
+    try:
+        return MultiDict(query_to_pairs(data.rstrip().decode(charset), encoding=charset))
+    except (ValueError, LookupError) as error:
+        raise Malformed(f"cannot parse the form: {error}") from None
+
+
+def _too_many_fields(request: web.Request) -> TooLarge:
+    return TooLarge(f"the form has more than {request.client_max_fields:,} fields")
 
 
 async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[str | Upload]:
     fields: MultiDict[str | Upload] = MultiDict()
     is_for_run, run_bytes_left = has_input_files(request), BYTES_MAX
-    text_bytes_left, file_bytes_left = request.client_max_size, FILES_BYTES_MAX
+    text_bytes, file_bytes_left = 0, FILES_BYTES_MAX
     _limit_of(request).check(request.content_length)
+    # A form with input files can take minutes, so it reserves room for long text only if it has any.
+    await request[BODY].reserve(
+        _CHUNK_BYTES if is_for_run else request.client_max_size + file_bytes_left
+    )
     try:
         async for part in await request.multipart():
             if not isinstance(part, BodyPartReader) or part.name is None:
                 raise Malformed("a form field has no name")
             if len(fields) == request.client_max_fields:
-                raise TooLarge(f"the form has more than {request.client_max_fields:,} fields")
-            _check_received(request)
-            is_file = part.filename is not None
-            if part.filename and is_for_run and not keeps_run_files:
+                raise _too_many_fields(request)
+            text_bytes += len(part.name) + len(part.filename or "")
+            await _admit_text(request, text_bytes)
+            if part.filename is None:
+                text = bytearray()
+                while chunk := await part.read_chunk(_CHUNK_BYTES):
+                    text += chunk
+                    text_bytes += len(chunk)
+                    await _admit_text(request, text_bytes)
+                fields.add(part.name, text.decode(part.get_charset("utf-8")))
+            elif not part.filename:  # an empty file input
                 await _read(request, part, 0)
-                fields.add(part.name, Upload(part.filename, 0, b""))
-                continue
-            if part.filename and is_for_run:
-                file, size = await store(
-                    request, partial(part.read_chunk, _CHUNK_BYTES), run_bytes_left
-                )
-                run_bytes_left -= size
-                fields.add(part.name, Upload(part.filename, size, b"", file))
-                continue
-            data, size = await _read(request, part, file_bytes_left if is_file else text_bytes_left)
-            if part.filename:
+            elif not is_for_run:
+                data, size = await _read(request, part, file_bytes_left)
                 file_bytes_left -= len(data)
                 fields.add(part.name, Upload(part.filename, size, data))
-            elif not is_file:  # an empty file input has an empty filename
-                if size > text_bytes_left:
-                    raise TooLarge("the text in the form is larger than 2 MiB")
-                text_bytes_left -= size
-                fields.add(part.name, data.decode(part.get_charset("utf-8")))
+            elif keeps_run_files:
+                with request[BODY].untimed():
+                    file, size = await store(
+                        request, partial(part.read_chunk, _CHUNK_BYTES), run_bytes_left
+                    )
+                run_bytes_left -= size
+                fields.add(part.name, Upload(part.filename, size, b"", file))
+            else:
+                await _read(request, part, 0)
+                fields.add(part.name, Upload(part.filename, 0, b""))
     except (ValueError, LookupError, BadHttpMessage) as error:
         cause = error.message if isinstance(error, BadHttpMessage) else error
         raise Malformed(f"cannot parse the form: {cause}") from None
     return fields
+
+
+async def _admit_text(request: web.Request, size: int) -> None:
+    """Return when the form may have `size` bytes of names and values. Raises TooLarge, NoRoom."""
+    _check_received(request)
+    if size > request.client_max_size:
+        raise TooLarge("the text in the form is larger than 2 MiB")
+    if size > SMALL_BYTES:
+        await request[BODY].reserve(request.client_max_size)
 
 
 async def _read(request: web.Request, part: BodyPartReader, at_most: int) -> tuple[bytes, int]:

@@ -1,4 +1,4 @@
-"""Admission of large request bodies; see `croncord.service.large_inputs`."""
+"""Admission of large JSON bodies to parsing; see `croncord.service.large_inputs`."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -23,12 +23,6 @@ _SLOTS: web.RequestKey[AsyncExitStack] = web.RequestKey("large_input_slot", Asyn
 async def release_slots_on_response(request: web.Request, handler: Handler) -> web.StreamResponse:
     async with AsyncExitStack() as request[_SLOTS]:
         return await handler(request)
-
-
-async def admit_upload(request: web.Request) -> None:
-    """Return when the daemon can afford to receive a large body. Raises NotReady."""
-    uploads = request.app[SERVICES].large_inputs.uploads
-    await request[_SLOTS].enter_async_context(uploads.hold(auth.caller_name(request)))
 
 
 async def _take_slot(request: web.Request) -> None:

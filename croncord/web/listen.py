@@ -7,13 +7,15 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from aiohttp import web
+from aiohttp import StreamReader, web
 from aiohttp.web_protocol import RequestHandler
 
 from croncord.net.addresses import listen_hosts
 from croncord.text.os_errors import cannot_listen
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.app_keys import SITE
+from croncord.web.body_budget import NoRoom
+from croncord.web.read_buffers import READ_BYTES, SmallReads, shrink_tls_buffers
 from croncord.web.request_origin import install_proxy_handling
 from croncord.web.tls_listener import BACKLOG, TlsListener
 
@@ -24,6 +26,7 @@ IDLE_SECONDS: Final = 60.0
 """Timeout for receiving complete request headers, also for the first request."""
 
 _lasting: set[RequestHandler] = set()
+_awaited_bodies: dict[RequestHandler, StreamReader] = {}
 
 
 @contextmanager
@@ -37,6 +40,16 @@ def lasting(request: web.Request) -> Iterator[None]:
         _lasting.discard(connection)
 
 
+@contextmanager
+def awaiting_body(request: web.Request) -> Iterator[None]:
+    """Make reads of the body raise NoRoom on eviction, after which aiohttp ignores new data."""
+    _awaited_bodies[request.protocol] = request.content
+    try:
+        yield
+    finally:
+        del _awaited_bodies[request.protocol]
+
+
 class ConnectionLimiter:
     """Protocol factory that closes the oldest connection when the limit is reached.
 
@@ -47,20 +60,26 @@ class ConnectionLimiter:
         self._server = server
         self._at_most = at_most
         self._closing: dict[RequestHandler, asyncio.Task[None]] = {}
+        self._buffer = memoryview(bytearray(READ_BYTES))
 
-    def __call__(self) -> RequestHandler:
-        held = [each for each in self._server.connections if each not in _lasting]
+    def __call__(self) -> SmallReads:
+        held = [
+            it for it in self._server.connections if it not in _lasting and it not in self._closing
+        ]
         if len(held) >= self._at_most:
-            oldest = next((each for each in held if each not in self._closing), None)
-            if oldest is not None:
-                self._evict(oldest)
-        return self._server()
+            self._evict(held[0])
+        return SmallReads(self._server(), self._buffer)
 
     def _evict(self, connection: RequestHandler) -> None:
         connection.close()
         shutdown_task = asyncio.ensure_future(connection.shutdown(timeout=None))
         self._closing[connection] = shutdown_task
         shutdown_task.add_done_callback(lambda _: self._closing.pop(connection, None))
+        body = _awaited_bodies.get(connection)
+        if body is not None and not body.is_eof():
+            body.set_exception(
+                NoRoom(f"this node has reached its limit of {self._at_most} connections")
+            )
 
 
 CLOSE_SECONDS: Final = 2.0
@@ -82,7 +101,11 @@ async def listen(
     headers within `idle_seconds` is closed. Raises ConfigError.
     """
     runner = web.AppRunner(
-        app, access_log=None, shutdown_timeout=CLOSE_SECONDS, keepalive_timeout=idle_seconds
+        app,
+        access_log=None,
+        shutdown_timeout=CLOSE_SECONDS,
+        keepalive_timeout=idle_seconds,
+        read_bufsize=READ_BYTES // 2,  # aiohttp buffers twice this size
     )
     await runner.setup()
     assert runner.server is not None, "it was set up"
@@ -108,6 +131,7 @@ async def _open(
 ) -> Callable[[], Awaitable[None]]:
     """Start accepting connections and return a function that stops it. Raises OSError."""
     if tls is not None:
+        shrink_tls_buffers()
         tls_listener = TlsListener(limiter, tls)
         await tls_listener.open(host, port)
         return tls_listener.close

@@ -10,16 +10,15 @@ from functools import partial
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from croncord.errors import Malformed, NotReady, Unauthenticated
+from croncord.errors import NotReady, Unauthenticated
 from croncord.service import Caller
 from croncord.service.state_client import ReadNote, caller_address, caller_check, read_note
 from croncord.web import auth, errors
-from croncord.web.api.body import BODY_SECONDS
 from croncord.web.app_keys import SERVICES, SITE, has_disconnected, is_api, is_public, path_for_logs
 from croncord.web.forms import (
     ANONYMOUS_LIMIT,
     NO_FILES_LIMIT,
-    close_uploads,
+    SIGN_IN_LIMIT,
     form_of,
     has_input_files,
     limit_form,
@@ -155,21 +154,12 @@ async def receive_form(request: web.Request, handler: Handler) -> web.StreamResp
     caller's form has a low limit, and is read here only for a public page.
     """
     is_form = request.content_type in auth.FORMS and not is_api(request.path)
-    is_anonymous = is_form and await auth.is_anonymous(request)
+    is_anonymous = is_form and await auth.find_caller(request) is None
     if is_anonymous:
-        limit_form(request, ANONYMOUS_LIMIT)
+        limit_form(request, SIGN_IN_LIMIT if is_public(request.path) else ANONYMOUS_LIMIT)
     if is_form and not has_input_files(request) and (not is_anonymous or is_public(request.path)):
-        try:
-            async with asyncio.timeout(BODY_SECONDS):
-                await form_of(request)
-        except TimeoutError:
-            raise Malformed(
-                f"the form was not received within {BODY_SECONDS:.0f} seconds"
-            ) from None
-    try:
-        return await handler(request)
-    finally:
-        close_uploads(request)
+        await form_of(request)
+    return await handler(request)
 
 
 @web.middleware

@@ -46,7 +46,7 @@ _MARK: Final = bytes([len(NODE_PROTOCOL)]) + NODE_PROTOCOL.encode()
 class TlsListener:
     """Accepts connections for an application until it is closed."""
 
-    def __init__(self, protocol_factory: Callable[[], asyncio.Protocol], tls: NodeTls) -> None:
+    def __init__(self, protocol_factory: Callable[[], asyncio.BaseProtocol], tls: NodeTls) -> None:
         self._protocol_factory = protocol_factory
         self._tls = tls
         self._listeners: list[socket.socket] = []

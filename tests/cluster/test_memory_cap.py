@@ -1,25 +1,20 @@
 """Oversized and large inputs on a real node with 512 MiB, while a job starts every second."""
 
-import contextlib
 import gzip
 import hmac
 import json
-import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
 from urllib.parse import urlsplit
 
-import psutil
 import pytest
 
 from tests.support.backend.git_source import job_files
+from tests.support.nodes.capped_node import CAP_BYTES, start_tick, ticking_below_cap
 from tests.support.nodes.fleet import Fleet, wait_for
 from tests.support.servers.git_servers import Repository
 
 pytestmark = pytest.mark.cluster
 
-CAP_BYTES = 512 * 2**20
 TABLES = "script = 'true'\n" + "".join(f"[t{n}.a.b.c.d.e.f.g]\n" for n in range(50_000))
 """One megabyte of TOML that takes hundreds to parse."""
 SHOP = "/api/v1/sources/shop"
@@ -30,51 +25,15 @@ def capped(tmp_path_factory):
     fleet = Fleet(tmp_path_factory.mktemp("capped"), 1)
     (node,) = fleet.nodes
     node.inside = ["prlimit", f"--data={CAP_BYTES}"]
-    starts = fleet.directory / "starts"
-    starts.touch()
-    script = f'echo "$CRONCORD_NOMINAL_TIME $EPOCHREALTIME" >> {starts}'
     with fleet:
-        job = {"name": "tick", "schedule": "@every 1s", "script": script, "overlap": "allow"}
-        node.post("/api/v1/jobs", job | {"misfire": {"policy": "run_all"}})
-        wait_for(starts.read_text, what="the first run")
-        yield node, starts
-
-
-def resident_bytes(daemon: psutil.Process) -> int:
-    """Count the daemon and its descendants. Until it execs, a child shows its parent's memory."""
-    total, command = daemon.memory_info().rss, daemon.cmdline()
-    for child in daemon.children(recursive=True):
-        with contextlib.suppress(psutil.NoSuchProcess):
-            total += child.memory_info().rss if child.cmdline() not in (command, []) else 0
-    return total
+        yield node, start_tick(node)
 
 
 @pytest.fixture
 def node(capped):
-    """The node, which must stay below the cap and start `tick` for each second of the test."""
     node, starts = capped
-    daemon, done, first = psutil.Process(node.process.pid), threading.Event(), int(time.time()) + 1
-
-    def peak_bytes():
-        peak = 0
-        while not done.wait(0.1):
-            peak = max(peak, resident_bytes(daemon))
-        return peak
-
-    def delays():
-        runs = map(str.split, starts.read_text().splitlines())
-        started = {datetime.fromisoformat(due).timestamp(): float(at) for due, at in runs}
-        return {due: at - due for due, at in started.items() if due >= first}
-
-    with ThreadPoolExecutor() as pool:
-        peak = pool.submit(peak_bytes)
+    with ticking_below_cap(node, starts):
         yield node
-        done.set()
-    assert "MemoryError" not in node.log.read_text()
-    assert peak.result() < CAP_BYTES
-    due = set(range(first, int(time.time()) + 1))
-    wait_for(lambda: due <= set(delays()), what="a run for each second")
-    wait_for(lambda: any(it < 1 for it in delays().values()), what="a run on time")
 
 
 def send(node, path, body: bytes, **headers):

@@ -1,20 +1,16 @@
 """Handlers for the ping URLs of external jobs."""
 
-import asyncio
 import re
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from aiohttp import web
-from aiohttp.http import HttpProcessingError
 
-from croncord.clock.pacing import checkpoint
 from croncord.features.heartbeats import operations as ops
 from croncord.features.heartbeats.service import BODY_BYTES_MAX, Body, PingService
 from croncord.web import auth
-from croncord.web.api.body import BODY_SECONDS
 from croncord.web.api.endpoint import Call, handles
+from croncord.web.incoming_body import BODY
 
 _RELEASED_EVENTS: Final = re.compile(r"start|success|failure|0*(1?\d?\d|2[0-4]\d|25[0-5])")
 
@@ -58,12 +54,4 @@ def _expects_no_content(request: web.Request, event: str) -> bool:
 
 async def _read_end(request: web.Request) -> Body:
     """Return the tail of the body, even if incomplete: a broken body must not lose the ping."""
-    kept, size = bytearray(), 0
-    with suppress(TimeoutError, ConnectionError, HttpProcessingError, web.RequestPayloadError):
-        async with asyncio.timeout(BODY_SECONDS):
-            async for piece in request.content.iter_any():
-                size += len(piece)
-                kept += piece
-                del kept[:-BODY_BYTES_MAX]
-                await checkpoint()
-    return Body(bytes(kept), size - len(kept))
+    return Body(*await request[BODY].read_tail(BODY_BYTES_MAX))

@@ -37,6 +37,7 @@ from croncord.web.forms import (
     pieces_of,
     store,
 )
+from croncord.web.incoming_body import BODY
 from croncord.web.request_origin import site_of
 
 _FORM: Final = re.compile(rb"\w+=[^\s&]*(?:&\w+=[^\s&]*|(?!))*+", re.ASCII)
@@ -158,6 +159,7 @@ async def _form_or_file(request: web.Request, names: Sequence[str]) -> tuple[Sta
     """Parse a body that is a form or a raw file. `curl` sends both with the form content type."""
     file, size = await store(request, partial(request.content.read, 2**16))
     if size <= request.client_max_size:
+        await request[BODY].reserve(size)
         file.seek(0)
         data = file.read()
         if not data or (request.content_type in auth.FORMS and _FORM.fullmatch(data)):

@@ -1,6 +1,5 @@
 """Reading of request bodies, with size limits and a timeout."""
 
-import asyncio
 from decimal import Decimal
 from typing import Any
 
@@ -12,17 +11,17 @@ from croncord.errors import Malformed, TooLarge
 from croncord.service.idempotency import note_content
 from croncord.text.json_data import DECODER
 from croncord.web.errors import UnsupportedMedia
-from croncord.web.large_bodies import admit_json, admit_upload
+from croncord.web.incoming_body import BODY
+from croncord.web.large_bodies import admit_json
 
 JSON_BYTES_MAX = 2 * 1024 * 1024
-BODY_SECONDS = 60.0
 _BATCH_ENTRIES_MAX = 100_000
 _JSON_TYPES = ("application/json", "application/merge-patch+json")
 _CURL_DEFAULT_TYPE = "application/x-www-form-urlencoded"
 
 
 async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
-    """Return the body. Raises TooLarge, or Malformed on a timeout."""
+    """Return the body. Raises TooLarge, NoRoom, or Malformed on a timeout."""
     data = await _receive(request, at_most=at_most, what=what)
     note_content(data)
     return data
@@ -31,25 +30,11 @@ async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
 async def _receive(request: web.Request, *, at_most: int, what: str) -> bytes:
     if request.content_length is not None and request.content_length > at_most:
         raise _too_large(what, at_most)
-    if at_most > request.client_max_size:
-        if _may_be_large(request):
-            await admit_upload(request)
-        request = request.clone(client_max_size=at_most)
-    try:
-        async with asyncio.timeout(BODY_SECONDS):
-            data = await request.read()
-    except TimeoutError:
-        raise Malformed(
-            f"the request body was not received within {BODY_SECONDS:.0f} seconds"
-        ) from None
+    async with request[BODY].receiving("the request body"):
+        data = await request[BODY].read(at_most)
     if len(data) > at_most:
         raise _too_large(what, at_most)
     return data
-
-
-def _may_be_large(request: web.Request) -> bool:
-    size = request.content_length
-    return size is None or size > JSON_BYTES_MAX or "Content-Encoding" in request.headers
 
 
 async def read_object(

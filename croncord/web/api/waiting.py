@@ -7,6 +7,7 @@ from aiohttp import web
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
 from croncord.web.app_keys import has_disconnected
+from croncord.web.body_middleware import release_body
 from croncord.web.large_bodies import release_slots
 
 _PAUSE_SECONDS: Final = 0.2
@@ -22,6 +23,7 @@ async def wait_for_end(
     disconnects or the node shuts down.
     """
     await release_slots(call.request)
+    await release_body(call.request)
     services, clock = call.services, call.services.clock
     deadline = clock.monotonic() + seconds
     watched = run_id

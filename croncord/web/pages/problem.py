@@ -5,10 +5,11 @@ from urllib.parse import quote
 from aiohttp import web
 
 from croncord.domain.model import Job
-from croncord.errors import NotFound
+from croncord.errors import CronCordError, NotFound
 from croncord.service.lookup import DeletedJobs
 from croncord.web.app_keys import is_refresh
-from croncord.web.errors import Problem
+from croncord.web.body_budget import NoRoom
+from croncord.web.errors import Problem, answer
 from croncord.web.forms import form_of, starts_run
 from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.auth.sign_in_form import show_sign_in
@@ -21,7 +22,10 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
     """Show an error page. An unauthenticated user is sent to sign in and returns afterwards."""
     frame = request.app[FRAME]
     if problem.status == web.HTTPUnauthorized.status_code:
-        carried = await carried_from(request)
+        try:
+            carried = await carried_from(request)
+        except NoRoom as error:  # a redirect would lose the input
+            return await answer(request, error, render_error)
         if carried is not None:
             return await show_sign_in(frame, request, carried=carried)
         back = request.path_qs if request.method == "GET" else "/"
@@ -73,7 +77,10 @@ async def _fields_to_resubmit(request: web.Request) -> list[tuple[str, str]] | N
     size = request.content_length if request.body_exists else 0
     if request.method != "POST" or size is None or size > _KEPT_BYTES_MAX:
         return None
-    fields, lacks = kept_in_page((await form_of(request)).items())
+    try:
+        fields, lacks = kept_in_page((await form_of(request)).items())
+    except CronCordError:
+        return None
     if lacks:
         return [*fields, (LACKS, " ".join(lacks))] if starts_run(request) else None
     return fields

@@ -13,6 +13,7 @@ from croncord.logs.replication.replicator import Replicator
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.peer_status import PeerStatus
+from croncord.web.body_middleware import budget_bodies
 from croncord.web.peer_routes import peer_routes
 from croncord.web.tls_listener import TlsListener
 
@@ -72,7 +73,7 @@ class PeerServer:
             status=status,
             workers=workers,
         )
-        app = web.Application(middlewares=[_errors, self._note])
+        app = web.Application(middlewares=[budget_bodies(), _errors, self._note])
         app.add_routes(routes)
         # Handlers that stream are cancelled at once when it is stopped.
         self._runner = web.AppRunner(

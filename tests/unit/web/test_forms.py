@@ -6,6 +6,7 @@ from aiohttp.test_utils import TestClient
 
 from croncord.errors import CronCordError, Malformed, TooLarge
 from croncord.web import forms
+from croncord.web.body_middleware import budget_bodies
 from croncord.web.forms import Upload, form_of
 from tests.support.web.api_client import NodeServer
 
@@ -25,7 +26,7 @@ async def read():
             found.append(error)
         return web.Response()
 
-    app = web.Application(client_max_size=100, client_max_fields=3)
+    app = web.Application(middlewares=[budget_bodies()], client_max_size=100, client_max_fields=3)
     app.router.add_post("/", take)
     async with TestClient(NodeServer(app)) as client:
 

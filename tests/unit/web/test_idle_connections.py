@@ -6,8 +6,9 @@ import contextlib
 import pytest
 from aiohttp import web
 
-from croncord.web import middleware
-from croncord.web.listen import lasting, listen
+from croncord.web import incoming_body
+from croncord.web.body_budget import NoRoom
+from croncord.web.listen import awaiting_body, lasting, listen
 from tests.support.backend.peer_server import free_port
 from tests.support.certificates import node_tls
 
@@ -28,13 +29,22 @@ async def stay(request):
     return response
 
 
+async def receive(request):
+    response = web.StreamResponse()
+    await response.prepare(request)
+    with awaiting_body(request), pytest.raises(NoRoom) as raised:
+        await request.read()
+    await response.write(raised.value.message.encode())
+    return response
+
+
 @pytest.fixture
 async def opened():
     async with contextlib.AsyncExitStack() as stack:
 
         async def open_api(tls=None, **limits):
             app = web.Application()
-            app.add_routes([web.get("/", show), web.post("/", stay)])
+            app.add_routes([web.get("/", show), web.post("/", stay), web.put("/", receive)])
             port = free_port()
             stack.push_async_callback(await listen(app, "127.0.0.1", port, tls, **limits))
             return port
@@ -88,6 +98,15 @@ async def test_a_head_that_never_ends_is_not_waited_for(opened, begun):
     await leave(guest)
 
 
+async def test_evicted_connection_stops_waiting_for_its_body(opened):
+    port = await opened(connections_max=1)
+    slow = await knock(port, b"PUT / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n")
+    await slow[0].readline()
+    newer = await knock(port)
+    assert b"limit of 1 connections" in await slow[0].read()
+    await leave(slow, newer)
+
+
 async def test_the_limits_hold_behind_tls_too(opened, tmp_path):
     port = await opened(node_tls(tmp_path, required=False), connections_max=1)
     first = await knock(port, REQUEST)
@@ -99,7 +118,7 @@ async def test_the_limits_hold_behind_tls_too(opened, tmp_path):
 
 
 async def test_a_form_that_never_comes_whole_is_refused(api, monkeypatch):
-    monkeypatch.setattr(middleware, "BODY_SECONDS", 0.2)
+    monkeypatch.setattr(incoming_body, "BODY_SECONDS", 0.2)
     reader, writer = await knock(
         api.client.server.port,
         b"POST /login HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99\r\n"

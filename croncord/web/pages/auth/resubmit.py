@@ -5,21 +5,23 @@ stored on the server. Passwords and other secrets are omitted and must be entere
 never comes from another site, because `check_origin` has rejected those.
 """
 
-import asyncio
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from aiohttp import web
+from markupsafe import escape
 
 from croncord.errors import Malformed, TooLarge
-from croncord.web.api.body import BODY_SECONDS
 from croncord.web.app_keys import is_refresh
 from croncord.web.auth import CSRF_FIELD
-from croncord.web.forms import form_of
+from croncord.web.forms import CARRIED_PATH, form_of
+from croncord.web.incoming_body import SMALL_BYTES
 from croncord.web.query import local_path
 
 CHARACTERS_MAX: Final = 1_500_000
+_ESCAPED_CHARACTERS_MAX: Final = 2 * CHARACTERS_MAX
+"""Escaping makes text up to five times as long, and the page repeats it for each sign-in method."""
 FIELDS_MAX: Final = 10_000
 FORMS: Final = ("application/x-www-form-urlencoded", "multipart/form-data")
 SECRET: Final = "secret."  # noqa: S105  # the beginning of names
@@ -27,7 +29,7 @@ SECRET: Final = "secret."  # noqa: S105  # the beginning of names
 LACKS: Final = "lacks"
 """The field of a resubmitted form that lists the omitted fields."""
 
-_PATH, _LACKS = "carried_path", "carried_lacks"
+_LACKS = "carried_lacks"
 _MARK = "carried."
 _LEFT_OUT = frozenset(
     {CSRF_FIELD, "password", "current_password", "password_again", "token", "link", "value", "key"}
@@ -53,36 +55,38 @@ class SavedForm(NamedTuple):
     def hidden(self) -> list[tuple[str, str]]:
         """Return the hidden fields that carry this form in the sign-in form."""
         marked = [(_MARK + name, value) for name, value in self.fields]
-        return [(_PATH, self.path), (_LACKS, " ".join(self.lacks)), *marked]
+        return [(CARRIED_PATH, self.path), (_LACKS, " ".join(self.lacks)), *marked]
 
 
 async def carried_from(request: web.Request) -> SavedForm | None:
-    """Return the request's form, or None if there is none or it cannot be preserved."""
+    """Return the request's form, or None if there is none or it cannot be preserved. Raises NoRoom."""
     wants_page = not is_refresh(request)
     if request.method != "POST" or request.content_type not in FORMS or not wants_page:
         return None
     try:
-        async with asyncio.timeout(BODY_SECONDS):
-            form = await form_of(request, keeps_run_files=False)
-    except (TimeoutError, Malformed, TooLarge, web.HTTPClientError, web.RequestPayloadError):
+        form = await form_of(request, keeps_run_files=False)
+    except (ConnectionError, Malformed, TooLarge, web.HTTPClientError, web.RequestPayloadError):
         return None
     return _carried(request.path_qs, form.items())
 
 
 def carried_in(post: Mapping[str, Any], items: Iterable[tuple[str, Any]]) -> SavedForm | None:
     """Return the form that a sign-in form carries, or None."""
-    path = post.get(_PATH)
+    path = post.get(CARRIED_PATH)
     if not isinstance(path, str):
         return None
     marked = ((name.removeprefix(_MARK), v) for name, v in items if name.startswith(_MARK))
     found = _carried(path, marked)
-    return found and found._replace(lacks=tuple(str(post.get(_LACKS, "")).split()))
+    lacks = str(post.get(_LACKS, ""))[:SMALL_BYTES].split()
+    return found and found._replace(lacks=tuple(lacks))
 
 
 def _carried(path: str, items: Iterable[tuple[str, Any]]) -> SavedForm | None:
     fields, lacks = kept_in_page(items)
     size = sum(len(name) + len(value) for name, value in fields)
     if size > CHARACTERS_MAX or len(fields) > FIELDS_MAX or path.startswith(_NOT_FOR):
+        return None
+    if sum(len(escape(name + value)) for name, value in fields) > _ESCAPED_CHARACTERS_MAX:
         return None
     return SavedForm(path, tuple(fields), tuple(lacks)) if local_path(path, "") == path else None
 

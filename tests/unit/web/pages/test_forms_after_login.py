@@ -129,9 +129,12 @@ async def test_a_carried_form_leads_only_to_our_own_pages(page_client, path):
     assert answer.headers["Location"] == "/"
 
 
-async def test_too_much_to_carry_leads_to_the_sign_in_page(page_client):
+@pytest.mark.parametrize(
+    ("text", "count"), [(b"x", CHARACTERS_MAX + 1), (b"'", CHARACTERS_MAX // 2)]
+)
+async def test_too_much_to_carry_leads_to_the_sign_in_page(page_client, text, count):
     await end_session(page_client)
-    body = io.BytesIO(b"name=night&script=" + b"x" * (CHARACTERS_MAX + 1))
+    body = io.BytesIO(b"name=night&script=" + text * count)
     answer = await page_client.client.post(
         "/jobs/new",
         data=body,
