@@ -63,6 +63,12 @@ class Node:
     def pid(self):
         return int(self._guest("systemctl show croncord --value --property MainPID").stdout)
 
+    def run_as_root(self):
+        # Stopped first, because the command waits only two minutes for a start.
+        self._guest("systemctl stop croncord; croncord service --run-as root")
+        self._guest("systemctl start croncord")
+        self._guest.wait_for_node()
+
     def doctor(self):
         checks = json.loads(self._guest("croncord doctor --json", status=None).stdout)
         return {it["check"]: it["message"] for it in checks}

@@ -92,7 +92,8 @@ def test_scripts_die_before_the_daemon(guest, node):
 
 
 def test_su_does_not_escape_the_memory_limit(guest, node):
-    guest("useradd app; croncord service --run-as root")
+    guest("useradd app")
+    node.run_as_root()
     run = node.run("su", f"su app -c 'cat /proc/self/cgroup; {allocate(200)}'", limits=LIMITED)
     assert "/user.slice/" in run["excerpt"]
     assert ending(run) == ("failed", "limit_memory")

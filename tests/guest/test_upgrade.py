@@ -52,7 +52,7 @@ def test_old_unit_is_reported_and_a_root_node_updates_it(guest, node):
     assert node.run("old-unit", "true")["detail"] == ""
     assert "from an older release" in node.doctor()["systemd unit"]
 
-    guest("croncord service --run-as root")
+    node.run_as_root()
 
     assert node.run("as-root", "true", limits={"cpu_percent": 50})["state"] == "succeeded"
     assert "systemd unit" not in node.doctor()
