@@ -80,7 +80,8 @@ class TemplateCompiler:
     async def get(self, environment: jinja2.Environment, name: str) -> jinja2.Template:
         if name not in self._compiled:
             async with self._lock:
-                self._compiled |= await asyncio.to_thread(_compile, environment, name)
+                if name not in self._compiled:  # an earlier request of a burst may have done it
+                    self._compiled |= await asyncio.to_thread(_compile, environment, name)
         return environment.get_template(name)
 
 
