@@ -12,7 +12,7 @@ from croncord.web.api.endpoint import Endpoints, route
 from croncord.web.api.metrics import REQUESTS, RequestTally
 from croncord.web.api.waiting import end_waits_on_shutdown
 from croncord.web.app_keys import SERVICES, SITE, Site
-from croncord.web.body_middleware import budget_bodies
+from croncord.web.bodies.middleware import budget_bodies
 from croncord.web.compression import compress_responses
 from croncord.web.errors import ErrorPage
 from croncord.web.large_bodies import release_slots_on_response

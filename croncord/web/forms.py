@@ -15,7 +15,7 @@ from croncord.errors import Malformed, StoreError, TooLarge
 from croncord.service.runs.input_files import BYTES_MAX, InputFile, file_name
 from croncord.text.os_errors import os_error_text
 from croncord.text.parsing import size_text
-from croncord.web.incoming_body import BODY, SMALL_BYTES
+from croncord.web.bodies.incoming import BODY, SMALL_BYTES
 
 MULTIPART: Final = "multipart/form-data"
 CARRIED_PATH: Final = "carried_path"

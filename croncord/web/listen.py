@@ -14,7 +14,7 @@ from croncord.net.addresses import listen_hosts
 from croncord.text.os_errors import cannot_listen
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.app_keys import SITE
-from croncord.web.body_budget import NoRoom
+from croncord.web.bodies.budget import NoRoom
 from croncord.web.read_buffers import READ_BYTES, SmallReads, shrink_tls_buffers
 from croncord.web.request_origin import install_proxy_handling
 from croncord.web.tls_listener import BACKLOG, TlsListener

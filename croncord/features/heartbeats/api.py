@@ -10,7 +10,7 @@ from croncord.features.heartbeats import operations as ops
 from croncord.features.heartbeats.service import BODY_BYTES_MAX, Body, PingService
 from croncord.web import auth
 from croncord.web.api.endpoint import Call, handles
-from croncord.web.incoming_body import BODY
+from croncord.web.bodies.incoming import BODY
 
 _RELEASED_EVENTS: Final = re.compile(r"start|success|failure|0*(1?\d?\d|2[0-4]\d|25[0-5])")
 

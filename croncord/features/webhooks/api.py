@@ -28,6 +28,7 @@ from croncord.web import auth
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, handles, json_response
 from croncord.web.api.waiting import wait_for_end
+from croncord.web.bodies.incoming import BODY
 from croncord.web.forms import (
     MULTIPART,
     NO_FILES_LIMIT,
@@ -37,7 +38,6 @@ from croncord.web.forms import (
     pieces_of,
     store,
 )
-from croncord.web.incoming_body import BODY
 from croncord.web.request_origin import site_of
 
 _FORM: Final = re.compile(rb"\w+=[^\s&]*(?:&\w+=[^\s&]*|(?!))*+", re.ASCII)

@@ -10,8 +10,8 @@ from croncord.domain.jobs.parameters import as_text
 from croncord.errors import Malformed, TooLarge
 from croncord.service.idempotency import note_content
 from croncord.text.json_data import DECODER
+from croncord.web.bodies.incoming import BODY
 from croncord.web.errors import UnsupportedMedia
-from croncord.web.incoming_body import BODY
 from croncord.web.large_bodies import admit_json
 
 JSON_BYTES_MAX = 2 * 1024 * 1024

@@ -7,7 +7,7 @@ from aiohttp import web
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
 from croncord.web.app_keys import has_disconnected
-from croncord.web.body_middleware import release_body
+from croncord.web.bodies.middleware import release_body
 from croncord.web.large_bodies import release_slots
 
 _PAUSE_SECONDS: Final = 0.2

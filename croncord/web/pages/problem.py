@@ -8,7 +8,7 @@ from croncord.domain.model import Job
 from croncord.errors import CronCordError, NotFound
 from croncord.service.lookup import DeletedJobs
 from croncord.web.app_keys import is_refresh
-from croncord.web.body_budget import NoRoom
+from croncord.web.bodies.budget import NoRoom
 from croncord.web.errors import Problem, answer
 from croncord.web.forms import form_of, starts_run
 from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page

@@ -13,7 +13,7 @@ from croncord.logs.replication.replicator import Replicator
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.peer_status import PeerStatus
-from croncord.web.body_middleware import budget_bodies
+from croncord.web.bodies.middleware import budget_bodies
 from croncord.web.peer_routes import peer_routes
 from croncord.web.tls_listener import TlsListener
 

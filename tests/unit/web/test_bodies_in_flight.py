@@ -30,7 +30,7 @@ async def client(backend):
 
 @pytest.fixture
 def no_waiting(monkeypatch):
-    monkeypatch.setattr("croncord.web.incoming_body.WAIT_SECONDS", 0)
+    monkeypatch.setattr("croncord.web.bodies.incoming.WAIT_SECONDS", 0)
 
 
 @contextlib.asynccontextmanager

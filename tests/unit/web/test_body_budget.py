@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from croncord.operations.job_plans import BODY_BYTES_MAX
-from croncord.web.body_budget import (
+from croncord.web.bodies.budget import (
     ANONYMOUS,
     NODES,
     USERS,

@@ -6,7 +6,7 @@ from aiohttp.test_utils import TestClient
 
 from croncord.errors import CronCordError, Malformed, TooLarge
 from croncord.web import forms
-from croncord.web.body_middleware import budget_bodies
+from croncord.web.bodies.middleware import budget_bodies
 from croncord.web.forms import Upload, form_of
 from tests.support.web.api_client import NodeServer
 

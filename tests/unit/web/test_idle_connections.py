@@ -6,8 +6,8 @@ import contextlib
 import pytest
 from aiohttp import web
 
-from croncord.web import incoming_body
-from croncord.web.body_budget import NoRoom
+from croncord.web.bodies import incoming
+from croncord.web.bodies.budget import NoRoom
 from croncord.web.listen import awaiting_body, lasting, listen
 from tests.support.backend.peer_server import free_port
 from tests.support.certificates import node_tls
@@ -118,7 +118,7 @@ async def test_the_limits_hold_behind_tls_too(opened, tmp_path):
 
 
 async def test_a_form_that_never_comes_whole_is_refused(api, monkeypatch):
-    monkeypatch.setattr(incoming_body, "BODY_SECONDS", 0.2)
+    monkeypatch.setattr(incoming, "BODY_SECONDS", 0.2)
     reader, writer = await knock(
         api.client.server.port,
         b"POST /login HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99\r\n"

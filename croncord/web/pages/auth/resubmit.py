@@ -15,8 +15,8 @@ from markupsafe import escape
 from croncord.errors import Malformed, TooLarge
 from croncord.web.app_keys import is_refresh
 from croncord.web.auth import CSRF_FIELD
+from croncord.web.bodies.incoming import SMALL_BYTES
 from croncord.web.forms import CARRIED_PATH, form_of
-from croncord.web.incoming_body import SMALL_BYTES
 from croncord.web.query import local_path
 
 CHARACTERS_MAX: Final = 1_500_000

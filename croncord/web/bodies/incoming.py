@@ -12,7 +12,7 @@ from aiohttp.http import HttpProcessingError
 from croncord.clock.pacing import checkpoint
 from croncord.errors import Malformed
 from croncord.web.app_keys import has_disconnected
-from croncord.web.body_budget import BodyBudget, NoRoom, Sender, memory_for
+from croncord.web.bodies.budget import BodyBudget, NoRoom, Sender, memory_for
 from croncord.web.listen import awaiting_body, lasting
 
 SMALL_BYTES: Final = 16 * 1024

@@ -10,9 +10,9 @@ from aiohttp.typedefs import Handler, Middleware
 
 from croncord.web import auth
 from croncord.web.app_keys import SECRET_PREFIXES, has_disconnected
-from croncord.web.body_budget import ANONYMOUS, NODES, USERS, WEBHOOKS, BodyBudget, NoRoom, Sender
+from croncord.web.bodies.budget import ANONYMOUS, NODES, USERS, WEBHOOKS, BodyBudget, NoRoom, Sender
+from croncord.web.bodies.incoming import BODY, BROKEN, IncomingBody
 from croncord.web.forms import discard_form
-from croncord.web.incoming_body import BODY, BROKEN, IncomingBody
 
 RESPONSE_SECONDS: Final = 60.0
 DISCARD_SECONDS: Final = 10.0
