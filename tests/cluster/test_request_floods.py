@@ -8,6 +8,7 @@ import socket
 import ssl
 import time
 from collections import Counter
+from functools import partial
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -24,6 +25,7 @@ from tests.support.nodes.capped_node import (
 )
 from tests.support.nodes.fleet import Fleet
 from tests.support.nodes.tls_fleet import arguments_of, init_tls
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full, pytest.mark.no_rerun]
 
@@ -87,10 +89,11 @@ def mixed(node):
     return [*signed_in(node), *anonymous(node) * 5, *[unsigned] * 10]
 
 
-def small_socket(address):
+def small_socket(sockets, address):
     """On loopback, the kernel would buffer all 2 GB for the senders."""
     made = socket.socket(*address[:3])
     made.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * PIECE_BYTES)
+    sockets.append(made)
     return made
 
 
@@ -129,11 +132,12 @@ async def flood(node, kinds) -> Counter:
         assert ("Retry-After" in response.headers) == (response.status == 503)
         return response.status
 
-    trust = ssl.create_default_context(cafile=node.ca)
-    connector = TCPConnector(limit=0, ssl=trust, socket_factory=small_socket)
+    trust, sockets = ssl.create_default_context(cafile=node.ca), []
+    connector = TCPConnector(limit=0, ssl=trust, socket_factory=partial(small_socket, sockets))
     async with ClientSession(node.url, connector=connector) as session:
         sent = (send(session, number) for number in range(REQUESTS))
         results = await asyncio.gather(*sent, return_exceptions=True)
+    await eventually(lambda: all(it.fileno() < 0 for it in sockets), "the TLS shutdowns")
     return Counter(it if isinstance(it, int) else repr(it.__cause__ or it) for it in results)
 
 
