@@ -9,8 +9,8 @@ WORK = "/srv/work"
 
 
 def after(flag):
-    """Return a command that waits for a file in `WORK`."""
-    return f"until [ -e {WORK}/{flag} ]; do sleep 1; done"
+    """Return a Bash command that waits for a file in `WORK`. Starting `sleep` is costly here."""
+    return f"until [ -e {WORK}/{flag} ]; do read -t 1 <>{WORK}/silent || true; done"
 
 
 def allocate(mib):
@@ -21,7 +21,7 @@ def allocate(mib):
 class Node:
     def __init__(self, guest):
         self._guest = guest
-        guest(f"install -d -m 777 {WORK}")
+        guest(f"install -d -m 777 {WORK}; mkfifo -m 666 {WORK}/silent")
 
     def call(self, path, body=None):
         data = "" if body is None else f"--json {shlex.quote(json.dumps(body))}"

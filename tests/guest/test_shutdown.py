@@ -10,7 +10,7 @@ FIRST_ATTEMPT_HANGS = "[ $CRONCORD_ATTEMPT = 1 ] || exit 0; trap 'exit 0' TERM; 
 MOUNTS = f"""
 mkdir -p -m 777 /srv/remote /srv/local /mnt/remote /mnt/my-disk
 touch /srv/remote/data {WORK}/server-up
-printf '#!/bin/sh\\n{after("server-up")}; mount --bind /srv/remote "$2"\\n' >/sbin/mount.slow
+printf '#!/bin/bash\\n{after("server-up")}; mount --bind /srv/remote "$2"\\n' >/sbin/mount.slow
 chmod +x /sbin/mount.slow
 echo 'server /mnt/remote slow _netdev,x-systemd.mount-timeout=0' >>/etc/fstab
 echo '/srv/local /mnt/my-disk none bind,nofail' >>/etc/fstab
