@@ -12,9 +12,12 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
+from croncord.domain.runs.status import status
 from croncord.state.command import Command
+from croncord.state.failures.reading import new_failure
 from croncord.state.failures.recording import withdraw_loss
 from croncord.state.groups.group import retract_loss
 from croncord.state.runs.after_end import update_next_due
@@ -86,10 +89,23 @@ def is_owed_retry(state: ClusterState, ended: Run) -> bool:
     """Check whether a lost run's late result calls for a retry that no other run has replaced."""
     if not state.has(Rule.LATE_RETRIES) or ended.id not in state.lost:
         return False
-    failure = state.failures.of_run(ended.id)
-    if failure is None or failure.acknowledgment or next_attempt_in(state, ended) is None:
+    if next_attempt_in(state, ended) is None:
         return False
-    return not state.has_run(ended.job_id, lambda it: it.rerun_of == ended.id)
+    failure = _failure_since_loss(state, state.lost[ended.id])
+    if failure is None or failure.acknowledgment:
+        return False
+    return not state.has_run(ended.job_id, lambda it: it.rerun_of in (ended.id, failure.run.id))
+
+
+def _failure_since_loss(state: ClusterState, lost: Run) -> OpenFailure | None:
+    """Return the run's open failure, also if runs that were missed meanwhile have taken it over."""
+    if own := state.failures.of_run(lost.id):
+        return own
+    first = new_failure(state, state.jobs[lost.job_id], lost)
+    known = state.failures.get(first.key)
+    if known is None or known.since > first.since or status(known.run).broke != "no":
+        return None
+    return known
 
 
 def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:

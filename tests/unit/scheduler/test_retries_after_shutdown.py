@@ -52,6 +52,16 @@ def test_run_is_repeated_after_months(policy, is_reported_late):
     assert not cluster.state.failures
 
 
+def test_late_failure_is_retried_although_later_runs_were_missed():
+    cluster, job, run = running(**RETRIES)
+    stay_off(cluster)
+    cluster.trigger(job)
+    stay_off(cluster)
+    assert cluster.state.failures.of_run(run.id) is None
+    report(cluster, run)
+    assert cluster.state.run(run.id).attempt == 2
+
+
 def test_late_failure_is_not_retried_after_a_later_success():
     cluster, job, run = running(**RETRIES)
     stay_off(cluster)
