@@ -41,10 +41,14 @@ def test_boot_jobs_wait_for_a_mount_that_the_node_does_not_wait_for(guest, node)
     assert "mounts" not in node.doctor()
 
 
-def test_reboot_during_runs(guest, node):
-    if guest("mountpoint /mnt/my-disk", status=None).returncode:  # this test runs alone
+@pytest.fixture
+def mounts(guest, node):
+    if guest("mountpoint /mnt/my-disk", status=None).returncode:  # the first test was not selected
         guest(MOUNTS)
         guest.reboot()
+
+
+def test_reboot_during_runs(guest, node, mounts):
     short = {"misfire": {"window_seconds": 1}}
     trapped = node.start("trapped", FIRST_ATTEMPT_HANGS)
     repeated = node.start("repeated", FIRST_ATTEMPT_HANGS, delivery="at_least_once", **short)
@@ -68,13 +72,17 @@ def test_reboot_during_runs(guest, node):
     assert "shut down" in guest("croncord job why trapped").stdout
 
 
-def test_reboot_while_the_service_is_stopped(guest, node):
+def test_reboot_while_the_service_is_stopped(guest, node, mounts):
+    node.start(
+        "unattended", "trap ': >/mnt/remote/end; : >/mnt/my-disk/end' TERM; sleep 9999 & wait"
+    )
     compiled = node.start("compiled", FIRST_ATTEMPT_HANGS)
     python = node.start("python", FIRST_ATTEMPT_HANGS, nice=1, delivery="at_least_once")
     guest("systemctl stop croncord")
 
     guest.reboot()
 
+    guest("ls /srv/remote/end /srv/local/end")
     assert ending(node.result(compiled)) == ("failed", "node_stopped")
     assert "the host shut down" in node.result(compiled)["detail"]
     assert (node.result(python)["state"], node.result(python)["attempt"]) == ("succeeded", 2)

@@ -237,7 +237,7 @@ static void sample_memory(void) {
     double scan_started = now(CLOCK_MONOTONIC);
     snprintf(path, sizeof path, "/proc/self/task/%d/children", getpid());
     if (access(path, R_OK) != 0) hand_over(); /* this kernel does not list children in /proc */
-    if (had_oom_kill()) hand_over();
+    if (had_oom_kill() || had_sigterm()) hand_over();
     size_t count = 1;
     pid_t *pids = malloc(sizeof *pids);
     if (pids) pids[0] = getpid();

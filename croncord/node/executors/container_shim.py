@@ -209,6 +209,7 @@ class ContainerShim(Shim):
             if self._capture.glimpse():
                 self._control.notify_listeners()
             self._loop.poll_once(min(left, _CHECK_SECONDS))
+            self._note_sigterm()
 
     def _replace_driver(self) -> None:
         if self._report.exit_code is None:

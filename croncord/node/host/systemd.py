@@ -16,13 +16,17 @@ log = logging.getLogger(__name__)
 
 HOST_LINES: Final = rf"""# When memory runs out, scripts are killed before the daemon. They run with the default score.
 OOMScoreAdjust=-{OOM_SCORE_STEP}
-# Keep the mounts until the node has stopped. With After= in this unit, a hung mount would keep the
-# node from starting; the daemon waits for mounts by itself.
-ExecStartPost=-+/bin/sh -c 'umask 022; unit=/run/systemd/system/%N-mounts.target; [ -e $$unit ] || {{ \
-  printf "%%s\\n" "[Unit]" "Description=File systems for %n" IgnoreOnIsolate=yes Before=%n \
-    "After=remote-fs.target autofs.service dbus.service docker.service"; \
+# A second unit keeps the mounts at shutdown until the node and its scripts have stopped. With After=
+# in this unit, a hung mount would keep the node from starting; the daemon waits for mounts by itself.
+ExecStartPost=-+/bin/sh -c 'umask 022; unit=/run/systemd/system/$$0; [ -e $$unit ] || {{ printf "%%s\\n" "$$@"; \
   systemctl list-unit-files --full --no-legend "*.mount" "*.automount" | sed "s/ .*//; s/^/After=/"; \
-  }} >$$unit; systemctl start --no-block --job-mode=ignore-dependencies %N-mounts.target'
+  }} >$$unit; systemctl start --no-block --job-mode=ignore-dependencies $$0' %N-mounts.service \
+  '[Service]' Type=oneshot RemainAfterExit=yes TimeoutStopSec=20 \
+  'ExecStop=/bin/sh -c "systemctl is-system-running | grep -q stopping || exit 0; \
+    systemctl kill -s STOP %n; systemctl kill -s TERM %n; systemctl kill -s CONT %n; \
+    while systemctl show -p ControlGroup %n | grep -q =/; do sleep 1; done"' \
+  '[Unit]' 'Description=File systems for %n' IgnoreOnIsolate=yes Before=%n \
+  'After=remote-fs.target network.target autofs.service dbus.service docker.service'
 # systemd cannot start the next daemon in a cgroup that passes controllers down to running scripts.
 ExecStopPost=-+/bin/sh -c 'off() {{ for group in "$$1"/*/; do [ ! -d "$$group" ] || off "$$group"; done; \
   read -r names <"$$1/cgroup.subtree_control"; \

@@ -78,6 +78,8 @@ async def conclude(
         detail = "the run's supervisor process did not respond and was killed along with the script"
     result = plain_result(outcome, detail, time.time_ns() // 1_000_000)
     result |= {"started_ms": started_ms, **cleanup}
+    if sigterm := rundir.read_json(str(directory), rundir.SIGTERM):
+        result["sigterm_from"] = sigterm.get("sigterm_from")
     if killed_at is not None:
         result |= {"outcome": "killed", "signalled_ms": milliseconds(killed_at)}
     return result

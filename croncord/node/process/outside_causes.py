@@ -11,6 +11,7 @@ from croncord.node.shim.usage import NODE_OUT_OF_MEMORY
 Result = dict[str, Any]
 
 _INIT_PID: Final = 1
+_HOST_STOPPED: Final = "the host shut down and terminated the script"
 _SHELL_SIGNAL_BASE: Final = 128
 
 
@@ -19,6 +20,8 @@ def with_shutdown(
 ) -> Result:
     """`terminated_for` says why the daemon has terminated the script; empty if it has not."""
     outcome, sender = result["outcome"], result.get("sigterm_from")
+    if outcome == "lost" and sender == _INIT_PID:
+        terminated_for = _HOST_STOPPED
     if terminated_for and outcome in ("killed", "lost"):
         return result | {"outcome": "node_stopped", "detail": terminated_for}
     if outcome != "exited":
@@ -26,12 +29,20 @@ def with_shutdown(
     # systemd ends login sessions, such as that of `su`, without waiting for the node.
     has_lost_session = is_host_stopping and _died_of(result, signal.SIGTERM, signal.SIGHUP)
     if has_lost_session or (sender is not None and has_rebooted):
-        return _noted(result, "the host shut down and terminated the script", "node_stopped")
+        return _noted(result, _HOST_STOPPED, "node_stopped")
     if sender == _INIT_PID:
         return _noted(result, "the system terminated the node's processes", "node_stopped")
     if is_host_stopping:
         return _noted(result, "the host was shutting down when the script exited", outcome)
     return result
+
+
+def with_unseen_reboot(result: Result, order: Order) -> Result:
+    """Warn about a result from before a reboot if its shim, of release 0.5.0, ignores SIGTERM."""
+    if result["outcome"] != "exited" or "group" not in order or "oom_kills" in order:
+        return result
+    note = "the host rebooted before this result was reported, and may have terminated the script"
+    return _noted(result, note, "exited") | {"warning": note}
 
 
 def with_oom_kill(result: Result, order: Order, memory: NodeMemory) -> Result:

@@ -26,7 +26,7 @@ from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files, pack_files
 from croncord.node.process.diagnosis import LogEnd, execution_of
 from croncord.node.process.node_memory import NodeMemory
-from croncord.node.process.outside_causes import with_oom_kill, with_shutdown
+from croncord.node.process.outside_causes import with_oom_kill, with_shutdown, with_unseen_reboot
 from croncord.node.process.shim_handle import ShimHandle
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import boot_id
@@ -240,7 +240,9 @@ class Supervision:
             is_host_stopping=self._is_host_stopping(),
             has_rebooted=has_rebooted,
         )
-        return result if has_rebooted else with_oom_kill(result, self.order, self._memory)
+        if has_rebooted:
+            return with_unseen_reboot(result, self.order)
+        return with_oom_kill(result, self.order, self._memory)
 
     async def _final_messages(
         self, spool: Spool, result: dict[str, Any], *, is_log_read: bool

@@ -22,6 +22,7 @@ Each file, with its writer:
 - `packed` (daemon): the artifact count, as JSON. Written when `contents` is complete.
 - `stopped` (daemon): exists if the node has terminated the script in order to shut down, and
   has the run's `detail`, as JSON.
+- `sigterm` (shim): the sender of a SIGTERM that the shim has received, as JSON.
 - `container` (container driver): its latest report, as JSON.
 - `docker-config` (container driver): the Docker client's settings without its proxies.
 - `oom` (Podman's conmon): exists if a process of the container ran out of memory.
@@ -62,6 +63,7 @@ GIVEN: Final = "given"
 CONTENTS: Final = "contents"
 PACKED: Final = "packed"
 STOPPED: Final = "stopped"
+SIGTERM: Final = "sigterm"
 CONTAINER: Final = "container"
 DOCKER_CONFIG: Final = "docker-config"
 OOM: Final = "oom"

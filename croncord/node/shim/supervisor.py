@@ -169,6 +169,7 @@ class Shim:
         self._outcome = "exited"
         self._ending: KillSequence | None = None
         self._signalled_ms: int | None = None
+        self._sigterm_from: int | None = None
         self._notes: list[str] = []
         self._is_inside = is_inside
         self._group: Cgroup | None = None
@@ -321,6 +322,7 @@ class Shim:
     def _step(self) -> None:
         self._loop.poll_once(self._wait_seconds())
         self._reap()
+        self._note_sigterm()
         if self._capture.glimpse():
             self._control.notify_listeners()
         if self._is_watching and time.monotonic() >= self._gauge.next_at:
@@ -395,6 +397,13 @@ class Shim:
                 self._ended = boottime()
                 self._check_kernel_limits()
 
+    def _note_sigterm(self) -> None:
+        """Record the sender of a SIGTERM. Init's SIGKILL may follow before there is a result."""
+        if sigterm := signal.sigtimedwait([signal.SIGTERM], 0):
+            self._sigterm_from = sigterm.si_pid
+            with contextlib.suppress(OSError):  # the result has it too
+                rundir.write_json(".", rundir.SIGTERM, {"sigterm_from": sigterm.si_pid})
+
     def _check_kernel_limits(self) -> None:
         """Kill the tree if the kernel enforced a limit, even if only a child process hit it."""
         broken = self._gauge.ask() if self._ending is None else ""
@@ -451,8 +460,9 @@ class Shim:
             "detail": "; ".join(self._notes)[:_DETAIL_CHARACTERS],
         }
         result |= self._exit_fields()
-        if sigterm := signal.sigtimedwait([signal.SIGTERM], 0):
-            result["sigterm_from"] = sigterm.si_pid
+        self._note_sigterm()
+        if self._sigterm_from is not None:
+            result["sigterm_from"] = self._sigterm_from
         if not self._record_outputs():
             result["outputs_lost"] = True
         text = json.dumps(result).encode()

@@ -65,6 +65,15 @@ async def test_sigterm_for_all_processes_counts_if_a_reboot_follows(bench, has_r
     assert (end.outcome, "the host shut down" in end.detail) == (outcome, has_rebooted)
 
 
+@pytest.mark.full
+async def test_shim_records_a_sigterm_before_its_script_ends(bench):
+    key = await bench.launch("sleep 600")
+    directory = f"{bench.runs}/{key.run_id}.1"
+    os.kill(rundir.read_json(directory, rundir.META)["pid"], signal.SIGTERM)
+    await eventually(lambda: rundir.read_json(directory, rundir.SIGTERM))
+    assert rundir.read_json(directory, rundir.SIGTERM) == {"sigterm_from": os.getpid()}
+
+
 async def test_script_is_a_likelier_oom_victim_than_its_shim(bench):
     own = int(Path("/proc/self/oom_score_adj").read_text())
     gate = bench.gate()

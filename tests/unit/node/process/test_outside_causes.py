@@ -4,7 +4,7 @@ import pytest
 
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.process.orphaned_attempt import plain_result
-from croncord.node.process.outside_causes import with_oom_kill, with_shutdown
+from croncord.node.process.outside_causes import with_oom_kill, with_shutdown, with_unseen_reboot
 
 ORDINARY = {"terminated_for": "", "is_host_stopping": False, "has_rebooted": False}
 
@@ -44,12 +44,19 @@ def test_node_reports_the_limit_of_a_cgroup_above_it(tmp_path, files, expected):
         ({"outcome": "timed_out", "sigterm_from": 1}, {}, "timed_out"),
         ({"outcome": "lost"}, {"terminated_for": "a shutdown"}, "node_stopped"),
         ({"exit_code": 143}, {"is_host_stopping": True}, "node_stopped"),
+        ({"outcome": "lost", "sigterm_from": 1}, {"has_rebooted": True}, "node_stopped"),
+        ({"outcome": "lost", "sigterm_from": 77}, {"has_rebooted": True}, "lost"),
         ({"exit_code": 143}, {}, "exited"),
         ({}, {"is_host_stopping": True}, "exited"),
     ],
 )
 def test_only_a_shutdown_makes_a_run_node_stopped(fields, facts, outcome):
     assert with_shutdown(result(**fields), **ORDINARY | facts)["outcome"] == outcome
+
+
+def test_result_of_an_older_shim_is_in_doubt_after_a_reboot():
+    assert "may have terminated" in with_unseen_reboot(result(), {"group": None})["warning"]
+    assert with_unseen_reboot(result(), {"group": None, "oom_kills": 0}) == result()
 
 
 def test_oom_kill_on_a_node_without_cgroups_for_its_runs(tmp_path):
