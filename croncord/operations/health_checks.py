@@ -17,7 +17,7 @@ from croncord.domain.divergence import superseded_check
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
-from croncord.protocol.capability_faults import FAULT_CHECKS
+from croncord.protocol.capability_faults import FAULT_CHECKS, MOUNTS
 from croncord.text.format import plural
 
 CLOCK_WARNING_MS = 500
@@ -125,11 +125,12 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     if cluster.paused:
         summary = "the cluster is paused: scheduled runs are skipped, and pending ones held"
         yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
+    waits_for_mounts = any(it.check == MOUNTS for node in present for it in node.checks)
     for check, run_check, ok_message in (
         (
             "nodes",
             partial(_up, can_remove=has_leader(cluster)),
-            "every node is reachable and accepts runs",
+            "every node is reachable" + ("" if waits_for_mounts else " and accepts runs"),
         ),
         ("clocks", _clocks, f"no clock is more than {CLOCK_WARNING_MS} ms off"),
         ("versions", _versions, "every node runs the same version"),

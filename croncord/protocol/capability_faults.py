@@ -21,7 +21,7 @@ _KEY_CHARACTERS_MAX: Final = 100
 _TEXT_CHARACTERS_MAX: Final = 240
 _CHECKS: Final = {
     MOUNTS: (
-        "mounts",
+        MOUNTS,
         "The node starts no runs until then. Run `systemctl list-jobs` on it, and repair or stop the mount that hangs.",
     ),
     UNIT: (

@@ -92,6 +92,8 @@ def _update_unit() -> None:
         ) from None
     if drop_in:
         note(f"Installed {drop_in}. It applies from the next restart of the service.")
+    else:
+        note("The unit is up to date.")
 
 
 def _change(name: str, config_file: Path | None) -> bool:

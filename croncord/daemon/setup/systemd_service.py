@@ -6,6 +6,7 @@ import re
 import shlex
 import subprocess
 import time
+from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
@@ -205,7 +206,8 @@ def _keep_network_environment() -> None:
 def _wait_for(statuses: tuple[str, ...]) -> str:
     started, shown = time.monotonic(), ""
     while True:
-        unit = unit_properties("ActiveState", "SubState", "StatusText", "Job")
+        # systemd may not answer in time while it reloads its units.
+        unit = defaultdict(str, unit_properties("ActiveState", "SubState", "StatusText", "Job"))
         state, status = unit["ActiveState"], unit["StatusText"]
         if state == "active" and status.startswith(statuses):
             return status

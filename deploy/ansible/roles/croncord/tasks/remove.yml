@@ -59,6 +59,7 @@
   vars:
     croncord_always:
       - /etc/systemd/system/croncord.service
+      - "{{ croncord_drop_ins }}/05-host.conf"
       - "{{ croncord_drop_ins }}/20-ansible.conf"
       - /usr/local/bin/croncord
       - "{{ croncord_install_dir }}"
