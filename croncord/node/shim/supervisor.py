@@ -523,7 +523,8 @@ class Shim:
                 discard_output(pipe)
         except OSError as error:
             self._notes.append(f"background processes fail at their next output: {error.strerror}")
-        else:
+            return
+        if self._ending is None and self._has_children:
             self._notes.append("later output is discarded; redirect it to a file to keep it")
 
 

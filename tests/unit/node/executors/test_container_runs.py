@@ -462,7 +462,7 @@ async def test_busy_runtime_delays_runs_without_failing_them(node, runtime, monk
 
 async def test_timeout_needs_neither_the_daemon_nor_its_code(node, runtime, monkeypatch, tmp_path):
     installed = tmp_path / "installed" / "croncord"
-    for name in ("node", "protocol", "storage"):
+    for name in ("node", "protocol", "storage", "text"):
         shutil.copytree(Path(croncord.__file__).parent / name, installed / name)
     with monkeypatch.context() as patch:
         patch.setattr(container, "_ZYGOTE", installed / "node/executors/container_shim.py")
