@@ -366,7 +366,7 @@ def retry_without_end(patch: Patch) -> None:
 @bug("double")
 def lost_is_launched_again(patch: Patch) -> None:
     """At most once is treated like at least once."""
-    next_attempt = retries._next_attempt_in
+    next_attempt = retries.next_attempt_in
 
     def again(state, run):
         is_open = run.id in state.open_runs and run.job_id in state.jobs
@@ -374,7 +374,7 @@ def lost_is_launched_again(patch: Patch) -> None:
             return 0.0
         return next_attempt(state, run)
 
-    patch(retries, "_next_attempt_in", again)
+    patch(retries, "next_attempt_in", again)
 
 
 @bug("unexplained")

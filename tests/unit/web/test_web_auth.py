@@ -7,6 +7,7 @@ from aiohttp import web
 
 from croncord.errors import NoLeader, OutcomeUnknown
 from croncord.web import auth
+from croncord.web.forms import form_of
 from tests.support.backend.services import PASSWORD
 from tests.support.web.api_client import api_client
 
@@ -62,7 +63,7 @@ async def test_a_session_has_the_role_of_its_user(api):
 
 async def form_page(request):
     caller = auth.caller(request)
-    return web.json_response({"who": caller.name, "field": (await request.post()).get("field")})
+    return web.json_response({"who": caller.name, "field": (await form_of(request)).get("field")})
 
 
 async def test_a_form_carries_the_csrf_token_in_a_field(backend):
