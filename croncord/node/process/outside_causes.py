@@ -33,7 +33,8 @@ def with_shutdown(
     if sender == _INIT_PID:
         return _noted(result, "the system terminated the node's processes", "node_stopped")
     if is_host_stopping:
-        return _noted(result, "the host was shutting down when the script exited", outcome)
+        note = "the host was shutting down when the script exited"
+        return _noted(result, note, outcome) | {"warning": note}
     return result
 
 

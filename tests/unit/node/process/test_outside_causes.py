@@ -54,6 +54,11 @@ def test_only_a_shutdown_makes_a_run_node_stopped(fields, facts, outcome):
     assert with_shutdown(result(**fields), **ORDINARY | facts)["outcome"] == outcome
 
 
+def test_success_during_a_shutdown_has_a_warning():
+    ended = with_shutdown(result(), **ORDINARY | {"is_host_stopping": True})
+    assert "shutting down" in ended["warning"]
+
+
 def test_result_of_an_older_shim_is_in_doubt_after_a_reboot():
     assert "may have terminated" in with_unseen_reboot(result(), {"group": None})["warning"]
     assert with_unseen_reboot(result(), {"group": None, "oom_kills": 0}) == result()
