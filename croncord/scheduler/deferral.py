@@ -138,6 +138,7 @@ class Deferrals:
             other
             for other in overlapping_runs(self._state, job, run.id, run.target)
             if other.is_active or (other.is_queued and other.nominal_time < run.nominal_time)
+            if not self._placer.is_passed_over(other, job)
         )
         skip = self.known_skip(job, run.nominal_time, earlier)
         if skip is None:  # a result can be committed between the plan and its deferral

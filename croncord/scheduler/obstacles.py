@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.model import join_names
+from croncord.domain.model import Job, join_names
 from croncord.domain.node_model import Node
 from croncord.domain.runs.explanation import when
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -19,6 +19,7 @@ from croncord.state.state import ClusterState
 
 _CLAUSES_MAX: Final = 6
 _NO_NODE: Final = "no node "
+_ONLY_NODE: Final = "the only node for this job"
 
 
 class Obstacle(NamedTuple):
@@ -51,14 +52,23 @@ def obstacle_of(admission: Admission, run: Run) -> Obstacle | None:
     if job is None:
         return None
     if run.node is None:
-        return obstacle_for(admission, Requirements.of(state, job, run.required_node))
+        return _obstacle_of_queued(admission, run, job)
     node = state.nodes.get(run.node)
     if node is None:
         return Obstacle(Reason.NODE_DOWN, _unknown_nodes(state, [run.node]))
     if (blocked := _holds_its_runs(admission, node, run)) is None:
         return None
-    is_only = _is_only(admission, Requirements.of(state, job), node)
+    is_only = _is_only(admission, Requirements.of(state, state.jobs.get(job.id, job)), node)
     return Obstacle(blocked.reason, _clause([node], blocked.details, is_only=is_only))
+
+
+def _obstacle_of_queued(admission: Admission, run: Run, job: Job) -> Obstacle | None:
+    state = admission.state
+    found = obstacle_for(admission, Requirements.of(state, job, run.required_node))
+    if found is None or state.jobs.get(job.id, job).spec.target == job.spec.target:
+        return found
+    text = found.text.replace(_ONLY_NODE, f"the only node for version {job.version} of this job")
+    return Obstacle(found.reason, text)
 
 
 def _holds_its_runs(admission: Admission, node: Node, run: Run) -> Blocked | None:
@@ -111,7 +121,7 @@ def _clause(nodes: Sequence[Node], fault: str, *, is_only: bool) -> str:
     if len(nodes) > 1:
         return f"{join_names(it.name for it in nodes)} are {fault}"
     node = nodes[0]
-    subject = f"{node.name}, the only node for this job," if is_only else node.name
+    subject = f"{node.name}, {_ONLY_NODE}," if is_only else node.name
     if fault != DOWN or node.up:  # still up: the same plan marks it as down
         return f"{subject} is {fault}"
     return f"{subject} has been down since {when(node.changed_at.replace(microsecond=0))}"

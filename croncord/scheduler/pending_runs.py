@@ -35,6 +35,7 @@ from croncord.state.runs.concurrency import (
 from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.holds import Hold, HoldRuns
 from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.requeue import Requeue, RequeueRuns
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.state import ClusterState
@@ -105,6 +106,7 @@ class PendingRuns:
         self._kills: list[RequestKill] = []
         self._assignments: list[Assignment] = []
         self._conclusions: list[Conclusion] = []
+        self._requeued: list[Requeue] = []
         self._begun: list[str] = []
         self._is_partial = False
         self.wake_at: datetime | None = None
@@ -137,6 +139,8 @@ class PendingRuns:
             found.append(BeginLaterRuns(at=at, by=by, term=term, run_ids=tuple(self._begun)))
         if holds := (*self._holds.changes(), *self._held.values()):
             found.append(HoldRuns(at=at, by=by, term=term, holds=holds))
+        if self._requeued:
+            found.append(RequeueRuns(at=at, by=by, term=term, runs=tuple(self._requeued)))
         if self._conclusions:
             ends = tuple(self._conclusions)
             found.append(ConcludeRuns(at=at, by=by, term=term, conclusions=ends))
@@ -250,7 +254,7 @@ class PendingRuns:
         elif job is not None and not self._may_start(run, job):
             if run.id not in self._concluded:
                 self._scan.waits_for_turn(run)
-        elif job is None or (self._gets_locks(run) and self._is_allowed_now(run)):
+        elif job is None or (self._gets_locks(run, job) and self._is_allowed_now(run)):
             self._place(run)
 
     def _begin(self, run: Run) -> None:
@@ -263,11 +267,12 @@ class PendingRuns:
         else:
             self._begun.append(run.id)
 
-    def _gets_locks(self, run: Run) -> bool:
+    def _gets_locks(self, run: Run, job: Job) -> bool:
         """Return whether all of the run's locks are free; otherwise queue it for them."""
         if not self._locks.blocker(run.id, run.locks):
             return True
-        self._locks.wait(run.id, run.locks)
+        if not self._placer.lacks_node(job, run.required_node):  # else it would block in vain
+            self._locks.wait(run.id, run.locks)
         self._scan.waits_for_locks(run)
         return False
 
@@ -328,14 +333,17 @@ class PendingRuns:
         if job.spec.overlap == "replace" and overlap != "always_queue" and not run.group:
             self._replace(run, job, active)
         elif active and self._is_skipped(run, job):
-            skip = self._skip_beside(run, active[0])
+            skip = self._skip_beside(run, job, active[0])
             self._conclude(run, skip.state, skip.reason, skip.detail)
         return not active and run.id not in self._concluded
 
-    def _skip_beside(self, run: Run, active: Run) -> Skip:
+    def _skip_beside(self, run: Run, job: Job, active: Run) -> Skip:
         """Return an overlap, unless the active run overtook this one while it lacked a node."""
-        if run.reason in WITHOUT_NODE and active.decided_at > run.decided_at:
-            return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
+        if active.decided_at > run.decided_at:
+            if run.reason in WITHOUT_NODE:
+                return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
+            if self._placer.is_passed_over(run, job) and (found := self._placer.obstacle_of(run)):
+                return without_node(self._state, found, Reason.OVERLAP)
         return overlap_with(active.id)
 
     def _overlapping_active(self, run: Run, job: Job) -> list[Run]:
@@ -357,9 +365,15 @@ class PendingRuns:
 
     def _replace(self, run: Run, job: Job, active: list[Run]) -> None:
         """Apply the `replace` policy: kill active runs and keep only the newest queued run."""
+        if self._placer.is_passed_over(run, job):  # it would kill a run, and then not start
+            if newer := [it for it in active if it.decided_at > run.decided_at]:
+                skip = self._skip_beside(run, job, newer[0])
+                self._conclude(run, skip.state, skip.reason, skip.detail)
+            return
         key = (job.id, job.version, overlap_scope(job.spec.target, run.target))
         if key not in self._newest:
             others = overlapping_runs(self._state, job, run.id, run.target)
+            others = [it for it in others if not self._placer.is_passed_over(it, job)]
             self._newest[key] = _newest_queued([run, *others])
         if self._newest[key] != run.id:
             skip = Skip(Reason.REPLACED, "")
@@ -425,6 +439,11 @@ class PendingRuns:
         if reason in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
             self._miss(run, reason)  # a rollout does not wait for a node
             return
+        if self._blocks_others(run, job) and self._state.has(Rule.REQUEUE_RUNS):
+            self._requeued.append(
+                Requeue(run_id=run.id, attempt=run.attempt, job_version=job.version)
+            )
+            return
         self._scan.found_no_node(run)
         if reason in (Reason.NODE_DOWN, Reason.NO_CAPACITY) and start_window.outlasts_shutdown(run):
             return
@@ -432,6 +451,17 @@ class PendingRuns:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:
                 self._miss(run, reason)
+
+    def _blocks_others(self, run: Run, job: Job) -> bool:
+        """Whether a run on a down or removed node holds something that other nodes' runs need."""
+        node = self._state.nodes.get(run.node or "")
+        if run.node is None or (node is not None and node.name not in self._unreachable):
+            return False
+        labels = node.labels.items() if node else ()
+        if run.locks or any(f"{key}={value}" in self._state.label_limits for key, value in labels):
+            return True
+        shares_turn = bool(run.backfill) or not overlap_scope(job.spec.target, run.target)
+        return bool(run.required_node) and shares_turn
 
     def _has_outlasted_deferral(self, run: Run, job: Job) -> bool:
         """Whether a deferred run is past its wait and its window, because no plan ran meanwhile."""

@@ -10,7 +10,7 @@ from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.log_replicas import choose_replicas
-from croncord.domain.runs.placement import choose_node, spread_loads
+from croncord.domain.runs.placement import choose_node, overlap_scope, spread_loads
 from croncord.domain.runs.record import Run
 from croncord.scheduler.admission import (
     Admission,
@@ -76,6 +76,22 @@ class Placer:
     def obstacle_of(self, run: Run) -> Obstacle | None:
         """Return why nodes keep an active run from starting or ending."""
         return obstacle_of(self._admission, run)
+
+    def lacks_node(self, job: Job, target: str = "") -> bool:
+        """Whether no node, or not `target`, could take a run of the job even if it were idle."""
+        found = self._admission.candidates(Requirements.of(self._state, job, target))
+        return isinstance(found, Blocked) and found.reason is not Reason.NO_CAPACITY
+
+    def is_passed_over(self, run: Run, job: Job) -> bool:
+        """Whether a queued run waits for one unusable node, while the job's next run can start."""
+        if not run.required_node or run.node or overlap_scope(job.spec.target, run.target):
+            return False
+        return self.lacks_node(job, run.required_node) and not self.lacks_node(job)
+
+    def needs_same_nodes(self, old: Job, job: Job) -> bool:
+        """Whether two versions of a job have the same requirements."""
+        before, now = (self._admission.key(Requirements.of(self._state, it)) for it in (old, job))
+        return before == now and old.spec.target.every_node == job.spec.target.every_node
 
     def is_leaving(self, node: Node) -> bool:
         """Return `croncord.domain.jobs.eligibility.is_leaving` as it will be after this plan."""

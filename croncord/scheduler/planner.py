@@ -25,6 +25,7 @@ from croncord.scheduler.pending_runs import PendingRuns
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.rescheduling import reschedule
+from croncord.scheduler.stranded import StrandedRuns
 from croncord.scheduler.ticks import decide_due
 from croncord.scheduler.waits import decide_waits
 from croncord.state.cluster.nodes import MarkNodes
@@ -61,6 +62,8 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     if unpin := unpin_runs(state, facts, unreachable, limits.batch):  # before they count as missed
         return Plan(commands=(*commands, unpin), wake_at=facts.now, node_waits=facts.node_waits)
     placer = Placer(state, facts, unreachable)
+    if moves := StrandedRuns(state, facts, placer).commands(limits.batch):  # before they block
+        return Plan(commands=(*commands, *moves), wake_at=facts.now, node_waits=facts.node_waits)
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
     commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect

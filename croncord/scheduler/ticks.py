@@ -136,6 +136,7 @@ class _JobTicks:
             for run in runs
             if run.trigger is not Trigger.BACKFILL
             and not run.is_later
+            and not placer.is_passed_over(run, job)
             and (run.is_active or not _is_paced(run, lateness))
         ]
         self._active = Counter(

@@ -60,7 +60,7 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
         return [not_launched(fresh, RunState.SKIPPED, reason, command)]
     if state.has(Rule.PERMISSION_WHEN_DUE):
         cause = lost_permission(state, run.by, job, since=run.decided_at, now=command.at)
-        if cause := cause or _lost_variables(state, defined, run):
+        if cause := cause or lost_variables(state, defined, run):
             return [
                 not_launched(fresh, RunState.SKIPPED, Reason.PERMISSION_REVOKED, command, cause)
             ]
@@ -85,7 +85,7 @@ def _as_of_now(job: Job, run: Run) -> Run:
     )
 
 
-def _lost_variables(state: ClusterState, job: Job, run: Run) -> str:
+def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
     """Return an error if the requester may no longer set the run's variables; else empty."""
     is_from_below_level_4 = run.inherited.request is None
     if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), job.spec):

@@ -210,6 +210,10 @@ class OpenRuns(RecentRuns):
         """Return the IDs of the jobs that have active runs."""
         return self._open.versions.keys()
 
+    def versions_in_use(self, job_id: str) -> Collection[int]:
+        """Return the versions that the job's active runs have."""
+        return self._open.versions.get(job_id, ())
+
     def pending_catch_ups(self) -> dict[str, int]:
         """Return the number of pending catch-up runs by job id."""
         return {job_id: len(runs) for job_id, runs in self._open.catching_up.items()}

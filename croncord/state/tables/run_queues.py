@@ -35,6 +35,9 @@ class Tables(Protocol):
     def job_version(self, job_id: str, version: int) -> Job | None:
         """See `ClusterState`."""
 
+    def versions_in_use(self, job_id: str) -> Collection[int]:
+        """See `ClusterState`."""
+
     def count_runs(self, job_id: str, target: str = "") -> int:
         """See `ClusterState`."""
 
@@ -137,6 +140,8 @@ class RunQueues:
         self._grouping: Grouping | None = None
         self._secrets_digest = 0
         self._references: dict[str, str] = {}
+        self._maybe_edited: set[str] = set()
+        """The IDs of at least those jobs that have active runs of an earlier version."""
         self._reset()
 
     def _reset(self) -> None:
@@ -157,6 +162,7 @@ class RunQueues:
 
     def add(self, run: Run) -> None:
         """Index an active run."""
+        self._maybe_edited.add(run.job_id)
         if run.is_queued:
             self.runs[run.id] = run
             self.not_due.add((run.due_at, run.id))
@@ -178,8 +184,21 @@ class RunQueues:
 
     def job_changed(self, job_id: str) -> None:
         """Mark a job's lines for regrouping after it was changed or deleted."""
+        self._maybe_edited.add(job_id)
         for lines in self._lines.get(job_id, {}).values():
             self._changed.update(lines.values())
+
+    def outdated_versions(self, state: Tables) -> list[tuple[Job, Job]]:
+        """Return each earlier job version that has active runs, with the current version."""
+        found = [
+            (old, job)
+            for job_id in sorted(self._maybe_edited)
+            for version in sorted(state.versions_in_use(job_id))
+            if (job := state.jobs.get(job_id)) and version != job.version
+            if (old := state.job_version(job_id, version))
+        ]
+        self._maybe_edited = {job.id for _, job in found}
+        return found
 
     def has_line(self, key: LineKey) -> bool:
         """Whether a due run has this key."""

@@ -1,0 +1,40 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Requeues unclaimed runs that have no usable node; see `croncord.scheduler.stranded`."""
+
+from collections.abc import Iterable
+
+from croncord.domain.runs.lifecycle import RunState
+from croncord.state.command import LeaderCommand, Part
+from croncord.state.runs.starting import with_version
+from croncord.state.state import ClusterState, Outcome
+
+
+class Requeue(Part, frozen=True, kw_only=True):
+    run_id: str
+    attempt: int
+    job_version: int
+    """The run's own version, or the job's current one."""
+
+
+class RequeueRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="RequeueRuns"):
+    """Take unclaimed runs off their nodes, which frees their locks, and set their job version."""
+
+    needs_level = 6
+
+    runs: tuple[Requeue, ...]
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        for entry in self.runs:
+            run = state.open_runs.get(entry.run_id)
+            if run is None or run.state is not RunState.PENDING or run.attempt != entry.attempt:
+                continue
+            job = state.jobs.get(run.job_id)
+            if entry.job_version == run.job_version:
+                state.put_run(run.unassigned())
+            elif job is not None and job.version == entry.job_version:
+                state.put_run(with_version(run.unassigned(), job))
+                state.prune_versions(job.id)
+        return Outcome()
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (entry.run_id for entry in self.runs)
