@@ -1,7 +1,7 @@
 """Public import path of the parser of `::progress`, `::metric` and `::notice` lines."""
 
 from croncord.domain.runs.annotations import NAMES_MAX, MessageReader, with_line
-from croncord.protocol.script_outputs import (
+from croncord.text.script_outputs import (
     LINE_BYTES_MAX,
     NOTICE_CHARACTERS_MAX,
     NOTICES_MAX,

@@ -23,9 +23,10 @@ from croncord.daemon.data_dir import DataDir
 from croncord.daemon.stored_ca import CA_FILE, has_ca, store_ca
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.errors import ConfigError, StoreError
-from croncord.net.addresses import is_wildcard, spelling, split_address
+from croncord.net.addresses import is_wildcard, split_address
 from croncord.node.vault import SecretVault
 from croncord.storage.private_file import write_private
+from croncord.text.host_names import spelling
 from croncord.text.os_errors import os_error_text
 from croncord.tls.authority import (
     Authority,

@@ -68,7 +68,7 @@ from croncord.logs.history.audit_sync import AuditSync
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
-from croncord.net.addresses import spelling, split_address
+from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.execution import build_execution
 from croncord.node.host.capability_checks import checks_for, watch_capabilities
@@ -100,6 +100,7 @@ from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.cluster.worker_orders import members_of
 from croncord.storage.heap import keep_returning_free_memory
+from croncord.text.host_names import spelling
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
 from croncord.web.app import create_app

@@ -15,8 +15,8 @@ import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.notifications.model import Notify
-from croncord.protocol.script_outputs import ITEM_CHARACTERS_MAX, ITEMS_MAX
 from croncord.text.schedule_syntax import needs_level_4
+from croncord.text.script_outputs import ITEM_CHARACTERS_MAX, ITEMS_MAX
 
 SCRIPT_BYTES_MAX = 1024 * 1024
 MEGABYTE = 1024 * 1024

@@ -108,12 +108,3 @@ def is_own(host: str) -> bool:
     except OSError:
         return False
     return True
-
-
-def spelling(host: str) -> str:
-    """Normalize a host: lower case, without brackets or a trailing dot."""
-    bare = host.strip().removeprefix("[").removesuffix("]").lower()
-    try:
-        return str(ipaddress.ip_address(bare))
-    except ValueError:
-        return bare.removesuffix(".")

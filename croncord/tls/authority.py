@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from croncord.net.addresses import spelling
+from croncord.text.host_names import spelling
 
 AUTHORITY_DAYS: Final = 3650
 OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")

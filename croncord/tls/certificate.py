@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from croncord.errors import ConfigError, StartBlocked
-from croncord.net.addresses import spelling
 from croncord.storage.file_modes import check_private, chown_hint
+from croncord.text.host_names import spelling
 from croncord.tls.authority import (
     Authority,
     authority_with_key,

@@ -125,6 +125,11 @@ def test_imports_point_to_a_lower_layer_or_stay_in_their_package():
     forbid_imports(is_forbidden)
 
 
+def test_the_domain_is_below_the_protocol_and_tls_is_below_the_network():
+    upward = {("croncord.domain", "croncord.protocol"), ("croncord.tls", "croncord.net")}
+    forbid_imports(lambda module, target: (package(module), package(target)) in upward)
+
+
 def test_services_interfaces_and_features_reach_the_infrastructure_only_through_ports():
     forbid_imports(
         lambda module, target: (

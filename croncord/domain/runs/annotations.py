@@ -4,7 +4,7 @@
 - `::metric rows=1200`: a named number; the last value of each name wins
 - `::notice text`: an annotation for the run's page
 - `::warning text`: an annotation that makes a success a warning
-- `::output key=value`: a value for downstream runs, see `croncord.protocol.script_outputs`
+- `::output key=value`: a value for downstream runs, see `croncord.text.script_outputs`
 - `::item value`: an entry of the list for downstream jobs with `for_each.from`
 
 An invalid output or item is recorded as rejected. An overlong warning is cut. Other lines that are
@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.runs.record import Messages
-from croncord.protocol.script_outputs import (
+from croncord.text.script_outputs import (
     LINE_BYTES_MAX,
     CommandLines,
     Items,

@@ -44,7 +44,7 @@ from croncord.protocol.log_frames import (
     encode_frame,
 )
 from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
-from croncord.protocol.script_outputs import UNNAMED
+from croncord.text.script_outputs import UNNAMED
 
 READ_BYTES: Final = 256 * 1024
 _STREAMS = frozenset({STDOUT, STDERR, SYSTEM, END})

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from croncord.node.shim.secret_masking import CHARACTERS_MIN, STARS, Mask
 from croncord.protocol.log_frames import decode_frames
-from croncord.protocol.script_outputs import (
+from croncord.text.script_outputs import (
     REJECTED_MAX,
     UNNAMED,
     CommandLines,

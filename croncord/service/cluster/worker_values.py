@@ -15,10 +15,10 @@ from croncord.domain.node_model import Node
 from croncord.errors import Malformed
 from croncord.protocol.capability_faults import bounded_faults
 from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStatuses
-from croncord.protocol.script_outputs import Items
 from croncord.protocol.vitals import Vitals
 from croncord.state.runs.results import RunResult
 from croncord.text.error_line import ERROR_CHARACTERS
+from croncord.text.script_outputs import Items
 
 TEXT_CHARACTERS_MAX: Final = 300
 """Longest text in a worker's status report. Members forward all reports in one bounded message."""

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Handover, Run
-from croncord.protocol.script_outputs import ITEMS_MAX, TOO_MANY_ITEMS
 from croncord.state.state import ClusterState, FeatureTable
+from croncord.text.script_outputs import ITEMS_MAX, TOO_MANY_ITEMS
 
 HANDOVERS = FeatureTable("group_handovers", Handover)
 """By `GROUP/INDEX`."""

@@ -7,8 +7,8 @@ import psutil
 import pytest
 
 from croncord.errors import Invalid
-from croncord.protocol.script_outputs import CommandLines
 from croncord.text.curl_script import UrlCall, Variable, curl_script
+from croncord.text.script_outputs import CommandLines
 from tests.support.servers.url_target import run_script, url_target
 from tests.support.system.processes import descendants
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from croncord.domain.runs.annotations import NAMES_MAX, MessageReader
 from croncord.domain.runs.record import Messages
-from croncord.protocol.script_outputs import LINE_BYTES_MAX, NOTICES_MAX, REJECTED_MAX, UNNAMED
+from croncord.text.script_outputs import LINE_BYTES_MAX, NOTICES_MAX, REJECTED_MAX, UNNAMED
 
 
 def told(*pieces: bytes, stream=1) -> Messages:

@@ -16,11 +16,11 @@ from croncord.domain.runs.record import Messages
 from croncord.domain.runs.status import shown_state
 from croncord.domain.runs.summary import summary_of, work_durations_ms
 from croncord.errors import Invalid
-from croncord.protocol.script_outputs import NOTICES_MAX
 from croncord.state.heartbeats import RecordPing
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.trials import TryJob
 from croncord.state.webhooks import PutJobAddress
+from croncord.text.script_outputs import NOTICES_MAX
 from tests.support.state.alert_cluster import AlertCluster, after
 
 CODES = ExitCodes(success=(0, 3), warning=(24,), nothing=(99,), no_retry=(64,))
