@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
-from itertools import islice, takewhile
+from itertools import chain, dropwhile, islice, takewhile, tee
 from typing import Final
 
 import msgspec
@@ -15,8 +15,7 @@ from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
 
 _RECORDS_MAX: Final = 5000
-"""Maximum run records for missed ticks, regardless of retention: writing them delays the job's next
-runs."""
+"""Maximum run records for missed ticks, regardless of retention."""
 _TICKS_SCANNED_MAX: Final = 10_000
 """Maximum ticks of one job examined per pass."""
 
@@ -59,7 +58,7 @@ def caught_up(
     limit = _max_catch_ups(misfire)
     if limit is None:
         return frozenset(late)
-    if limit == 0:
+    if limit == 0 or not late:
         return frozenset()
     return frozenset([*late, *islice(newer, limit)][-limit:]) & frozenset(late)
 
@@ -69,18 +68,30 @@ def _max_catch_ups(misfire: Misfire) -> int | None:
     return {"skip": 0, "run_once": 1, "run_all": misfire.max_runs}[misfire.policy]
 
 
-def first_with_row(timetable: Timetable, lateness: Lateness) -> datetime:
-    """Return the first undecided tick that gets a run record.
+def ticks_with_rows(timetable: Timetable, lateness: Lateness) -> Iterator[datetime]:
+    """Yield the undecided ticks that get a run record, and at least one.
 
-    After months of downtime, millions of ticks may be missed. Only the newest are recorded, up to
-    the job's retention limit.
+    A long outage can miss millions of ticks. Only the newest are recorded, up to the job's
+    retention limit.
     """
+    job, due = timetable.job, timetable.job.next_due
+    assert due is not None, "it has a tick to come"
+    # The committed tick counts even if the time zone data or the evaluator has changed since.
+    ticks = chain([due], dropwhile(lambda tick: tick == due, timetable.undecided()))
+    if not lateness.is_late(due):
+        return ticks
+    rows = min(RetentionLimits().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
+    ticks, ahead = tee(ticks)
+    if not any(islice(takewhile(lateness.is_late, ahead), rows, None)):
+        return ticks
+    first = _first_with_row(timetable, lateness, rows)
+    return ticks if first == due else timetable.undecided(first)
+
+
+def _first_with_row(timetable: Timetable, lateness: Lateness, rows: int) -> datetime:
     job = timetable.job
     assert job.next_due is not None, "it has a tick to come"
-    if not lateness.is_late(job.next_due):
-        return job.next_due
     limit = _max_catch_ups(job.spec.misfire)
-    rows = min(RetentionLimits().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
     behind = lateness.after
     if limit is None or timetable.calendars:  # any tick in the window may run
         behind = max(behind, timedelta(seconds=job.spec.misfire.window_seconds))

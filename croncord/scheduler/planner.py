@@ -30,6 +30,7 @@ from croncord.scheduler.ticks import decide_due
 from croncord.scheduler.waits import decide_waits
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.command import Command
+from croncord.state.runs.backlog import BACKLOG, RecordBacklog
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import Assignment, AssignRuns, DecideTicks
@@ -85,7 +86,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             deferrals,
             lateness=lateness,
             horizon=_horizon(state, placer, facts.now, limits),
-            limit=limits.batch,
+            limits=limits,
             postponed=facts.postponed,
         )
         if due.jobs:
@@ -95,6 +96,10 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         wakes += [due.wake_at, waits.wake_at]
         failures = due.failures | waits.failures
     commands += deregistrations(state, facts)
+    if BACKLOG.of(state) and facts.knows_time and not commands:
+        commands.append(
+            RecordBacklog(at=facts.now, by=facts.by, term=facts.term, limit=limits.records)
+        )
     wake_at = min(at for at in wakes if at is not None)
     return Plan(
         commands=tuple(commands),

@@ -26,7 +26,9 @@ class PlannerTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     idle_seconds: float = 1.0
     """Maximum interval between plans."""
     batch: int = 1000
-    """Jobs per DecideTicks command."""
+    """Jobs that one plan considers."""
+    records: int = 200
+    """Run records that one plan creates for each of: current ticks, late ticks and the backlog."""
     queued_batch: int = 200
     """Queued runs that one plan assigns, holds or ends. Planning and applying block the event loop."""
 

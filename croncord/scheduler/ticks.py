@@ -5,9 +5,11 @@ locks, node availability.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
-from itertools import chain, count, islice, takewhile
+from enum import Enum, auto
+from itertools import count, islice
+from typing import NamedTuple
 
 import msgspec
 
@@ -29,30 +31,47 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import WAITING_MAX
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals, without_node
+from croncord.scheduler.due_ticks import TICKS_PER_JOB, DueTicks, due_ticks, may_use_backlog
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
-    caught_up,
-    first_with_row,
     starts,
     waits_for_its_turn,
     was_caught_up,
 )
 from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placed, Placer
+from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.business_days import calendar_revision
+from croncord.state.runs.backlog import as_ranges
 from croncord.state.runs.scheduling import Decision, JobDecisions
 from croncord.state.runs.starting import is_queue_full
 from croncord.state.state import ClusterState
 from croncord.state.waiting.progress import is_wait_limit_reached
 
-TICKS_PER_JOB = 100
-"""Maximum ticks of one job per round; a long outage takes several rounds."""
 _CLAIMED_WITHIN = timedelta(seconds=0.5)
-_LOOK_AHEAD = 10_000
-"""Maximum late ticks searched for one that the calendars allow."""
 _QUEUE_LIMITS = {"queue_one": 1, "queue_all": 100, "replace": TICKS_PER_JOB}
 """Maximum queued runs by policy. A replacing run is queued until the replaced run has ended."""
+
+
+class _Turn(Enum):
+    """What the concurrency policy says about a new run."""
+
+    START = auto()
+    QUEUE = auto()
+    OVERLAP = auto()
+    QUEUE_FULL = auto()
+
+
+_SKIP_REASONS = {_Turn.OVERLAP: Reason.OVERLAP, _Turn.QUEUE_FULL: Reason.QUEUE_FULL}
+
+
+class _Queued(NamedTuple):
+    """Why a new run gets no node yet."""
+
+    reason: Reason | None = None
+    detail: str = ""
+    is_deferred: bool = False
 
 
 class DueDecisions(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,42 +91,68 @@ def decide_due(
     *,
     lateness: Lateness,
     horizon: timedelta,
-    limit: int,
+    limits: PlannerTimeouts,
     postponed: frozenset[str],
 ) -> DueDecisions:
-    """Decide the ticks up to `now + horizon` of about `limit` jobs that are not `postponed`.
+    """Decide ticks up to `now + horizon`, except those of `postponed` jobs.
 
-    A job with locks, or with active runs that it may not overlap, is not decided in advance: its
-    policy must see the runs that are active at the scheduled time.
+    Current and late ticks each have `limits.records`, so that neither waits for the other.
     """
     now = lateness.now
-    due, left_out = state.due_jobs(now + horizon, limit + len(postponed))
     wakes: list[datetime] = []
-    decided: list[JobDecisions] = []
+    selected: list[DueTicks] = []
     failures: dict[str, str] = {}
-    for job in due:
-        if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
-            continue
-        until = now + horizon
-        if job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)):
-            until = now
-            if job.next_due is not None and job.next_due > now:
+    for jobs in _current_and_late_jobs(state, lateness, limits.batch + len(postponed)):
+        room = limits.records
+        for job in jobs:
+            assert job.next_due is not None, "only jobs with a next tick are listed"
+            if job.next_due > now + horizon:
+                wakes.append(job.next_due - horizon)
+                break
+            if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
+                continue
+            until = now if _depends_on_active_runs(state, job) else now + horizon
+            if job.next_due > until:
                 wakes.append(job.next_due)
                 continue
+            try:
+                due = due_ticks(state, placer, job, lateness, until=until, room=limits.records)
+            except ScheduleError as error:  # for instance a time zone that only other nodes know
+                failures[job.id] = error.message
+                continue
+            if due.cost > room and room < limits.records:
+                wakes.append(now)
+                break
+            selected.append(due)
+            room -= due.cost
+    decided: list[JobDecisions] = []
+    # Earlier ticks get locks and nodes first.
+    for due in sorted(selected, key=lambda it: (it.timetable.job.next_due, it.timetable.job.id)):
+        ticks = _JobTicks(
+            state, placer, locks, deferrals, timetable=due.timetable, lateness=lateness
+        )
         try:
-            ticks = _JobTicks(state, placer, locks, deferrals, job=job, lateness=lateness)
-            decided.append(ticks.decide(until))
-        except ScheduleError as error:  # for instance a time zone that only other nodes know
-            failures[job.id] = error.message
-    if left_out is not None and (decided or left_out > now + horizon):
-        # Otherwise the whole batch waits for its scheduled time, and the remaining jobs come after
-        # it.
-        wakes.append(left_out - horizon)
-    return DueDecisions(
-        jobs=tuple(decided),
-        wake_at=min(wakes, default=None),
-        failures=failures,
+            decided.append(ticks.decide(due))
+        except ScheduleError as error:  # the same for a calendar's time zone
+            failures[due.timetable.job.id] = error.message
+    return DueDecisions(jobs=tuple(decided), wake_at=min(wakes, default=None), failures=failures)
+
+
+def _current_and_late_jobs(
+    state: ClusterState, lateness: Lateness, limit: int
+) -> tuple[Iterable[Job], Iterable[Job]]:
+    """Return up to `limit` jobs of each kind. Late jobs that can run soonest come first."""
+    border = (lateness.now - lateness.after, "")
+    late = islice(state.jobs_by_tick(border, descending=True), limit)
+    return (
+        islice(state.jobs_by_tick(border), limit),
+        sorted(late, key=lambda job: not may_use_backlog(state, job)),
     )
+
+
+def _depends_on_active_runs(state: ClusterState, job: Job) -> bool:
+    """Whether a tick cannot be decided in advance, because a run may end before it is due."""
+    return bool(job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)))
 
 
 class _JobTicks:
@@ -120,15 +165,15 @@ class _JobTicks:
         locks: LockQueue,
         deferrals: Deferrals,
         *,
-        job: Job,
+        timetable: Timetable,
         lateness: Lateness,
     ) -> None:
         self._state = state
         self._placer = placer
         self._locks = locks
         self._deferrals = deferrals
-        self._job = job
-        self._timetable = Timetable(job, state.calendars)
+        self._job = job = timetable.job
+        self._timetable = timetable
         self._lateness = lateness
         runs = list(_one_for_each_group(state, job))
         in_turn = [
@@ -159,35 +204,21 @@ class _JobTicks:
         self._triggers = count()
         self._starts = starts(job.spec.misfire, lateness, runs)
 
-    def decide(self, until: datetime) -> JobDecisions:
+    def decide(self, batch: DueTicks) -> JobDecisions:
         job = self._job
-        due = job.next_due
+        due, next_due = job.next_due, batch.next_due
         assert due is not None, "only jobs with a next tick are due"
-        first = first_with_row(self._timetable, self._lateness)
-        ticks = self._timetable.undecided(first)
-        batch: list[datetime] = []
-        next_due: datetime | None = None
-        for tick in islice(ticks, TICKS_PER_JOB + 1):
-            if tick > until or len(batch) == TICKS_PER_JOB:
-                next_due = tick
-                break
-            batch.append(tick)
-        if first == due and (not batch or batch[0] != due):
-            # The time zone data or the evaluator changed after this tick was committed. It still
-            # counts.
-            batch.insert(0, due)
-        later = chain([next_due], ticks) if next_due is not None else iter(())
-        newer: Iterator[datetime] = takewhile(self._lateness.is_late, later)
-        if self._timetable.calendars:
-            newer = filter(self._is_open, islice(newer, _LOOK_AHEAD))
-        opened = [tick for tick in batch if self._is_open(tick)]
-        launched = caught_up(job.spec.misfire, self._lateness, opened, newer)
-        decisions = [made for tick in batch for made in self._decide_tick(tick, launched)]
-        if first != due:
+        decisions = [
+            msgspec.structs.replace(made, earlier=as_ranges(earlier)) if earlier else made
+            for tick, earlier in batch.ticks.items()
+            for made in self._decide_tick(tick, batch.launched)
+        ]
+        if due not in batch.ticks:  # the job has missed more runs than its history retains
             note = f"runs missed between {due:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
             detail = "; ".join(filter(None, (decisions[0].detail, note)))
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
-        if after_end_delay(job.spec) and not opened:
+        if after_end_delay(job.spec) and not self._is_open(due):
+            # A blackout skips one run of an `@after-end` job, which continues afterward.
             blocked_at = max(due, self._lateness.now)
             next_due = self._timetable.first_allowed(blocked_at)
         return JobDecisions(
@@ -226,25 +257,23 @@ class _JobTicks:
 
     def _decide_group(self, tick: datetime, trigger: Trigger) -> Decision:
         """Decide one run without a node. The state turns it into the members of a group."""
-        job, starts_at = self._job, due_at(self._job, tick)
-        if self._lateness.is_late(tick):
-            starts_at = max(starts_at, next(self._starts))
+        job, starts_at = self._job, self._start_time(tick)
         run, is_late = tick_run_id(job, tick, ""), trigger is Trigger.CATCH_UP
         if not job.spec.wait_for:  # otherwise it queues after the wait
-            verdict = self._overlap("", waits=waits_for_its_turn(job, is_late=is_late))
-            if isinstance(verdict, Reason):
-                skip = self._group_skip(verdict)
+            turn = self._turn("", is_late=is_late)
+            if turn in _SKIP_REASONS:
+                skip = self._group_skip(_SKIP_REASONS[turn])
                 return self._final(tick, skip.state, skip.reason, trigger, detail=skip.detail)
             is_first = not self._active[""] + self._queued[""]
             (self._active if is_first else self._queued)[""] += 1
             self._blocking_run.setdefault("", run)
-        return self._pending(tick, starts_at, trigger, None, target="", shard=(0, 1))
+        return self._pending(tick, starts_at, trigger, _Queued(), target="", shard=(0, 1))
 
-    def _group_skip(self, verdict: Reason) -> Skip:
+    def _group_skip(self, reason: Reason) -> Skip:
         is_idle = not self._state.active_runs(self._job.id)
         if is_idle and (obstacle := self._placer.obstacle_for(self._job)):
-            return without_node(self._state, obstacle, verdict)
-        return Skip(verdict, f"the group of run {self._blocking_run['']} was still active")
+            return without_node(self._state, obstacle, reason)
+        return Skip(reason, f"the group of run {self._blocking_run['']} was still active")
 
     def _obstacle_text(self, target: str) -> str:
         obstacle = self._placer.obstacle_for(self._job, target)
@@ -300,59 +329,67 @@ class _JobTicks:
     def _launch(
         self, tick: datetime, trigger: Trigger, *, target: str, shard: tuple[int, int]
     ) -> Decision:
+        starts_at = self._start_time(tick)
+        if self._starts_later(tick, starts_at):  # the concurrency policy is applied then
+            return self._pending(tick, starts_at, trigger, _Queued(), target=target, shard=shard)
         run = tick_run_id(self._job, tick, target)
-        starts_at = due_at(self._job, tick)
-        if self._lateness.is_late(tick):
-            starts_at = max(starts_at, next(self._starts))
-        is_paced = starts_at > self._lateness.now and self._lateness.is_late(tick)
-        if is_paced or self._job.spec.wait_for or self._starts_in_blackout(starts_at):
-            # It starts later, and the concurrency policy is applied then.
-            return self._pending(tick, starts_at, trigger, None, target=target, shard=shard)
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)
-        waits = waits_for_its_turn(self._job, is_late=is_late)
-        verdict = self._overlap(target, waits=waits)
-        detail = (
-            f"run {self._blocking_run[target]} was still active"
-            if target in self._blocking_run
-            else ""
-        )
-        placed: Placed | Reason | None = None
-        is_deferred, state = False, RunState.SKIPPED
-        blocker = self._locks.blocker(run, self._job.spec.locks)
-        if blocker and self._has_lock_waiter(target, verdict=verdict, is_late=is_late):
-            verdict, detail = Reason.LOCK_HELD, blocker
-        elif skip := self._skip(tick, target, verdict=verdict, is_late=is_late):
-            verdict, detail, state = true_cause(skip, self._earlier[target])
-        elif verdict is Reason.OVERLAP and self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
-            verdict, is_deferred = False, True
-            placed, detail = self._deferred_for(target) or (None, detail)
-        elif verdict is True and blocker:
-            placed, detail = Reason.LOCK_HELD, blocker
-            self._locks.wait(run, self._job.spec.locks)
-        elif verdict is True:
-            placed = self._placer.place(self._job, run, target=target)
-            detail = "" if isinstance(placed, Placed) else self._obstacle_text(target)
-        if isinstance(verdict, Reason):
+        verdict = self._verdict(run, tick, target, is_late=is_late)
+        if isinstance(verdict, Skip):
+            reason, detail, state = verdict
             return self._final(
-                tick,
-                state,
-                verdict,
-                trigger,
-                target=target,
-                shard=shard,
-                detail=detail,
+                tick, state, reason, trigger, target=target, shard=shard, detail=detail
             )
-        if isinstance(placed, Placed):
+        if isinstance(verdict, Placed):
             self._locks.grant(run, self._job.spec.locks)
             self._active[target] += 1
         else:
             self._queued[target] += 1
             self._queued_scheduled[target] += 1
         self._blocking_run.setdefault(target, run)
-        decision = self._pending(
-            tick, starts_at, trigger, placed, target=target, shard=shard, detail=detail
-        )
-        return msgspec.structs.replace(decision, is_deferred=True) if is_deferred else decision
+        return self._pending(tick, starts_at, trigger, verdict, target=target, shard=shard)
+
+    def _start_time(self, tick: datetime) -> datetime:
+        """Return a run's earliest start. A late tick uses up one start of `misfire.per_minute`."""
+        starts_at = due_at(self._job, tick)
+        return max(starts_at, next(self._starts)) if self._lateness.is_late(tick) else starts_at
+
+    def _starts_later(self, tick: datetime, starts_at: datetime) -> bool:
+        is_paced = starts_at > self._lateness.now and self._lateness.is_late(tick)
+        return is_paced or bool(self._job.spec.wait_for) or self._starts_in_blackout(starts_at)
+
+    def _verdict(
+        self, run: str, tick: datetime, target: str, *, is_late: bool
+    ) -> Placed | _Queued | Skip:
+        turn = self._turn(target, is_late=is_late)
+        blocker = self._locks.blocker(run, self._job.spec.locks)
+        # A backup holds the lock for an hour: one run of a minutely job waits, not sixty.
+        if blocker and self._has_lock_waiter(target, turn=turn, is_late=is_late):
+            return Skip(Reason.LOCK_HELD, blocker)
+        # The previous script is known to have run at this time, or too many runs wait behind it.
+        if skip := self._skip(tick, target, turn=turn, is_late=is_late):
+            return true_cause(skip, self._earlier[target])
+        if turn is not _Turn.START:
+            return self._behind_earlier_run(target, turn)
+        # Another run holds the lock, or has waited for it longer.
+        if blocker:
+            self._locks.wait(run, self._job.spec.locks)
+            return _Queued(Reason.LOCK_HELD, blocker)
+        placed = self._placer.place(self._job, run, target=target)
+        # Every node is down or full: the run waits until its misfire window ends.
+        if isinstance(placed, Reason):
+            return _Queued(placed, self._obstacle_text(target))
+        return placed
+
+    def _behind_earlier_run(self, target: str, turn: _Turn) -> _Queued | Skip:
+        detail = f"run {self._blocking_run[target]} was still active"
+        if turn is _Turn.QUEUE:
+            return _Queued(detail=detail)
+        # The previous script may have ended in time, with its result still on the way.
+        if turn is _Turn.OVERLAP and self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
+            reason, detail = self._deferred_for(target) or (None, detail)
+            return _Queued(reason, detail, is_deferred=True)
+        return Skip(_SKIP_REASONS[turn], detail)
 
     def _starts_in_blackout(self, starts_at: datetime) -> bool:
         """Whether jitter or a late start moves a run to a time at which it will be held."""
@@ -366,22 +403,23 @@ class _JobTicks:
             return None
         return self._deferrals.obstacle(self._job, self._earlier[target])
 
-    def _skip(
-        self, tick: datetime, target: str, *, verdict: bool | Reason, is_late: bool
-    ) -> Skip | None:
+    def _skip(self, tick: datetime, target: str, *, turn: _Turn, is_late: bool) -> Skip | None:
         """Return the skip based on actual script times; None keeps the policy's verdict."""
         job, deferrals = self._job, self._deferrals
         if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
             return None
-        if verdict is Reason.QUEUE_FULL:
+        if turn is _Turn.QUEUE_FULL:
+            # The queue has filled because the job's node is down, not because its script is slow.
             if obstacle := deferrals.obstacle(job, self._earlier[target]):
-                return without_node(self._state, obstacle, verdict)
+                return without_node(self._state, obstacle, Reason.QUEUE_FULL)
             return self._delay(target) if self._is_queue_delayed(target) else None
-        if job.spec.overlap != "skip" or verdict is False:
+        if job.spec.overlap != "skip" or turn is _Turn.QUEUE:
             return None
+        # A new leader decides seconds late, after the script that overlapped this tick has ended.
         skip = None if is_late else deferrals.past_skip(job, tick, target)
-        if skip is None and verdict is Reason.OVERLAP:
+        if skip is None and turn is _Turn.OVERLAP:
             skip = deferrals.known_skip(job, tick, self._earlier[target])
+            # Commits are slower than the schedule, so deferred runs pile up.
             if skip is None and self._queued[target] >= DEFERRED_MAX:
                 return self._delay(target)
         return skip
@@ -402,38 +440,35 @@ class _JobTicks:
         detail = f"the leader scheduled run {self._blocking_run[target]} {late_seconds:.1f} s late"
         return Skip(Reason.CLUSTER_DELAY, detail)
 
-    def _has_lock_waiter(self, target: str, *, verdict: bool | Reason, is_late: bool) -> bool:
+    def _has_lock_waiter(self, target: str, *, turn: _Turn, is_late: bool) -> bool:
         """Whether a scheduled run is skipped because an earlier run of the job waits for a lock."""
         spec = self._job.spec
-        if isinstance(verdict, Reason):
+        if turn in _SKIP_REASONS:  # the earlier run has not started, so the lock is the cause
             return not self._active[target]
         wants_all = is_late and spec.misfire.policy == "run_all"
         return spec.overlap == "allow" and self._queued_scheduled[target] > 0 and not wants_all
 
-    def _overlap(self, target: str, *, waits: bool) -> bool | Reason:
-        """Return True to start now, False to wait for active runs, or the skip reason."""
+    def _turn(self, target: str, *, is_late: bool) -> _Turn:
         policy = self._job.spec.overlap
         active, queued = self._active[target], self._queued[target]
         if policy == "allow" or not active + queued:
-            return True
+            return _Turn.START
         if policy == "skip":
-            return False if waits else Reason.OVERLAP
-        if queued >= _QUEUE_LIMITS[policy]:
-            return Reason.QUEUE_FULL
-        return False
+            return _Turn.QUEUE if waits_for_its_turn(self._job, is_late=is_late) else _Turn.OVERLAP
+        return _Turn.QUEUE_FULL if queued >= _QUEUE_LIMITS[policy] else _Turn.QUEUE
 
     def _pending(
         self,
         tick: datetime,
         starts_at: datetime,
         trigger: Trigger,
-        placed: Placed | Reason | None,
+        verdict: Placed | _Queued,
         *,
         target: str,
         shard: tuple[int, int],
-        detail: str = "",
     ) -> Decision:
-        on = placed if isinstance(placed, Placed) else None
+        on = verdict if isinstance(verdict, Placed) else None
+        queued = verdict if isinstance(verdict, _Queued) else _Queued()
         return Decision(
             run_id=tick_run_id(self._job, tick, target),
             nominal_time=tick,
@@ -441,13 +476,14 @@ class _JobTicks:
             due_at=starts_at,
             trigger=trigger,
             state=RunState.PENDING,
-            reason=placed if isinstance(placed, Reason) else None,
+            reason=queued.reason,
+            is_deferred=queued.is_deferred,
             node=on.node if on else None,
             replicas=on.replicas if on else (),
             target=target,
             shard_index=shard[0],
             shard_count=shard[1],
-            detail=detail,
+            detail=queued.detail,
             environment=self._timetable.parameter_values(tick),
         )
 

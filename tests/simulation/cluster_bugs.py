@@ -16,7 +16,7 @@ from croncord.errors import CronCordError
 from croncord.node.agent import agent, result_queue, starter
 from croncord.node.agent.journal import Note
 from croncord.raft import applier
-from croncord.scheduler import deferral, pending_runs, ticks
+from croncord.scheduler import deferral, due_ticks, pending_runs, ticks
 from croncord.state import apply, jobs
 from croncord.state.runs import retries, scheduling
 from croncord.state.runs.claims import ClaimRuns
@@ -138,8 +138,8 @@ def next_from_now_after_failover(patch: Patch) -> None:
     """A new leader schedules from now on; what was due before is forgotten."""
     decide = ticks._JobTicks.decide
 
-    def forgetful(self, until):
-        made = decide(self, until)
+    def forgetful(self, batch):
+        made = decide(self, batch)
         newest = self._lateness.now - timedelta(seconds=3)
         kept = tuple(each for each in made.decisions if each.nominal_time > newest)
         return msgspec.structs.replace(made, decisions=kept or made.decisions[-1:])
@@ -290,15 +290,15 @@ def ticks_beyond_the_batch_are_dropped(patch: Patch) -> None:
     """When more is due than fits in one decision, the rest is forgotten."""
     decide = ticks._JobTicks.decide
 
-    def hurried(self, until):
-        made = decide(self, until)
+    def hurried(self, batch):
+        made, until = decide(self, batch), self._lateness.now
         tick = made.next_due
         schedule = self._timetable.after(until)
         if tick is not None and tick <= until:
             made = msgspec.structs.replace(made, next_due=next(schedule))
         return made
 
-    patch(ticks, "TICKS_PER_JOB", 2)
+    patch(due_ticks, "TICKS_PER_JOB", 2)
     patch(ticks._JobTicks, "decide", hurried)
 
 
@@ -334,7 +334,7 @@ def any_active_run_is_an_overlap(patch: Patch) -> None:
 @bug("overlap")
 def overlap_is_not_looked_at(patch: Patch) -> None:
     """A tick starts whatever still runs."""
-    patch(ticks._JobTicks, "_overlap", lambda *_arguments, **_named: True)
+    patch(ticks._JobTicks, "_turn", lambda *_arguments, **_named: ticks._Turn.START)
     patch(scheduling, "blocking_run", lambda *_arguments: "")
     for place in (agent, pending_runs):  # what looks again when a silent node is back
         patch(place, "running_beside", lambda *_arguments: "")
@@ -382,9 +382,9 @@ def all_late_ticks_are_passed_over(patch: Patch) -> None:
     """After an outage the leader begins with what is due now."""
 
     def hurried(timetable, lateness):
-        return next(tick for tick in timetable.undecided() if not lateness.is_late(tick))
+        return (tick for tick in timetable.undecided() if not lateness.is_late(tick))
 
-    patch(ticks, "first_with_row", hurried)
+    patch(due_ticks, "ticks_with_rows", hurried)
 
 
 @bug("unexplained")

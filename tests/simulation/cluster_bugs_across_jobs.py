@@ -84,7 +84,7 @@ def a_late_truth_starts_dependents_again(patch: Patch) -> None:
 @bug("calendar")
 def calendars_are_not_asked_after_an_outage(patch: Patch) -> None:
     """What is caught up runs whatever its calendars say."""
-    patch(ticks._JobTicks, "_is_open", lambda _self, _tick: True)
+    patch(ticks.Timetable, "allows", lambda _self, _tick: True)
     decide = ticks._JobTicks._decide_tick
 
     def hasty(self, tick, launched):

@@ -16,7 +16,8 @@ from croncord.domain.runs.gates import GATES, Source, gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import run_id
 from croncord.features.discovery.messages import Lapse, Order, Result
-from croncord.scheduler.ticks import TICKS_PER_JOB, skip_cause
+from croncord.scheduler.due_ticks import TICKS_PER_JOB
+from croncord.scheduler.ticks import skip_cause
 from croncord.state.adoptions.commands import AdoptionChange
 from croncord.state.adoptions.table import Adoption
 from croncord.state.runs.scheduling import Decision

@@ -32,6 +32,7 @@ from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.deleted_jobs import ABSENCES
+from croncord.state.runs.backlog import backlog_record
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none, iso_utc
 
@@ -56,6 +57,8 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
     rows = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
     rows |= {run.id: run for run in state.recent.get(job.id, ())}
     rows |= {run.id: run for run in state.runs_of_job(job.id)}
+    if unrecorded := backlog_record(state, job.id, at):
+        rows[unrecorded.id] = unrecorded
     found = min((r.nominal_time for r in rows.values()), key=lambda t: abs(t - at), default=None)
     chosen: dict[str, Run] = {}
     if found is not None:

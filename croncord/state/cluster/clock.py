@@ -19,6 +19,7 @@ from croncord.state.adoptions.table import put_rescheduled
 from croncord.state.business_days import calendar_revision
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.notifications.alerts import notify_cluster, store_watch
+from croncord.state.runs.backlog import drop_backlog_after
 from croncord.state.runs.endings import end_run, skip_pending
 from croncord.state.state import ClusterState, Outcome
 
@@ -88,6 +89,7 @@ class RescheduleJobs(
         for job_id, watch in [*state.watches.items()]:
             if watch.since is not None and watch.since > at:
                 store_watch(state, job_id, watch, msgspec.structs.replace(watch, since=at))
+        drop_backlog_after(state, at)
         if jobs:
             _notify_clock_set_back(state, self)
         return Outcome(tuple(jobs), rows=tuple(rows))

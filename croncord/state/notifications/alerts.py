@@ -5,7 +5,7 @@ The rules of `croncord.domain.notifications.routing` are applied in the same com
 the run record, so a leader change cannot lose or duplicate a notification.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from itertools import chain, count
 
@@ -159,6 +159,26 @@ def _notify_dropped(
     Only notifications with the same minute and cause are merged. The first one after a recovery is
     never merged, so that it arrives after the recovery.
     """
+    for channel, key, unsent in _missed_deliveries(state, job, notice, at):
+        if may_merge and unsent is not None:
+            _add_more(state, unsent, 1)
+        else:
+            post(state, key, channel, notice, at)
+
+
+def count_more_missed(state: ClusterState, job: Job, row: Run, more: int) -> None:
+    """Add further runs to the notifications that a missed run has just queued."""
+    notice = _run_notice(row, job, row.decided_at, kind="missed")
+    notice = msgspec.structs.replace(notice, source=str(source_of(row)))
+    for _, _, unsent in _missed_deliveries(state, job, notice, row.decided_at):
+        if unsent is not None:
+            _add_more(state, unsent, more)
+
+
+def _missed_deliveries(
+    state: ClusterState, job: Job, notice: Notice, at: datetime
+) -> Iterator[tuple[str, str, Delivery | None]]:
+    """Yield each channel, its next free key, and its unsent delivery of this minute and cause."""
     minute = at.replace(second=0, microsecond=0)
     cause = f"missed:{notice.source}:{notice.state}:{notice.reason}"
     for channel in channels_of(job, state.notify_rule):
@@ -170,11 +190,12 @@ def _notify_dropped(
             if key not in state.deliveries and key not in state.delivered:
                 break
             last = state.deliveries.get(key)
-        if may_merge and last is not None and last.tries == 0:
-            grown = msgspec.structs.replace(last.notice, more=last.notice.more + 1)
-            state.deliveries[last.id] = msgspec.structs.replace(last, notice=grown)
-        else:
-            post(state, key, channel, notice, at)
+        yield channel, key, last if last is not None and last.tries == 0 else None
+
+
+def _add_more(state: ClusterState, delivery: Delivery, more: int) -> None:
+    grown = msgspec.structs.replace(delivery.notice, more=delivery.notice.more + more)
+    state.deliveries[delivery.id] = msgspec.structs.replace(delivery, notice=grown)
 
 
 def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:

@@ -16,6 +16,7 @@ from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.reservations import is_accepted
 from croncord.state.cluster.workers import note_secrets
 from croncord.state.command import LeaderCommand, Part
+from croncord.state.runs.backlog import TimeRange, add_to_backlog
 from croncord.state.runs.concurrency import active_in_backfill, blocking_run
 from croncord.state.runs.endings import end_run, skip_pending, store_runs
 from croncord.state.runs.starting import fan_out
@@ -48,6 +49,8 @@ class Decision(Part, frozen=True, kw_only=True):
     is_deferred: Annotated[bool, since(4)] = False
     """Queued behind an active run instead of skipped; see `croncord.domain.runs.deferral`."""
     business_date: Annotated[date | None, since(4)] = None
+    earlier: Annotated[tuple[TimeRange, ...], since(6)] = ()
+    """Earlier times that are missed or skipped likewise; see `croncord.state.runs.backlog`."""
 
 
 class JobDecisions(Part, frozen=True, kw_only=True):
@@ -107,7 +110,10 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
                 ):  # same scheduled time, another node
                     row = msgspec.structs.replace(row, flow=first)
                 if not row.is_open:
-                    rows += end_run(state, row, self)
+                    ended = end_run(state, row, self)
+                    rows += ended
+                    if decision.earlier:
+                        add_to_backlog(state, job, ended, decision.earlier)
                     continue
                 row = with_wait(state, job, row)
                 runs = fan_out(state, job, row) if job.spec.has_groups else [row]
@@ -128,7 +134,9 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
 def _is_well_formed(batch: JobDecisions) -> bool:
     ahead = batch.next_due is None or batch.next_due > batch.due
     return ahead and all(
-        decision.state in _DECIDED_STATES and decision.nominal_time >= batch.due
+        decision.state in _DECIDED_STATES
+        and decision.nominal_time >= batch.due
+        and all(batch.due <= it.first <= it.last < decision.nominal_time for it in decision.earlier)
         for decision in batch.decisions
     )
 

@@ -7,6 +7,7 @@ from the upstream run's, so a failover can neither lose nor duplicate one.
 """
 
 from collections.abc import Iterator
+from datetime import datetime
 
 import msgspec
 
@@ -142,6 +143,10 @@ def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     )
 
 
+def step_run_id(job_id: str, nominal_time: datetime, ended_id: str) -> str:
+    return run_id(job_id, nominal_time, f"after:{ended_id}")
+
+
 def new_step(
     state: ClusterState, job: Job, ended: Run, command: Command, inherited: Inherited
 ) -> Run:
@@ -150,7 +155,7 @@ def new_step(
         new_run(
             job,
             command,
-            run_id=run_id(job.id, ended.nominal_time, f"after:{ended.id}"),
+            run_id=step_run_id(job.id, ended.nominal_time, ended.id),
             nominal_time=ended.nominal_time,
             trigger=Trigger.AFTER,
         ),

@@ -121,7 +121,9 @@ def test_a_schedule_with_many_ticks_long_ago_is_passed_over_in_bounded_steps():
     cluster.now = at(0) + 90 * DAY
     cluster.decide()
     assert len(cluster.rows) < 10_000
-    assert cluster.rows[-1].nominal_time == datetime(2026, 11, 24, 23, 59, 59, tzinfo=UTC)
+    assert max(row.nominal_time for row in cluster.rows) == datetime(
+        2026, 11, 24, 23, 59, 59, tzinfo=UTC
+    )
 
 
 @pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one", "queue_all"])

@@ -1,0 +1,174 @@
+"""Selects the ticks that one command decides, so that it creates a bounded number of records. Pure."""
+
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
+from datetime import date, datetime, timedelta
+from itertools import chain, islice, takewhile
+from typing import Final, NamedTuple
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.timetable import Timetable
+from croncord.domain.model import Job
+from croncord.domain.runs.business_date import business_date, day_start
+from croncord.domain.runs.outcome import conditions
+from croncord.scheduler.misfire import Lateness, caught_up, ticks_with_rows
+from croncord.scheduler.placement import Placer
+from croncord.state.notifications.deadlines import UNMET_MAX
+from croncord.state.runs.backlog import SERIES_MAX
+from croncord.state.state import ClusterState
+from croncord.state.tables.recent_runs import RECENT_KEPT
+from croncord.state.waiting.date_results import GAPS_KEPT, date_result
+
+TICKS_PER_JOB = 100
+"""Maximum ticks of one job that get a decision of their own in one round."""
+_LOOK_AHEAD: Final = 10_000
+"""Maximum late ticks searched for one that the calendars allow."""
+_TICKS_PER_RECORD: Final = 100
+"""Computing this many ticks takes about as long as creating one record."""
+
+
+class DueTicks(NamedTuple):
+    """One job's share of a command."""
+
+    timetable: Timetable
+    ticks: dict[datetime, list[datetime]]
+    """The ticks to decide, in order, each with the earlier ticks that get the same decision."""
+    launched: frozenset[datetime]
+    """The late ticks that are caught up."""
+    next_due: datetime | None
+    cost: int
+    """In records."""
+
+
+def may_use_backlog(state: ClusterState, job: Job) -> bool:
+    """Whether the records of the job's missed ticks may be written after its next run."""
+    if any(wanted != {"success"} for _, wanted in _steps_after(state, job)):
+        return False  # a rollback for a missed run must not follow a newer success
+    if job.moved and job.moved.overdue:  # a holiday moved these ticks, which their records say
+        return False
+    if job.set_back and job.next_due and job.next_due <= job.set_back.until:
+        return False  # ticks that occur a second time have other run IDs
+    return state.has(Rule.RECORD_BACKLOG)
+
+
+def due_ticks(
+    state: ClusterState, placer: Placer, job: Job, lateness: Lateness, *, until: datetime, room: int
+) -> DueTicks:
+    """Return the job's first ticks up to `until` that fit into `room` records, and at least one."""
+    timetable = Timetable(job, state.calendars)
+    assert job.next_due is not None, "only jobs with a next tick are due"
+    has_backlog = lateness.is_late(job.next_due) and may_use_backlog(state, job)
+    limit = SERIES_MAX if has_backlog else TICKS_PER_JOB
+    batch, launched, next_due = _read(timetable, lateness, until, limit)
+    kinds = _kinds(state, timetable, lateness, batch, launched) if has_backlog else {}
+    runs = _runs_per_tick(placer, job)
+    # A missed tick skips each step, or starts it.
+    steps = sum(
+        1 if wanted == {"success"} else _runs_per_tick(placer, it)
+        for it, wanted in _steps_after(state, job)
+    )
+    ticks: dict[datetime, list[datetime]] = {}
+    newest: dict[Hashable, datetime] = {}
+    records = 0
+    for tick in batch:
+        kind = kinds.get(tick)
+        if kind is not None and (earlier := newest.get(kind)):
+            ticks[tick] = ticks.pop(earlier)
+            ticks[tick].append(earlier)
+        else:
+            is_late = lateness.is_late(tick)
+            cost = 1 + steps if is_late and tick not in launched else runs + steps
+            # Only in the same command does the current tick queue behind a catch-up run.
+            may_wait = bool(ticks) and (is_late or next(reversed(ticks)) not in launched)
+            if may_wait and (records + cost > room or len(ticks) >= TICKS_PER_JOB):
+                next_due = tick
+                break
+            ticks[tick] = []
+            records += cost
+        newest[kind] = tick
+    # Finding the first tick within the retention limit takes about three more passes.
+    computed = len(batch) * (1 if batch[0] == job.next_due else 4)
+    return DueTicks(timetable, ticks, launched, next_due, records + computed // _TICKS_PER_RECORD)
+
+
+def _read(
+    timetable: Timetable, lateness: Lateness, until: datetime, limit: int
+) -> tuple[list[datetime], frozenset[datetime], datetime | None]:
+    """Return the ticks up to `until`, those of them that are caught up, and the following tick."""
+    ticks = ticks_with_rows(timetable, lateness)
+    batch, following = [next(ticks)], None
+    for tick in ticks:
+        if tick > until or len(batch) == limit:
+            following = tick
+            break
+        batch.append(tick)
+    later = chain([following], ticks) if following else ()
+    newer: Iterator[datetime] = takewhile(lateness.is_late, later)
+    misfire = timetable.job.spec.misfire
+    window_start = lateness.now - timedelta(seconds=misfire.window_seconds)
+    candidates = [tick for tick in batch if tick >= window_start]
+    if timetable.calendars:
+        newer = filter(timetable.allows, islice(newer, _LOOK_AHEAD))
+        candidates = [*filter(timetable.allows, candidates)]
+    return batch, caught_up(misfire, lateness, candidates, newer), following
+
+
+def _kinds(
+    state: ClusterState,
+    timetable: Timetable,
+    lateness: Lateness,
+    batch: Sequence[datetime],
+    launched: frozenset[datetime],
+) -> dict[datetime, Hashable]:
+    """Return the ticks that may share a decision, with equal values for equal records."""
+    spec, late_before = timetable.job.spec, lateness.now - lateness.after
+    dropped = [tick for tick in batch if tick < late_before and tick not in launched]
+    has_values = any(it.by_schedule for it in spec.parameters)
+    kinds: dict[datetime, Hashable] = {}
+    seen = Counter[Hashable]()
+    day_end, alone = batch[0], 0
+    # The alert names the first tick, and the last ones are the job's recent runs.
+    for tick in dropped[1 : 1 - RECENT_KEPT]:
+        if tick >= day_end:
+            day = business_date(spec, tick)
+            day_end = day_start(spec, day + timedelta(days=1))
+            alone = _ticks_tracked(state, timetable.job, day)
+        calendar = timetable.blocked_by(tick) if timetable.calendars else ""
+        values = tuple(timetable.parameter_values(tick).items()) if has_values else ()
+        kind = day_end, lateness.reason(tick), calendar, values
+        if alone and seen[kind] < alone:
+            seen[kind] += 1
+        else:
+            kinds[tick] = kind
+    return kinds
+
+
+def _ticks_tracked(state: ClusterState, job: Job, day: date) -> int:
+    """Return how many more missed ticks of a date the state would track one by one."""
+    counts = [0]
+    for each in (job, *(it for it, _ in _steps_after(state, job))):
+        # A waiting job gets a warning until each gap of the date has been rerun.
+        if state.has_waiters(each.name) or each.id in state.waits.for_jobs:
+            counts.append(GAPS_KEPT - len(date_result(state, each.id, day).gaps))
+        # The alert says how many deadlines have passed.
+        if each.spec.must_end_by:
+            watch = state.watches.get(each.id)
+            counts.append(UNMET_MAX - len(watch.unmet if watch else ()))
+    return max(counts)
+
+
+def _runs_per_tick(placer: Placer, job: Job) -> int:
+    nodes = len(placer.matching(job)) + len(placer.unable(job)) if job.spec.target.every_node else 0
+    return max(1, nodes, len(job.spec.for_each.items))
+
+
+def _steps_after(state: ClusterState, first: Job) -> Iterator[tuple[Job, set[str]]]:
+    """Yield the job and the conditions of each dependency downstream of a job."""
+    seen, todo = {first.id}, [first]
+    while todo:
+        name = todo.pop().name
+        for job in state.jobs_after(name):
+            yield job, conditions(job)[name]
+            if job.id not in seen:
+                seen.add(job.id)
+                todo.append(job)
