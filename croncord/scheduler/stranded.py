@@ -93,6 +93,7 @@ class StrandedRuns:
             state=RunState.MISSED,
             reason=obstacle.reason,
             detail=f"{obstacle.text}; the run cannot use the edited job, because {conflict}",
+            is_outdated=self._state.has(Rule.REQUEUE_RUNS),
         )
 
     def _conflict(self, run: Run, old: Job, job: Job) -> str:

@@ -1,6 +1,7 @@
 """Requeued runs since feature level 6."""
 
-from croncord.domain.model import Target
+from croncord.domain.model import Retries, Target
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.runs.requeue import Requeue, RequeueRuns
 from tests.recording.scene import Scene, scene
 
@@ -19,4 +20,14 @@ def unclaimed_runs_are_requeued() -> Scene:
     run = cluster.start(run, "n3")
     cluster.do(RequeueRuns, runs=(entry,))
     cluster.finish(run)
+    return cluster
+
+
+@scene
+def an_outdated_retry_does_not_pause_its_job() -> Scene:
+    """The failure of a retry that an edit ends does not count."""
+    cluster = Scene()
+    job = cluster.job("sync", retries=Retries(count=1), pause_after_failures=1)
+    run = cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
+    cluster.conclude(run, RunState.MISSED, Reason.NODE_DOWN, is_outdated=True)
     return cluster

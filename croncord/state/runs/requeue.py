@@ -2,11 +2,18 @@
 """Requeues unclaimed runs that have no usable node; see `croncord.scheduler.stranded`."""
 
 from collections.abc import Iterable
+from typing import Final
 
-from croncord.domain.runs.lifecycle import RunState
+from msgspec.structs import replace
+
+from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import WITHOUT_NODE, RunState
+from croncord.domain.runs.record import Run
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState, Outcome
+
+_BEFORE_EDIT: Final = "before the job was edited: "
 
 
 class Requeue(Part, frozen=True, kw_only=True):
@@ -32,9 +39,15 @@ class RequeueRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="RequeueRu
             if entry.job_version == run.job_version:
                 state.put_run(run.unassigned())
             elif job is not None and job.version == entry.job_version:
-                state.put_run(with_version(run.unassigned(), job))
+                state.put_run(_moved(run, job))
                 state.prune_versions(job.id)
         return Outcome()
 
     def affected_run_ids(self) -> Iterable[str]:
         return (entry.run_id for entry in self.runs)
+
+
+def _moved(run: Run, job: Job) -> Run:
+    if run.reason in WITHOUT_NODE and run.detail:  # it names the previous nodes
+        run = replace(run, detail=_BEFORE_EDIT + run.detail.removeprefix(_BEFORE_EDIT))
+    return with_version(run.unassigned(), job)

@@ -226,6 +226,8 @@ class Conclusion(Part, frozen=True, kw_only=True):
     state: RunState
     reason: KnownReason
     detail: str = ""
+    is_outdated: Annotated[bool, since(6)] = False
+    """An edit ends the run, so its failure must not pause the job that was just repaired."""
 
 
 class ConcludeRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="ConcludeRuns"):
@@ -251,7 +253,8 @@ class ConcludeRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, ta
             if run.state is RunState.PENDING:
                 ended = not_launched(run, state_after, conclusion.reason, self, conclusion.detail)
                 ended = msgspec.structs.replace(ended, ended_term=self.term)
-                rows += end_run(state, with_node_expected(state, ended), self)
+                ended = with_node_expected(state, ended)
+                rows += end_run(state, ended, self, counts_failures=not conclusion.is_outdated)
                 concluded.append(run.id)
                 continue
             ended = msgspec.structs.replace(

@@ -134,31 +134,13 @@ def test_a_manual_run_without_a_node_is_no_overlap():
     assert ends(cluster) == {("missed", "node_down", DOWN)}
 
 
-def test_a_run_that_needs_another_node_than_the_schedule_only_fills_the_queue():
-    cluster = Cluster()
-    cluster.silent["n2"] = 10
-    cluster.trigger(cluster.add_job(overlap="queue_one"), node="n2")
-    decide_at(cluster, 0, 60)
-    assert [(run.state, run.reason) for run in cluster.rows] == [("skipped", "queue_full")]
-
-
-def test_a_corrected_target_applies_to_the_next_scheduled_run():
-    cluster = Cluster()
-    cluster.add_job(target=Target(nodes=("n9",)))
-    decide_at(cluster, 60)
-    cluster.add_job(target=N2)
-    decide_at(cluster, 120)
-    assert [(run.nominal_time, run.node) for run in cluster.open_runs()] == [(at(120), "n2")]
-
-
 def test_a_run_without_a_node_that_a_later_run_overtakes_is_no_overlap():
     cluster = Cluster()
-    cluster.add_job(target=Target(nodes=("n9",)))
-    decide_at(cluster, 60)
-    cluster.add_job(schedule="*/10 * * * * *", target=N2)
-    decide_at(cluster, 70, 71)
-    assert ends(cluster) == {("missed", "no_target", "n9 is not in the cluster")}
-    assert [(run.nominal_time, run.node) for run in cluster.open_runs()] == [(at(70), "n2")]
+    cluster.silent["n2"] = 10
+    cluster.trigger(cluster.add_job(), node="n2")
+    decide_at(cluster, 0, 60, 61)
+    assert [(run.state, run.reason) for run in cluster.rows] == [("missed", "node_down")]
+    assert [(run.nominal_time, run.node) for run in cluster.open_runs()] == [(at(60), "n3")]
 
 
 def test_the_run_of_an_every_node_job_names_its_node():

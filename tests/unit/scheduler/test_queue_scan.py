@@ -108,7 +108,10 @@ class History(Cluster):
                     *them, since_before=before, since=self.since, **named
                 ),
             )
-            expected = planner.plan(self.state, self.facts(), self.limits)
+            facts = self.facts()
+            expected = planner.plan(self.state, facts, self.limits)
+        if expected.node_waits is facts.node_waits:  # it only moved runs, and read no queue
+            self.since = before
         decided = super().plan()
         assert (decided.commands, decided.wake_at) == (expected.commands, expected.wake_at)
         self.longest_queue = max(self.longest_queue, len(self.state.queues.runs))

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.features.backfills.service import BackfillService
+from croncord.operations.failures import FailuresQuery
 from croncord.state.runs.requeue import Requeue, RequeueRuns
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -87,10 +88,13 @@ async def test_an_edit_that_finds_no_node_leaves_the_run_alone(backend):
 
 
 async def test_later_runs_name_the_new_target_if_it_has_no_node_either(backend):
-    await strand(backend, overlap="queue_one")
+    await strand(backend, overlap="queue_one", target={"nodes": ["n8"]})
     await edit(backend, target={"nodes": ["n9"]})
     await backend.wait(60)
-    assert backend.runs("sync")[-1].detail == "n9 is not in the cluster"
+    assert [it.detail for it in backend.runs("sync")] == [
+        "before the job was edited: n8 is not in the cluster",
+        "n9 is not in the cluster",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -133,7 +137,8 @@ async def test_a_retry_follows(backend):
 
 async def test_a_retry_does_not_get_another_script(backend):
     await wait_for_retry(backend)
-    await edit(backend, target=N3, script="date")
+    await edit(backend, target=N3, script="date", pause_after_failures=1)
+    assert not backend.state.job_named("sync").spec.paused
     (run,) = backend.runs("sync")
     assert run.state is RunState.FAILED
     assert "n2, the only node for version 1 of this job, has been down" in run.detail
@@ -199,6 +204,37 @@ async def test_a_run_for_one_node_ends_when_that_node_leaves_the_target(backend)
     (run,) = backend.runs("sync")
     assert run.state is RunState.MISSED
     assert run.detail.endswith("it must run on n2, which is no longer in the target")
+    failures = await backend.services.failures.list(ADMIN, FailuresQuery())
+    assert [it.job for it in failures.items] == ["sync"]
+
+
+async def test_a_run_that_a_calendar_holds_follows_and_stays_held(backend):
+    await strand(backend, schedule="1 12 * * *")
+    await backend.put_calendar("lunch", {"times": ["12:00-12:30"]})
+    await edit(backend, calendars=["lunch"])
+    await edit(backend, target=N3)
+    assert [it.is_held for it in backend.runs("sync")] == [True]
+    await backend.wait(1800)
+    assert nodes(backend) == ["n3"]
+
+
+async def test_an_approval_does_not_extend_to_the_new_target(backend):
+    await backend.job("sync", target=N2, approver="operator")
+    run = backend.state.run(await backend.start("sync"))
+    backend.state.put_run(replace(run, approval=replace(run.approval, by="user:bob", at=NOON)))
+    await lose_n2(backend)
+    await edit(backend, target=N3)
+    assert backend.runs("sync")[0].detail.endswith("it was approved for version 1")
+
+
+async def test_a_run_on_a_dead_node_frees_its_place_in_a_label_limit(backend):
+    for name in ("n2", "n3"):
+        backend.state.nodes[name] = replace(backend.state.nodes[name], labels={"gpu": "yes"})
+    backend.state.label_limits["gpu=yes"] = 1
+    await strand(backend)
+    await backend.job("other", target=N3)
+    await backend.start("other")
+    assert nodes(backend, "other") == ["n3"]
 
 
 async def test_a_run_ends_during_an_upgrade(backend):
