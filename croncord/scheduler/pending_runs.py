@@ -460,7 +460,10 @@ class PendingRuns:
         labels = node.labels.items() if node else ()
         if run.locks or any(f"{key}={value}" in self._state.label_limits for key, value in labels):
             return True
-        shares_turn = bool(run.backfill) or not overlap_scope(job.spec.target, run.target)
+        if len(self._state.versions_in_use(job.id)) > 1:  # the other version may have a node
+            return True
+        target = self._state.jobs.get(job.id, job).spec.target
+        shares_turn = bool(run.backfill) or not overlap_scope(target, run.target)
         return bool(run.required_node) and shares_turn
 
     def _has_outlasted_deferral(self, run: Run, job: Job) -> bool:

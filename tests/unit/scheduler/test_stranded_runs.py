@@ -255,6 +255,17 @@ async def test_a_run_for_a_dead_node_does_not_block_the_schedule(backend, overla
     assert backend.runs("sync")[0].reason is not Reason.OVERLAP
 
 
+async def test_a_run_on_a_dead_node_does_not_block_a_retry_of_an_earlier_version(backend):
+    await backend.job("sync", target=N3, retries={"count": 1, "delay_seconds": 10})
+    await backend.start("sync")
+    await backend.end("sync", "failed")
+    await edit(backend, target={**N2, "every_node": True})
+    await backend.run("sync")
+    await lose_n2(backend)
+    await backend.wait(10)
+    assert nodes(backend) == ["n3"]
+
+
 async def test_a_run_on_a_dead_node_frees_its_lock(backend):
     await strand(backend, locks=["db"])
     await backend.job("other", locks=["db"])
