@@ -87,20 +87,24 @@ def _check_launch(seen: Evidence, launch: Launch) -> None:
 
 def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, codes = launch.job, [it.exit_code for it in seen.processes[run.id]]
+    # An empty list succeeds without a script (workflows/fan-out.md).
     if run.state == "succeeded" and (run.slot or not job.takes_items):
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
         is_repeated = run.attempt > 1 or _same_step(seen, launch)[0] is not launch
+        # Missing work or inputs warn (jobs/exit-codes.md, reference/waiting-details.md).
         may_warn = (is_repeated and NOTHING in codes) or may_lack_inputs(seen, job, run)
         is_right = run.reason in reasons or (reasons and may_warn and run.reason == "warning")
         seen.require(is_right, "a success matches its exit code", run)
         if FAILURE in codes and codes[-1] == NOTHING:
             seen.require(run.reason == "warning", "a retry that finds nothing warns", run)
+    # The cluster acts on a lost run without knowing its exit code (reference/guarantees.md).
     if run.was_lost:
         return
     if run.state == "failed":
         seen.require({FAILURE, NO_RETRY} & {*codes[-1:]}, "a failure matches its exit code", run)
-    if run.state == "missed" and run.reason not in ("wait_expired", *HOLDS) and not job.locks:
+    if run.state == "missed" and run.reason not in ("wait_expired", *HOLDS):
         had_fault = seen.history.healthy_seconds(run.ended - 30, run.ended) < 29
+        # Only an outage or a missing capability explains it (operate/troubleshooting-jobs.md).
         seen.require(had_fault or job.needs_containers, "waiting is no misfire", run)
     seen.require(not SUCCESS_REASONS.keys() & codes[:-1], "finished work is not repeated", run)
     if job.retries and NO_RETRY in codes:
@@ -118,6 +122,7 @@ def _check_dependent(seen: Evidence, job: BatchJob) -> None:
     for upstream in seen.launches[job.after]:
         steps = [it for it in _steps_after(seen, job, upstream) if not it.first.rerun_of]
         subject = f"{job.name} after {upstream}"
+        # A loss is a failure until the real result replaces it (reference/workflow-details.md).
         if not upstream.has_loss or job.after_on == "success":
             seen.require(len(steps) <= 1, "a dependent starts at most once", subject)
         if upstream.has_loss:
@@ -135,6 +140,7 @@ def _check_dependent(seen: Evidence, job: BatchJob) -> None:
             seen.require(not has_run, f"no dependent after {upstream.result}", subject)
         elif upstream.previous is None or upstream.previous.result not in starting:
             seen.require(
+                # An outdated run starts no further steps (reference/workflow-details.md).
                 steps or _was_superseded(seen, upstream),
                 f"a dependent follows {upstream.result}",
                 subject,
@@ -151,9 +157,11 @@ def _check_after_end(seen: Evidence, job: BatchJob) -> None:
         if not all(run.reason == "replaced" for run in it.runs) or it.processes
     ]
     for before, launch in pairwise(kept):
+        # Not observable: a late result replaces the time at which the run ended as lost.
         if launch.processes and not before.has_loss:
             began = launch.processes[0].began
             was_resumed = history.was_paused(job.name, before.ended, began)
+            # A resume ends the delay (reference/schedule-details.md).
             due = before.ended + (0 if was_resumed else delay)
             seen.require(began >= due - SKEW_SECONDS, "@after-end is not early", launch)
             seen.count("@after-end groups", job.is_group)
@@ -173,9 +181,7 @@ def _check_schedule(seen: Evidence, job: BatchJob) -> None:
     times = sorted(it.first.nominal_time for it in launches)
     due = dict(due_times(seen.history, job.day_rule)) if job.day_rule else dict.fromkeys(job.times)
     seen.count("schedules that a holiday change moved", any(due.values()))
-    # A time that falls due during a pause need not have a record.
-    unpaused = [it for it in due if not _is_near_pause(seen, job, it)]
-    is_complete = len(times) == len({*times}) and {*unpaused} <= {*times} <= {*due}
+    is_complete = times == sorted(due)
     subject = f"{job.name} {job.day_rule}: {times} instead of {sorted(due)}"
     seen.require(is_complete, "one launch for each scheduled time", subject)
     for launch in launches:
@@ -183,12 +189,8 @@ def _check_schedule(seen: Evidence, job: BatchJob) -> None:
             began = [
                 it.began + SKEW_SECONDS >= launch.first.nominal_time for it in launch.processes
             ]
+            # A lost run may never have started (reference/guarantees.md).
             seen.require(began == [True] or launch.has_loss, "a business day's run starts", launch)
-
-
-def _is_near_pause(seen: Evidence, job: BatchJob, time: float) -> bool:
-    pauses = (it for it in seen.history.pauses if it.job in ("", job.name))
-    return any(time <= it.ended + 1 and seen.is_prompt(time, it.began, 1) for it in pauses)
 
 
 def _check_status(seen: Evidence, status: Status) -> None:
@@ -228,6 +230,7 @@ def _was_superseded(seen: Evidence, launch: Launch) -> bool:
 
 
 def _is_done(launch: Launch, time: float) -> bool:
+    # A group does not wait for the script of a lost run (reference/workflow-details.md).
     lost = {it.id for it in launch.runs if it.was_lost}
     ends = (it.ended for it in launch.processes if it.run_id not in lost)
     has_ended = max(ends, default=launch.first.created - SKEW_SECONDS) <= time

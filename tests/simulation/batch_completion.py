@@ -21,6 +21,7 @@ def has_succeeded(seen: Evidence, name: str, day: date, time: float) -> bool | N
         return False
     is_done, last_scheduled = False, float("-inf")
     for launch in launches:
+        # These skips do not count for the date (reference/waiting-details.md).
         is_unneeded = all(
             it.state == "skipped" and it.reason in ("overlap", "replaced", "queue_full", "calendar")
             for it in launch.runs
@@ -45,6 +46,7 @@ def has_gap(seen: Evidence, name: str, day: date, time: float) -> bool | None:
     launches = [it for job in jobs for it in _launches(seen, job, day, time)]
     if all(run.state == "succeeded" and not run.was_lost for it in launches for run in it.runs):
         return False
+    # Not observable: when a late result or a user's repair closed the gap.
     if any(it.has_loss or seen.source(it) not in ("schedule", "step") for it in launches):
         return None
     failed = (it for it in launches if it.job.name == name and not it.job.is_group)
@@ -71,6 +73,7 @@ def _is_job_settled(seen: Evidence, job: BatchJob, day: date, time: float) -> bo
             for each in it.runs
         )
         is_tolerated = seen.launch_of[run.id].result == "success"
+        # A repaired or tolerated failure does not hold the date (workflows/waiting.md).
         if run.state in FAILED and not may_be_closed and not is_tolerated:
             return False
     # Only `end_at` keeps a daily time of an earlier date from recurring on this one.

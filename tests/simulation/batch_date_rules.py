@@ -42,6 +42,7 @@ def _expected_dates(seen: Evidence, launch: Launch, run: BatchRun) -> tuple[str,
 def check_backfills(seen: Evidence, job: BatchJob) -> None:
     backfills = defaultdict(list)
     for launch in seen.launches[job.name]:
+        # A lost run frees its place, whenever its script starts (jobs/concurrency.md).
         if seen.source(launch) == "backfill" and not launch.has_loss:
             backfills[launch.first.created].append(launch)
     for launches in backfills.values():

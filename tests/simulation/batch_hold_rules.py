@@ -38,6 +38,7 @@ def _blackouts(seen: Evidence, launch: Launch) -> list[Hold]:
 def _check_hold(seen: Evidence, launch: Launch, kind: str, hold: Hold) -> None:
     for process in launch.processes:
         if launch.first.created < hold.lifted and hold.confirmed < process.began:
+            # A claimed run is running, and a pause lets it continue (jobs/pausing.md).
             was_launching = seen.is_prompt(hold.confirmed, process.began, LAUNCH_SECONDS)
             is_after = process.began >= hold.lifted - SKEW_SECONDS
             seen.require(was_launching or is_after, f"no start during a {kind}", process)
@@ -47,6 +48,7 @@ def _check_hold(seen: Evidence, launch: Launch, kind: str, hold: Hold) -> None:
             )
     times = (launch.first.created, launch.first.nominal_time)
     is_inside = all(hold.confirmed + SKEW_SECONDS < it < hold.lifted - SKEW_SECONDS for it in times)
+    # An `@after-end` run is postponed instead (reference/schedule-details.md).
     if launch.is_scheduled and is_inside and not launch.job.after_end_seconds:
         seen.require(not launch.processes, f"a time in a {kind} is skipped", launch)
 
@@ -70,6 +72,7 @@ def _check_skip(seen: Evidence, launch: Launch, run: BatchRun) -> None:
 
 def _cannot_continue(seen: Evidence, run: BatchRun) -> bool:
     """Whether a user has edited the job, or has declared a blackout beyond its end date."""
+    # Both end a held run as an open failure (jobs/pausing.md).
     kind = "freeze" if run.reason == "calendar" else "edit"
     requests = (it for it in seen.history.requests if it.kind == kind and it.job in ("", run.job))
     return any(it.sent <= run.ended + SKEW_SECONDS for it in requests)

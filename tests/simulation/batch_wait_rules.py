@@ -26,6 +26,7 @@ _LATE_WAIT_SECONDS = 30 + STEADY_SECONDS
 def check_wait(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, request = launch.job, seen.manual_request(launch)
     ended = run.wait_ended or run.ended
+    # A user can start a run without its wait (workflows/waiting.md).
     if ended is None or (request and not request.waits):
         return
     deadline = (run.nominal_time if launch.is_scheduled else run.created) + job.wait_seconds
@@ -48,6 +49,7 @@ def _check_durations(seen: Evidence, launch: Launch, run: BatchRun) -> None:
             deadline = began + _LATE_WAIT_SECONDS
         is_limited = seen.is_prompt(deadline, ended, 4)
         seen.require(is_limited, "a wait ends at its limit", run)
+        # A new file goes to only one run; `check_new_files` checks that none is left.
         if not job.takes_new_files:
             _check_not_late(seen, job, run, began, ended)
     seen.count("waits for a job that began again", len(waits) > 1 and not job.awaited_file)
@@ -62,6 +64,7 @@ def _check_start(seen: Evidence, launch: Launch, run: BatchRun, deadline: float)
         if run.wait_end == "expired":
             is_due = job.wait_expired == "run" and process.began >= deadline - SKEW_SECONDS
             seen.require(is_due, "expiry with run", run)
+        # A released run is not checked (reference/waiting-details.md).
         elif not any(it.sent < process.began for it in releases):
             _check_not_early(seen, job, run, process)
 
@@ -124,6 +127,7 @@ def _awaited_date(seen: Evidence, job: BatchJob, run: BatchRun) -> date | None:
     if job.awaited_job == job.name:
         known = (it.first for it in seen.launches[job.name] if it.first.created <= run.created)
         is_first = all(it.business_date >= run.business_date for it in known)
+        # The first date starts without a previous one (reference/waiting-details.md).
         return None if is_first else run.business_date - timedelta(days=1)
     if job.awaited_job and job.awaits_previous:
         return shift(run.business_date, -1, seen.history.holidays_at(run.created))
@@ -160,6 +164,7 @@ def check_new_files(seen: Evidence, job: BatchJob) -> None:
     )
     for path, number in given.items():
         seen.require(number == 1, "a new file starts one run", path)
+    # Not observable unless the last run waited long enough to find every file.
     last = launches[-1].first
     if (
         last.ended is None
@@ -172,5 +177,6 @@ def check_new_files(seen: Evidence, job: BatchJob) -> None:
         it.path for it in _steady_files(seen, job, last, last.ended - _FILE_SECONDS)
     } - processed
     unstarted = [it for it in launches if it.first.wait_ended and not it.processes]
+    # A killed or lost run, or a group, keeps its file for a rerun (workflows/waiting.md).
     excused = sum(job.is_group or it.first.state not in ("skipped", "missed") for it in unstarted)
     seen.require(len(missing) <= excused, "no new file is left out", sorted(missing))

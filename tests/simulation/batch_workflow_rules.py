@@ -19,6 +19,7 @@ class Branch(NamedTuple):
 
 def check_workflow(seen: Evidence, launches: list[Launch]) -> None:
     """Check the launches of one workflow run, oldest first."""
+    # Steps that were skipped for a loss do not start later (reference/guarantees.md).
     if any(it.has_loss for it in launches):
         return
     first, workflow, branches = launches[0].job, launches[0].first.workflow, {}
@@ -91,6 +92,7 @@ def _omitted(before: list[Branch]) -> Branch:
 def _branch(own: list[Launch], before: list[Branch]) -> Branch:
     if not own:
         return Branch("unknown")
+    # Steps after a skipped one wait for its retry (reference/workflow-details.md).
     results = {"success": "work", "failure": "failure", "skipped": "unknown"}
     has_gate = any(it.exit_code == NOTHING for it in own[-1].processes)
     result = results.get(own[-1].result, "gate" if has_gate else "empty")

@@ -27,6 +27,7 @@ def scripts_begin_in_time_by_their_own_clock(scenario) -> Found:
         run, node = account.seen.get(witness.key.run_id), nodes.get(witness.node)
         if run is None or node is None or run.attempt != witness.key.attempt:
             continue
+        # No program can prevent the clock from being set between its check and the start.
         was_set = any(witness.began - 2 < at <= witness.began for at, _ in node.clock_sets)
         early_ms = (run.due_at - witness.clock) / timedelta(milliseconds=1)
         if early_ms > 1 and not was_set:
@@ -35,6 +36,7 @@ def scripts_begin_in_time_by_their_own_clock(scenario) -> Found:
 
 def nothing_is_decided_by_one_clock(scenario) -> Found:
     """While most clocks are right, ticks are decided by the right time. Asked when only clocks fail."""
+    # Only the clocks of reachable nodes can outvote the leader's (reference/guarantees.md).
     if not scenario.plan.faults <= {"clock", "jump", "ahead", "stray"}:
         return
     nodes = [*scenario.world.nodes.values()]

@@ -227,6 +227,7 @@ class Account:
             for decision in batch.decisions:
                 rows = self.rows.get(decision.run_id, ())
                 run = self.state.open_runs.get(decision.run_id)
+                # A lost run can return to `running` (reference/guarantees.md).
                 if rows and run is not None and run.reconnected is None:
                     self.problems.append(("double", f"{_short(rows[-1])} was opened again"))
 
@@ -267,6 +268,7 @@ class Account:
 
     def _file(self, row: Run, command: Command, before: dict, now: float) -> None:
         known = self.rows.setdefault(row.id, [])
+        # The real result replaces `lost` (reference/guarantees.md).
         if known and known[-1].state is not RunState.LOST:
             text = f"two final rows: {_short(known[-1])} and {_short(row)}"
             self.problems.append(("double", text))
@@ -311,6 +313,7 @@ class Account:
 
 def _seen_from(command: Command, now: float) -> float:
     """What happened after this may have been unknown to who decided what is applied now."""
+    # A reason is true if it held when the leader decided, which is before the commit.
     return max(min(seconds(command.at), now), now - WAITED_SECONDS) - PLANNED_SECONDS
 
 

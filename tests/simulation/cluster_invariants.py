@@ -70,6 +70,7 @@ class Giving(Watch):
             self._had = {run.id: run.node for run in self.state.open_runs.values()}
 
     def given(self, runs: list[Run]) -> list[Run]:
+        # A lost run that returns may exceed a limit (reference/guarantees.md).
         return [run for run in runs if self._had.get(run.id) != run.node]
 
 
@@ -161,6 +162,7 @@ class Dependents(Watch):
         for row in outcome.rows:
             is_correction = row.id in self._closed
             self._closed.add(row.id)
+            # A late result starts no downstream runs (reference/guarantees.md).
             if not is_correction:
                 yield from self._ended(row, made)
 
@@ -170,6 +172,7 @@ class Dependents(Watch):
             return
         bad = row.state in _BAD_END or row.reason is Reason.DEPENDENCY_FAILED
         was_canceled = row.state is RunState.KILLED and not (row.claimed_at or row.attempts)
+        # A skipped run or a canceled backfill starts nothing (workflows/dependencies.md).
         if (not bad and row.state is not RunState.SUCCEEDED) or (
             was_canceled and row.inherited.is_backfill
         ):
@@ -250,8 +253,10 @@ class Failures(Watch):
         if row.state is RunState.SUCCEEDED:
             self._possible[job.id] = {_Streak(), *(possible if is_per_node else ())}
         elif row.state in _FAILED and row.id not in self._closed:
-            if row.detail.endswith(EDITED):
-                return  # the definition that failed was replaced
+            # A retry that an edit ends does not count (jobs/retries.md).
+            if row.detail.endswith(EDITED) or "cannot use the edited job" in row.detail:
+                return
+            # An every-node job counts once per trigger (jobs/retries.md).
             is_shared = is_per_node and row.shard_count > 1
             trigger = (row.flow_id, row.inherited.generation) if is_shared else None
             self._possible[job.id] = {it.with_failure(trigger) for it in possible}
@@ -280,10 +285,12 @@ class Calendars(Watch):
                 continue
             named = [self.state.calendars[name] for name in job.spec.calendars]
             recent = self.account.time - PLANNED_SECONDS
+            # Not observable: which version of the calendar the leader saw.
             if any(self._changed[calendar.spec.name] > recent for calendar in named):
-                continue  # it may have been decided by what the calendar said before
+                continue
             for made in batch.decisions:
                 closed = any(_closes(calendar.spec, made.nominal_time) for calendar in named)
+                # A pause also skips the time, under its own reason (jobs/pausing.md).
                 if closed and made.reason not in {Reason.CALENDAR, *PAUSES}:
                     yield "calendar", f"{job.id} is closed at {made.nominal_time}: {made}"
                 if not closed and made.reason is Reason.CALENDAR:
@@ -344,6 +351,7 @@ class Pace(Watch):
         starts = sorted(made.due_at for made in late)
         starts = [*filter(None, [self._newest.get(key)]), *starts]
         for earlier, later in pairwise(starts):
+            # Jobs follow a clock that was set back (reference/guarantees.md).
             if -CLOCK_SET_BACK < later - earlier < gap:
                 yield "pace", f"{job.id} starts at {earlier} and {later} with {misfire}"
         self._newest[key] = starts[-1]
@@ -389,8 +397,9 @@ class Targets(Watch):
 
     def _asked_for(self, command: TriggerRun, outcome, rows: list[Run]) -> Found:
         mine = [run for run in rows if run.job_id == command.job_id and run.trigger == "manual"]
+        # A repeated idempotency key starts nothing (reference/api.md).
         if not mine:
-            return  # asked for before
+            return
         key = (command.job_id, command.idempotency_key)
         if key in self._keys:
             yield "double", f"asked for with one key: {[told(run) for run in mine]}"
@@ -410,6 +419,7 @@ class OtherNode(Watch):
     """A retry that asks for another node gets one when there is one."""
 
     def after(self, command, _outcome) -> Found:
+        # During faults, the other nodes may be late with their reports (reference/guarantees.md).
         if not isinstance(command, AssignRuns) or not self.account.is_calm:
             return
         for assignment in command.assignments:
@@ -424,6 +434,7 @@ class OtherNode(Watch):
                 node.name
                 for node in self.state.nodes.values()
                 if matches(spec.target, node) and node.up and not node.draining
+                # The leader leaves runs to the other nodes (jobs/placement.md).
                 if node.name not in (leader, run.node)
             ]
             if others:

@@ -16,9 +16,11 @@ Found = Iterator[tuple[str, str]]
 
 def overlaps_are_real(scenario) -> Found:
     """An earlier script ran at the scheduled time and would have on time too, or its run waited on purpose."""
+    # Not observable: after a clock jump, script times and due times cannot be compared.
     if jumped(scenario):
         return
     account, scripts = scenario.world.account, by_run(scenario)
+    # Nodes report script times by their own clocks (reference/guarantees.md).
     margin = 4.0 if clocks_differ(scenario) else 1.0 if "chaos" in scenario.plan.faults else 0.1
     of_job: dict[str, list[Run]] = defaultdict(list)
     for run in account.seen.values():
@@ -51,13 +53,14 @@ def _may_wait(scenario, run: Run) -> bool:
     spec = account.definition_of(run)
     has_failed = any(it.state is not RunState.LOST for it in run.attempts)
     is_retried = has_failed or run.detail.startswith("no further attempt")
-    has_no_node = bool(spec.target.nodes or spec.target.labels) and run.node is None
-    waits = spec.locks or spec.jitter_seconds or is_retried or has_no_node or run.was_held
+    # A wait for a retry, a lock or jitter counts as an overlap (reference/run-details.md).
+    waits = spec.locks or spec.jitter_seconds or is_retried or run.was_held
     return bool(waits) or not is_tick(run) or (was_lost(account, run) and bool(run.reconnected))
 
 
 def deferred_runs_do_not_follow_long_scripts(scenario) -> Found:
     """A deferred run never starts after a script that would have overlapped it in any case."""
+    # Not observable: the clocks differ by more than the margin below.
     if clocks_differ(scenario):
         return
     account, scripts = scenario.world.account, by_run(scenario)
@@ -68,6 +71,7 @@ def deferred_runs_do_not_follow_long_scripts(scenario) -> Found:
         for script in scenario.world.witnesses:
             other = account.seen[script.key.run_id]
             is_before = (other.job_id, other.target) == (run.job_id, run.target) and is_tick(other)
+            # The script of a lost run can overlap with a newer run (jobs/concurrency.md).
             if not is_before or other.id == run.id or was_lost(account, other):
                 continue
             if account.definition_of(other).overlap == "skip" and _overlaps(

@@ -142,8 +142,6 @@ def excludes_nodes(scenario) -> bool:
 
 
 def matching(scenario, spec, target: str) -> list[str]:
-    if "member" in scenario.plan.faults:
-        return []
     nodes = scenario.world.account.state.nodes.values()
     named = [node for node in nodes if target in ("", node.name)]
     return [node.name for node in named if matches(spec.target, node)]
@@ -156,7 +154,8 @@ def waits_for(scenario, run: Run, spec) -> list[Run]:
     locks = {lock.partition(":")[0] for lock in spec.locks}
     found = []
     for other in state.open_runs.values():
-        if other.id == run.id:
+        can_run = matching(scenario, account.definition_of(other), other.target)
+        if other.id == run.id or not can_run:
             continue
         theirs = {lock.partition(":")[0] for lock in account.definition_of(other).locks}
         fills = Trigger.BACKFILL in (run.trigger, other.trigger)

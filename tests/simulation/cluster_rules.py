@@ -21,8 +21,9 @@ def locks_are_not_shared(scenario) -> Found:
     holders: dict[str, list[tuple[Witness, int]]] = defaultdict(list)
     for witness in sorted(scenario.world.witnesses, key=lambda w: w.began):
         run = account.seen.get(witness.key.run_id)
+        # A lost run releases its locks (jobs/concurrency.md).
         if run is None or was_lost(account, run):
-            continue  # what was given up holds nothing any more, though its process may live on
+            continue
         for lock in account.definition_of_attempt(run, witness.key.attempt).locks:
             name, _, places = lock.partition(":")
             alive = [(w, n) for w, n in holders[name] if w.ended is None or w.ended > witness.began]
@@ -104,9 +105,10 @@ def what_runs_is_followed(scenario) -> Found:
     for witness in scenario.world.witnesses:
         run = account.seen.get(witness.key.run_id)
         is_known = run is None or run.attempt != witness.key.attempt or run.is_open
+        # Not observable: a removed node reports nothing.
         if is_known or witness.ended is not None or witness.node not in account.state.nodes:
             continue
-        if run.job_id in account.state.jobs and run.state is RunState.LOST:
+        if run.state is RunState.LOST:
             yield "unfollowed", f"it runs, and its row is final: {told(witness)} {told(run)}"
 
 

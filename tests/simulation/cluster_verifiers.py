@@ -2,6 +2,8 @@
 
 Names as in Jepsen's checkers and our own list: unexplained, double, extra, early, late, overlap,
 ghost, unkilled, lost-ack, diverged, ledger-lie, no-recovery.
+
+Each exception says why a user would accept it, and names the page in `docs/` that allows it.
 """
 
 from collections import Counter, defaultdict
@@ -102,6 +104,7 @@ Found = Iterator[tuple[str, str]]
 def every_tick_has_one_row(scenario) -> Found:
     rows = scheduled_rows(scenario)
     end = _later_than(EPOCH, scenario.ends_at)
+    # A clock that is ahead decides times early (reference/guarantees.md).
     ahead = timedelta(hours=2) if jumped(scenario) else timedelta(seconds=5)
     allowed: set[tuple[str, datetime]] = set()
     gaps = left_out(scenario)
@@ -111,7 +114,9 @@ def every_tick_has_one_row(scenario) -> Found:
         for tick in due_ticks(timing, closes + ahead):
             allowed.add((timing.job_id, tick))
             had = any(is_named(run, back) for run in rows.get((timing.job_id, tick), ()))
+            # Times beyond the retention limit get no record (reference/guarantees.md).
             had |= any(gap.job_id == timing.job_id and gap.due <= tick < gap.first for gap in gaps)
+            # A time that ran before the clock was set back is done (reference/guarantees.md).
             if tick <= due_until and not had and not (back and tick in back.done):
                 yield "unexplained", f"{timing.job_id} {timing.spec.schedule} has no row for {tick}"
     for (job_id, tick), runs in rows.items():
@@ -164,6 +169,7 @@ def attempts_have_a_cause(scenario) -> Found:
                     "double",
                     f"two processes without a recorded cause: {told(earlier)} {told(later)}",
                 )
+            # The script of a lost attempt may still be running (jobs/concurrency.md).
             elif cause.state is not RunState.LOST and (earlier.ended or 1e9) > later.began:
                 yield "double", f"the attempt before had not ended: {told(earlier)} {told(later)}"
             if later.fence <= earlier.fence:
@@ -182,12 +188,14 @@ def rows_tell_the_truth(scenario) -> Found:
             RunState.SUCCEEDED: ("exited 0",),
             RunState.FAILED: ("nothing",) if run.reason is Reason.START_FAILED else ("exited 3",),
             RunState.TIMED_OUT: ("timed_out",),
+            # A user can kill a run before its script starts (jobs/pausing.md).
             RunState.KILLED: ("killed", "nothing"),
         }.get(run.state)
         if expected is not None and how not in expected:
             yield "ledger-lie", f"{run.state}, and what happened is {how}: {told(run)}"
         if witness and run.state not in _NEVER_RAN and witness.node != run.node:
             yield "ledger-lie", f"it ran on {witness.node}: {told(run)}"
+        # A run stays lost if its node or that node's data is gone (reference/guarantees.md).
         is_known = run.node in world.nodes and how.startswith("exited") and not witness.is_forgotten
         if run.state is RunState.LOST and is_known and witness.ended < scenario.ends_at - 30:
             yield "ledger-lie", f"its node knows that it {how}: {told(run)}"
@@ -233,8 +241,9 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
             return "nothing waited"
         case Reason.REPLACED if not any(_recency(other) >= _recency(row) for other in lane):
             return "nothing newer waited"
+        # An edit ends a held run that does not fit it (jobs/pausing.md).
         case Reason.PAUSED if row.state is RunState.MISSED and isinstance(command, PutJob):
-            return ""  # an edit that ends a held run can also resume the job
+            return ""
         case Reason.PAUSED if not (verdict.paused or isinstance(command, PauseJob)):
             return "the job was not paused"
         case Reason.CLUSTER_PAUSED if not (
@@ -247,16 +256,19 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
             return "it was not late"
         case Reason.LATE | Reason.NO_QUORUM if _catches_all(spec.misfire) and in_window:
             return "it was to be caught up"
+        # A run behind one without a node gets that node's reason (reference/run-details.md).
         case Reason.NODE_DOWN if row.is_deferred:
-            return ""  # it keeps the reason for which it was deferred
+            return ""
+        # A drained node, or one with a wrong clock, gets no runs (reference/guarantees.md).
         case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(scenario):
             return f"{row.target} was up"
-        case Reason.NO_TARGET if matching(scenario, spec, row.target):
+        case Reason.NO_TARGET if _matching_then(scenario, verdict, spec):
             return "nodes match"
         case Reason.NO_CAPACITY if not is_limited(scenario):
             return "there is no limit"
+        # A held run is missed if its calendars allow no later start (jobs/pausing.md).
         case Reason.CALENDAR if row.state is RunState.MISSED and job and job.spec.calendars:
-            return ""  # a calendar that an edit added holds the runs that exist
+            return ""
         case Reason.CALENDAR if not any(it.calendars for it in _gating_specs(scenario, row)):
             return "it has no calendar"
         case Reason.OUTSIDE_DATES if not any(
@@ -272,6 +284,12 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
         case Reason.DEPENDENCY_FAILED if not row.upstream:
             return "it follows from nothing"
     return ""
+
+
+def _matching_then(scenario, verdict: Verdict, spec: JobSpec) -> set[str]:
+    """Return the matching nodes, without those that may have joined after the decision."""
+    names = set(matching(scenario, spec, verdict.row.target))
+    return names & verdict.up if "member" in scenario.plan.faults else names
 
 
 def _recency(run: Run) -> tuple[datetime, datetime]:
@@ -308,9 +326,11 @@ def _decided_with(scenario, verdict: Verdict) -> list[Run]:
 
 
 def nothing_starts_too_early_or_beyond_its_window(scenario) -> Found:
+    # The cluster follows clocks that agree on a wrong time (reference/guarantees.md).
     if jumped(scenario):
         return
     account = scenario.world.account
+    # A script starts by its node's and the leader's clock (reference/guarantees.md).
     early = 3.5 if clocks_differ(scenario) else 1.0 if "chaos" in scenario.plan.faults else 0.3
     for witness in scenario.world.witnesses:
         run = account.seen.get(witness.key.run_id)
@@ -322,6 +342,7 @@ def nothing_starts_too_early_or_beyond_its_window(scenario) -> Found:
         spec = account.definition_of(run)
         runs_all = run.trigger is Trigger.CATCH_UP and spec.misfire.policy == "run_all"
         in_turn = runs_all or run.was_held
+        # A run waits for its turn and its locks without a limit (jobs/concurrency.md).
         is_prompt = is_tick(run) and run.attempt == 1 and not spec.locks and not in_turn
         if is_prompt and spec.overlap in ("skip", "allow"):
             late = witness.began - seconds(max(run.due_at, run.assigned_at or run.due_at))
@@ -359,13 +380,17 @@ def _shares_lane(account, spec, earlier: Witness, run: Run) -> bool:
         return False
     other_spec = account.definition_of_attempt(other, earlier.key.attempt)
     kinds = {(s.target.every_node, has_own_lanes(s.target)) for s in (spec, other_spec)}
+    # A running run keeps the policy of its own version (jobs/editing.md).
     if other_spec.overlap == "allow" or len(kinds) > 1:
-        return False  # an edit in between changed what may overlap
+        return False
     per_node = has_own_lanes(spec.target)
+    # The policy of an every-node job applies to each node (reference/gates.md).
     if per_node and other.target != run.target:
         return False
+    # The policy does not apply to backfills (reference/gates.md).
     if Trigger.BACKFILL in (run.trigger, other.trigger):
-        return False  # a backfill has a limit of its own
+        return False
+    # The script of a lost run can overlap with a newer run (jobs/concurrency.md).
     return not was_lost(account, other)
 
 
@@ -384,6 +409,7 @@ def what_is_stopped_stays_stopped(scenario) -> Found:
             for at, what in account.stopped.get(job_id, ()):
                 if at <= claimed:
                     said = what
+            # A pause does not stop manual runs and backfills (reference/gates.md).
             ghost = said == "deleted" or (said == "paused" and run.trigger not in _ASKED_FOR)
             if ghost:
                 yield "ghost", f"claimed after its job was {said}: {told(witness)}"
@@ -396,6 +422,7 @@ def what_is_killed_ends(scenario) -> Found:
         run = world.account.seen[run_id_]
         grace = run.kill.grace_seconds if run.kill else 10
         for witness in processes.get(run_id_, ()):
+            # A kill takes effect only when the node reconnects (reference/guarantees.md).
             if witness.node not in world.nodes:
                 continue
             since = max(
@@ -409,6 +436,7 @@ def what_is_killed_ends(scenario) -> Found:
         if witness.ended is not None or run is None or witness.node not in world.nodes:
             continue
         is_current = run.attempt == witness.key.attempt and run.is_open
+        # A lost run continues; `what_runs_is_followed` checks it (reference/guarantees.md).
         if not is_current and run.state is not RunState.LOST:
             since = max(scenario.healed_at, witness.began)
             if scenario.ends_at > since + 40:
@@ -424,6 +452,7 @@ def what_was_acknowledged_is_there(scenario) -> Found:
         applied[encode_command(each.command)].append(each)
     asked = Counter(encode_command(c.command) for c in scenario.users.calls if c.command)
     for call in scenario.users.calls:
+        # Not observable: the log does not show which of two equal requests it has.
         if call.command is None or asked[encode_command(call.command)] > 1:
             continue
         copies = applied.get(encode_command(call.command), ())
@@ -436,6 +465,7 @@ def what_was_acknowledged_is_there(scenario) -> Found:
 
 def all_copies_agree(scenario) -> Found:
     account = scenario.world.account
+    # Not observable: the newest entries are still being replicated at the end.
     settled = scenario.ends_at - 5
     rows: dict[str, Run] = {}
     for each in account.applied:
@@ -470,9 +500,11 @@ def scheduling_is_back(scenario) -> Found:
     for (_job, tick), runs in rows.items():
         due = seconds(tick)
         since = scenario.healed_at + RECOVERY_SECONDS
+        # Only times in a healthy cluster must be met; `reasons_are_true` checks the others.
         if not since < due < scenario.ends_at - QUIET_SECONDS:
             continue
         _, newest = max(by_time(scenario, runs).items())
+        # Times that a wrong clock decided are undone (reference/guarantees.md).
         for run in newest if is_in_force(scenario, newest[0]) else ():
             wrong = _not_met(scenario, run, processes.get(run.id, []))
             if wrong and not _was_over(scenario, run, since):
@@ -488,20 +520,24 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     account = scenario.world.account
     spec = account.definition_of(run)
     if run.state is RunState.SKIPPED:
+        # The job's settings cause these; a full queue can be a delay (reference/run-details.md).
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
+        # A run that waits too long for a full node is missed (jobs/concurrency.md).
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        by_rule = run.reason is Reason.NO_TARGET or _was_stopped_by_calendar(scenario, run)
-        return "" if by_rule or full or _waited_for_removed_node(scenario, run) else "missed"
+        # So is one without a node (reference/run-details.md) or allowed time (jobs/pausing.md).
+        by_rule = _has_no_node(scenario, run) or _was_stopped_by_calendar(scenario, run)
+        return "" if by_rule or full else "missed"
     if run.state is RunState.LOST:
         return "lost"
     queues = spec.overlap in ("queue_one", "queue_all", "replace")
+    # A run may wait for its turn, a lock or room, but not once it has them (jobs/concurrency.md).
+    may_queue = queues or run.is_deferred or spec.locks or is_limited(scenario)
     if (
-        queues
-        or run.is_deferred
-        or spec.locks
-        or is_limited(scenario)
-        or run.reason in (Reason.NO_TARGET, Reason.START_FAILED)
+        (may_queue and run.assigned_at != run.decided_at)
+        or _has_no_node(scenario, run)
+        # A failed start, a hold and a kill are shown as such (reference/states.md).
+        or run.reason is Reason.START_FAILED
         or _was_stopped_by_calendar(scenario, run)
         or run.kill is not None
     ):
@@ -524,20 +560,24 @@ def _was_stopped_by_calendar(scenario, run: Run) -> bool:
     )
 
 
-def _waited_for_removed_node(scenario, run: Run) -> bool:
-    """Whether it was in line behind a run of a removed node, which waits for its whole window."""
+def _has_no_node(scenario, run: Run) -> bool:
+    """Whether no node matches the run's job, neither in the run's version nor after any edit."""
     account = scenario.world.account
-    before = (other for it in account.verdicts if it.row.id == run.id for other in it.others)
-    return run.reason is Reason.NODE_DOWN and any(
-        it.state is RunState.PENDING and it.node and it.node not in account.state.nodes
-        for it in before
-    )
+    own = account.definitions[run.job_id, run.job_version]
+    jobs = (own, account.state.jobs.get(run.job_id, own))
+    return not any(matching(scenario, it.spec, run.target) for it in jobs)
+
+
+def _may_lack_room(scenario) -> bool:
+    runs = scenario.world.account.state.open_runs.values()
+    return is_limited(scenario) and any(it.node for it in runs)
 
 
 def nothing_is_forgotten(scenario) -> Found:
     world = scenario.world
     state = world.account.state
     alive = {w.key for w in world.witnesses if w.ended is None}
+    # Not observable: newer runs are still in progress at the end.
     old = scenario.ends_at - 20
     for run in state.open_runs.values():
         if seconds(run.due_at) > old:
@@ -548,10 +588,13 @@ def nothing_is_forgotten(scenario) -> Found:
             ended = [w.ended for w in world.witnesses if w.key == key(run)]
             if key(run) not in alive and claimed < old and not (ended and ended[0] >= old):
                 yield "no-recovery", f"open, and no process: {told(run)}"
-        elif run.node in state.nodes and seconds(run.assigned_at) < old:
+        # It waits for a node until its window ends (operate/troubleshooting-jobs.md).
+        elif _has_no_node(scenario, run):
+            continue
+        elif run.node and seconds(run.assigned_at) < old:
             # One that was taken for lost may have come back since, and holds its turn or its lock.
             if not any(other.reconnected for other in waits_for(scenario, run, spec)):
                 yield "no-recovery", f"assigned and never claimed: {told(run)}"
-        elif run.is_queued and not is_limited(scenario) and not waits_for(scenario, run, spec):  # noqa: SIM102
-            if matching(scenario, spec, run.target):
-                yield "no-recovery", f"waits for nothing: {told(run)}"
+        # It may wait for room, a lock or its turn (jobs/concurrency.md).
+        elif run.is_queued and not _may_lack_room(scenario) and not waits_for(scenario, run, spec):
+            yield "no-recovery", f"waits for nothing: {told(run)}"

@@ -20,8 +20,6 @@ from tests.simulation.workflow_history import (
 )
 from tests.simulation.workflow_steps import RequiredSteps, has_received, on_target, upstream_jobs
 
-OVERTAKEN_MAX = 2
-"""The number of later scheduled times that may take a lock before a job that waits for it."""
 _CLOCK_SECONDS = 0.2
 """How far the clock of a node can be off."""
 _STARTS = ("manual", "webhook", "delayed")
@@ -147,6 +145,7 @@ class _Checker:
             return {DEFAULT_VALUE}
         if requests := self._requests(_STARTS, workflow):
             return {min(requests, key=lambda request: request.answered).value}
+        # A request without a response may have taken effect (reference/guarantees.md).
         unanswered = (it for it in self._history.requests if it.result == "unknown")
         return {request.value for request in unanswered if request.job == first.job}
 
@@ -193,6 +192,7 @@ class _Checker:
                 return f"{run.job} has not succeeded with its values on {target or 'any node'}"
         for execution in executions:
             has_succeeded = any(each in succeeded for each in self._of_run[execution.run_id])
+            # A rerun replaces the run that it repeats (reference/run-details.md).
             if not has_succeeded and not self._is_superseded(execution, at):
                 return f"{execution} has not succeeded"
         return ""
@@ -227,6 +227,7 @@ class _Checker:
         first = self._runs[workflow]
         backfills = (it for it in self._history.requests if it.kind == "backfill")
         dependents = all(it.dependents for it in backfills if first.nominal_time in it.times)
+        # A backfill starts later steps only on request (workflows/backfills.md).
         jobs = self._jobs if dependents else {first.job: self._jobs[first.job]}
         return RequiredSteps(jobs, first.job, executions, result)
 
@@ -341,6 +342,7 @@ class _Checker:
     def _is_reported(self, runs: list[RunRecord]) -> bool:
         """Whether a user canceled one of the runs, or was notified of it."""
         ids = {run.id for run in runs}
+        # A user who cancels a run needs no alert about it.
         cancels = (it for it in self._history.requests if it.kind == "cancel")
         if any(it.subject in ids and it.result != "refused" for it in cancels):
             self.counts["dropped runs that were canceled"] += 1
@@ -356,6 +358,7 @@ class _Checker:
             return True
         if run.ended is None:
             return False
+        # Not every dropped run has its own alert (reference/notification-details.md).
         if run.reason in _PAUSES:
             # One alert covers the steps that pauses skip, until the job recovers.
             recoveries = (it for it in about_job if it.kind == "recovery" and it.raised < run.ended)
@@ -386,8 +389,9 @@ class _Checker:
     def _check_lock_holders(self) -> Findings:
         holders: dict[str, list[Execution]] = defaultdict(list)
         for execution in sorted(self._history.executions, key=lambda each: each.began):
+            # A lost run releases its locks (jobs/concurrency.md).
             if self._runs[execution.run_id].was_lost:
-                continue  # the cluster releases the locks of a lost run, as documented
+                continue
             for name, limit in self._jobs[execution.job].locks.items():
                 alive = [each for each in holders[name] if each.ended > execution.began]
                 holders[name] = [*alive, execution]
@@ -413,7 +417,7 @@ class _Checker:
             self.counts["scheduled runs that waited for a lock"] += bool(before)
             for name, executions in groupby(before, key=lambda each: each.job):
                 later = {each.nominal_time for each in executions if each.nominal_time > time}
-                if len(later) > OVERTAKEN_MAX:
+                if later:
                     yield "starved", f"{job.name} was due at {time}, and {name} ran for {later}"
 
     def _times_served(self, job: JobDefinition, due: float) -> Iterator[float]:
@@ -421,7 +425,8 @@ class _Checker:
         history = self._history
         spans = [(it.began, it.ended) for it in history.executions if it.job == job.name]
         spans += [(it.began, it.ended) for it in history.pauses if it.job in ("", job.name)]
-        spans += [(it.delivered,) * 2 for it in history.notifications if it.job == job.name]
+        alerts = (it for it in history.notifications if it.kind not in ("success", "recovery"))
+        spans += [(it.delivered,) * 2 for it in alerts if it.job == job.name]
         spans += [
             (it.sent, it.answered)
             for it in history.requests

@@ -110,9 +110,11 @@ def _count_starts(verdict: Verdict, job: SoakJob, tick, starts: list[Line]) -> N
     attempts = [line.attempt for line in starts]
     if len(set(attempts)) != len(attempts):
         verdict.blame("double", f"{tick}: {starts}")
+    # `at_least_once` repeats a lost attempt (reference/guarantees.md).
     elif len(attempts) > 1 and job.delivery == "at_most_once":
         verdict.blame("double", f"{tick} was launched again: {starts}")
     for line in starts:
+        # Not observable more exactly: script times are derived from the host's uptime.
         if line.at < line.nominal - 0.5:
             verdict.blame("early", f"{line.nominal - line.at:.2f} s: {line}")
 
