@@ -23,7 +23,7 @@ TICKS_PER_JOB = 100
 """Maximum ticks of one job that get a decision of their own in one round."""
 _LOOK_AHEAD: Final = 10_000
 """Maximum late ticks searched for one that the calendars allow."""
-_TICKS_PER_RECORD: Final = 100
+_TICKS_PER_RECORD: Final = 50
 """Computing this many ticks takes about as long as creating one record."""
 
 

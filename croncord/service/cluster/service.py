@@ -79,6 +79,8 @@ LATE_SECONDS = 30
 _JOBS_MAX = 100
 _DRAIN_BATCH_SIZE = 32
 _TICKS_MAX = 1000
+_ALL_TICKS_MAX = 5000
+"""The list of overdue jobs ends after this many ticks, because counting them blocks the event loop."""
 
 
 def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
@@ -87,9 +89,12 @@ def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
     waiting = state.pending_catch_ups()
     jobs = {job.id: job for job in behind}
     jobs |= {key: state.jobs[key] for key in waiting if key in state.jobs}
-    return [
-        _behind(state, job, now, waiting.get(job.id, 0)) for job in islice(jobs.values(), _JOBS_MAX)
-    ]
+    found: list[CatchUp] = []
+    for job in islice(jobs.values(), _JOBS_MAX):
+        found.append(_behind(state, job, now, waiting.get(job.id, 0)))
+        if sum(it.undecided for it in found) >= _ALL_TICKS_MAX:
+            break
+    return found
 
 
 def _behind(state: ClusterState, job: Job, now: datetime, waiting: int) -> CatchUp:

@@ -49,3 +49,10 @@ def test_a_cluster_in_time_has_nothing_to_catch_up():
     cluster.add_job()
     cluster.run_until(at(61))
     assert backlog(cluster.state, cluster.now) == []
+
+
+def test_after_a_long_outage_fewer_jobs_are_listed():
+    cluster = Cluster()
+    for name in "abcdefg":
+        cluster.add_job(name)
+    assert [it.undecided for it in backlog(cluster.state, at(86400))] == [1000] * 5
