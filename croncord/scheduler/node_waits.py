@@ -2,6 +2,10 @@
 
 The misfire window of a queued run excludes the time spent behind other runs. The start of the
 window is stored per queue instead of per run, because a plan does not read all runs.
+
+Example, with a window of one hour: run B is due at 09:00, and queues behind run A until 11:00. The
+node then goes down. B is `held_back` until 11:00, and its queue has a shortage from then on, so B is
+missed at 12:00, not at once. A new leader has no `NodeWaits`, and starts that hour again.
 """
 
 from collections.abc import Mapping
