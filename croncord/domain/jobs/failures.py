@@ -230,34 +230,46 @@ def is_for_earlier_date(run: Run, day: dt.date | None) -> bool:
 
 def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenFailure:
     """Return an entry after its work has failed again, which needs attention again."""
-    is_same_run = new.run.id == known.run.id  # a late result corrects its record
-    count = known.count + (not is_same_run)
     due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at + AHEAD)
     last_due = max(due_times, default=new.last_due)
-    is_older = new.run.nominal_time < known.run.nominal_time <= at + AHEAD
-    keeps_cause = _is_cause(known, new) and known.acknowledgment is None
-    # The success that closes a cause also closes the dropped runs behind it.
-    if _is_cause(new, known):
-        is_older, last_due = False, new.last_due or last_due
-    elif keeps_cause:
-        last_due = known.last_due or last_due
-    if is_older or keeps_cause:
-        earlier = known.before_loss
-        is_next = earlier is None or earlier.nominal_time <= new.run.nominal_time
-        if status(known.run).broke == "unknown" and is_next:
-            known = replace(known, before_loss=new.run)  # it is left if the lost run reconnects
-        return replace(known, count=count, last_due=last_due, acknowledgment=None)
-    before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
+    # In the first two cases, the success that closes the cause also closes the dropped runs.
+    if _is_cause(new, known):  # a slow run fails after the next one was skipped for it
+        return _showing_new(known, new, new.last_due or last_due)
+    if _is_cause(known, new) and known.acknowledgment is None:  # the reverse order
+        return _showing_known(known, new, known.last_due or last_due)
+    if new.run.nominal_time < known.run.nominal_time <= at + AHEAD:  # an earlier run ends last
+        return _showing_known(known, new, last_due)
+    return _showing_new(known, new, last_due)
+
+
+def _showing_known(
+    known: OpenFailure, new: OpenFailure, last_due: dt.datetime | None
+) -> OpenFailure:
+    earlier = known.before_loss
+    is_next = earlier is None or earlier.nominal_time <= new.run.nominal_time
+    if status(known.run).broke == "unknown" and is_next:
+        known = replace(known, before_loss=new.run)  # it is left if the lost run reconnects
+    return replace(known, count=_count(known, new), last_due=last_due, acknowledgment=None)
+
+
+def _showing_new(known: OpenFailure, new: OpenFailure, last_due: dt.datetime | None) -> OpenFailure:
+    may_reconnect = status(new.run).broke == "unknown" and new.run.id != known.run.id
+    # A failed rerun of the scheduled run leaves the entry with the backfill of that time.
     is_same_time = new.run.nominal_time == known.run.nominal_time
     return replace(
         new,
         work=known.work,
         last_due=last_due,
         backfill=new.backfill or (known.backfill if is_same_time else ""),
-        count=count,
+        count=_count(known, new),
         since=min(known.since, new.since),
-        before_loss=before_loss,
+        before_loss=known.run if may_reconnect else None,
     )
+
+
+def _count(known: OpenFailure, new: OpenFailure) -> int:
+    is_correction = new.run.id == known.run.id  # a node reports how its lost run ended
+    return known.count if is_correction else known.count + 1
 
 
 def _is_cause(failed: OpenFailure, dropped: OpenFailure) -> bool:
