@@ -20,6 +20,7 @@ from croncord.domain.runs.record import backfill_key
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.backfills import operations as ops
 from croncord.features.backfills.operations import BackfillView
+from croncord.features.backfills.results import BackfillResults
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
@@ -39,6 +40,7 @@ class BackfillService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
+        self._results = BackfillResults(services)
 
     async def start(
         self,
@@ -80,7 +82,7 @@ class BackfillService:
                     fire_dependents=fire_dependents,
                 )
             )
-        return self._view(job, token)
+        return await self._view(job, token)
 
     @implements(ops.PREVIEW_BACKFILL)
     async def preview(self, caller: Caller, request: ops.BackfillStart) -> ops.BackfillPreview:
@@ -105,21 +107,19 @@ class BackfillService:
         names = {run.backfill for run in state.runs_of_job(job.id)}
         keys = (run.inherited.backfill.partition("/") for run in state.open_runs.values())
         names |= {name for job_id, _, name in keys if job_id == job.id}
-        views = (self._view(job, name) for name in sorted(names - {""}))
+        views = [await self._view(job, name) for name in sorted(names - {""})]
         known = (key.partition("/") for key in reversed(list(BACKFILLS.of(state))))
         finished = (name for job_id, _, name in known if job_id == job.id and name not in names)
-        return ops.BackfillList(
-            items=[view for view in views if view.since],
-            finished=tuple(self._view(job, name) for name in islice(finished, _FINISHED_SHOWN)),
-        )
+        results = [await self._view(job, name) for name in islice(finished, _FINISHED_SHOWN)]
+        return ops.BackfillList(items=[it for it in views if it.since], finished=tuple(results))
 
     @implements(ops.CANCEL_BACKFILL)
     async def cancel(self, caller: Caller, request: ops.BackfillCancel) -> BackfillView:
         """Cancel a backfill. Raises NotFound if it has finished."""
         job = find_job(await self._state_client.read(), caller, request.job, "run")
         if self._state_client.original_outcome(CancelBackfill):
-            return self._view(job, request.backfill)
-        if not self._view(job, request.backfill).since:
+            return await self._view(job, request.backfill)
+        if not (await self._view(job, request.backfill)).since:
             raise NotFound(
                 f"no active backfill has the ID {request.backfill[:64]!r}",
                 hint="The backfill may have finished already.",
@@ -133,7 +133,7 @@ class BackfillService:
                 kill=request.kill,
             )
         )
-        return self._view(job, request.backfill)
+        return await self._view(job, request.backfill)
 
     def _timetable(self, job: Job) -> Timetable:
         return Timetable(job, self._state_client.state.calendars).without_moves()
@@ -170,7 +170,7 @@ class BackfillService:
             raise Invalid([FieldError("until", message)])
         return found
 
-    def _view(self, job: Job, backfill_id: str) -> BackfillView:
+    async def _view(self, job: Job, backfill_id: str) -> BackfillView:
         """Return the backfill's progress; `since` is None if it has no unfinished runs."""
         state = self._state_client.state
         runs = runs_of_backfill(state, job.id, backfill_id) if job.id in state.jobs else []
@@ -184,9 +184,12 @@ class BackfillService:
             since=iso_utc(times[0]) if runs else None,
             until=iso_utc(times[-1]) if runs else None,
         )
-        result = BACKFILLS.of(state).get(backfill_key(job.id, backfill_id))
+        key = backfill_key(job.id, backfill_id)
+        result = BACKFILLS.of(state).get(key)
         if result is None:
             return view
+        if not runs:
+            result = await self._results.of(key, result)
         return replace(
             view,
             state="running" if runs else result.state,

@@ -1,13 +1,19 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The results of the most recent backfills, which outlast their runs."""
+"""The stored counts of the most recent backfills.
+
+A result is derived from run records; see `croncord.features.backfills.results`. These counts show
+progress, and stand in for the records once retention has deleted them.
+"""
 
 from datetime import datetime
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Value
-from croncord.state.state import ClusterState, FeatureTable
+from croncord.state.command import LeaderCommand
+from croncord.state.state import ClusterState, FeatureTable, Outcome
 
 BACKFILLS_KEPT: Final = 1000
 
@@ -23,6 +29,8 @@ class BackfillResult(Value, frozen=True, kw_only=True):
     """Becomes a success when the same work succeeds."""
     skipped: int = 0
     """Canceled, killed, or skipped on purpose."""
+    records: Annotated[int, since(6)] = 0
+    """The number of run records from which the counts were last derived."""
 
     @property
     def state(self) -> str:
@@ -34,6 +42,21 @@ class BackfillResult(Value, frozen=True, kw_only=True):
 
 BACKFILLS = FeatureTable("backfill_results", BackfillResult)
 """By `backfill_key`, oldest first."""
+
+
+class PutBackfillResult(LeaderCommand[None], frozen=True, kw_only=True, tag="PutBackfillResult"):
+    """Store a derived result, unless a run of the backfill has ended since it was derived."""
+
+    needs_level = 6
+
+    key: str
+    result: BackfillResult
+    replaces: BackfillResult
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        if BACKFILLS.of(state).get(self.key) == self.replaces:
+            BACKFILLS.of(state)[self.key] = self.result
+        return Outcome()
 
 
 def add_backfill(state: ClusterState, key: str, result: BackfillResult) -> None:

@@ -1,0 +1,179 @@
+"""The result of a finished backfill, derived from run records and the failure list."""
+
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator
+from datetime import date, datetime, timedelta
+from typing import Final, Literal
+
+from msgspec.structs import replace
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.failures import Work, is_owed
+from croncord.domain.model import Job
+from croncord.domain.runs.outcome import current_runs, group_outcome
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
+from croncord.protocol.ports import RunFilter
+from croncord.service import Services
+from croncord.service.runs.workflow_records import ALL_ROWS, workflow_runs
+from croncord.state.failures.backfill_results import BackfillResult
+from croncord.state.failures.reading import backfill_of, new_failure, work_of_run
+from croncord.state.state import ClusterState
+
+_Count = Literal["succeeded", "failed", "skipped", "blocked", "exempt"]
+"""`blocked`: a step that was skipped because an earlier one failed."""
+_MOMENT: Final = timedelta(milliseconds=1)
+
+
+class BackfillResults:
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._history = services.ledger
+
+    async def of(self, key: str, stored: BackfillResult) -> BackfillResult:
+        """Return the derived result, or the stored one if records are missing."""
+        cache, cache_key = self._services.cache, ("backfill result", key)
+        known = cache.find(cache_key, stored)
+        if known is None or known[0] != self._stamp(known[1]):
+            revision = self._history.revision()
+            flows = await self._workflow_runs(key, stored)
+            job_ids = {key.partition("/")[0], *(run.job_id for runs in flows for run in runs)}
+            result = await self._derive(flows, stored)
+            # A record that arrived meanwhile may have been overlooked.
+            is_settled = all(self._history.revision(it) <= revision for it in job_ids)
+            known = self._stamp(job_ids) if is_settled else None, job_ids, result
+            cache.put(cache_key, stored, known, size=0)
+        derived: BackfillResult = known[2]
+        return derived
+
+    def _stamp(self, job_ids: Iterable[str]) -> Hashable:
+        failures = self._services.replica.state.failures
+        return tuple(
+            (self._history.revision(it), failures.counts[it], failures.acknowledged_counts[it])
+            for it in job_ids
+        )
+
+    async def _workflow_runs(self, key: str, stored: BackfillResult) -> list[list[Run]]:
+        """Return the records of each scheduled time, or none if retention has reached them."""
+        for until in (stored.first, stored.last):  # the first time expires first
+            where = RunFilter(
+                job_id=key.partition("/")[0],
+                trigger="backfill",
+                since=stored.first,
+                until=until + _MOMENT,
+            )
+            found = await self._history.paced_page(where, limit=ALL_ROWS)
+            flow_ids = sorted({run.flow_id for run in found if backfill_of(run) == key})
+            if not flow_ids:
+                return []
+        state = self._services.replica.state
+        return [workflow_runs(state, self._history, it) async for it in paced(flow_ids)]
+
+    async def _derive(self, flows: list[list[Run]], stored: BackfillResult) -> BackfillResult:
+        successes = _Successes(self._services, stored.first)
+        counts: Counter[_Count] = Counter()
+        for runs in flows:
+            own = Counter(
+                [await self._count(it, successes) async for it in paced(current_runs(runs))]
+            )
+            if not own["failed"] and not own["skipped"]:  # a backfill without steps was the repair
+                own["skipped"] = own["blocked"]
+            counts += own
+        records = sum(map(len, flows)) + successes.found
+        if records < max(1, stored.records, stored.succeeded + stored.failed + stored.skipped):
+            return stored
+        return replace(
+            stored,
+            succeeded=counts["succeeded"],
+            failed=counts["failed"],
+            skipped=counts["skipped"],
+            records=records,
+        )
+
+    async def _count(self, run: Run, successes: "_Successes") -> _Count:
+        state = self._services.replica.state
+        job = state.jobs.get(run.job_id)
+        if job is not None and job.id in state.failures.counts:
+            listed = state.failures.in_slot(new_failure(state, job, run).slot)
+            if listed is not None and listed.acknowledgment is None:
+                return "failed"
+        if status(run).job == "exempt":
+            return "exempt"
+        if _is_done(run) or (job is not None and await successes.include(job, run)):
+            return "succeeded"
+        if run.was_passed_over:
+            return "blocked"
+        if run.variant or is_owed(run, Work(time=run.nominal_time), is_reported=False):
+            return "failed"
+        return "skipped"
+
+
+class _Successes:
+    """The runs that may have done a backfill's work later. A job's records are read once."""
+
+    def __init__(self, services: Services, since: datetime) -> None:
+        self._services = services
+        self._since = since
+        self._times: dict[str, dict[datetime | date | None, list[list[Run]]]] = {}
+        self._works: dict[tuple[str, datetime | date | None], dict[Work, datetime]] = {}
+        self.found = 0
+
+    async def include(self, job: Job, run: Run) -> bool:
+        """Whether the same work has succeeded since, for the same time or on request for its date."""
+        work = _timeless_work(self._services.replica.state, job, run)
+        for when in (run.nominal_time, run.business_date):
+            done = await self._done_for(job, when)
+            times = (done.get(it) for it in (work, Work(values=work.values)))
+            if any(it and it >= (run.finished_at or run.decided_at) for it in times):
+                self.found += 1
+                return True
+        return False
+
+    async def _done_for(self, job: Job, when: datetime | date | None) -> dict[Work, datetime]:
+        if job.id not in self._times:
+            self._times[job.id] = await self._read(job)
+        if (job.id, when) not in self._works:
+            state, launches = self._services.replica.state, self._times[job.id].get(when, ())
+            done = [it for runs in launches for it in _done_by(state, job, runs)]
+            self._works[job.id, when] = dict(sorted(done, key=lambda it: it[1]))
+        return self._works[job.id, when]
+
+    async def _read(self, job: Job) -> dict[datetime | date | None, list[list[Run]]]:
+        where, by_flow = RunFilter(job_id=job.id, since=self._since), defaultdict(list)
+        for run in await self._services.ledger.paced_page(where, limit=ALL_ROWS):
+            by_flow[run.flow_id].append(run)
+        by_time = defaultdict(list)
+        for runs in by_flow.values():
+            first = runs[0]
+            by_time[first.business_date if first.is_date_given else first.nominal_time].append(runs)
+        return by_time
+
+
+def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[Work, datetime]]:
+    """Yield what a job's runs in one workflow run have done, and when the cluster learned of it."""
+    outcome = group_outcome(runs)
+    is_whole = outcome.succeeded and all(map(_is_done, outcome.runs))
+    # A run that was started for one node says nothing about the others.
+    is_whole = is_whole and not (outcome.run.is_date_given and _is_for_one_node(job, outcome.run))
+    for run in filter(_is_done, runs):
+        work, at = _timeless_work(state, job, run), run.finished_at or run.decided_at
+        if run.reconnected is not None:
+            at = max(at, run.reconnected.at)
+        yield work, at
+        if is_whole:  # this covers nodes and items that the job no longer has
+            yield Work(values=work.values), at
+
+
+def _is_for_one_node(job: Job, run: Run) -> bool:
+    return job.spec.target.every_node and run.shard_count == 1
+
+
+def _timeless_work(state: ClusterState, job: Job, run: Run) -> Work:
+    work = work_of_run(state, job, run)
+    return Work(node=work.node, item=work.item, values=work.values)
+
+
+def _is_done(run: Run) -> bool:
+    # A rerun that finds nothing to do after a failure has not done the work of the failed run.
+    is_in_vain = status(run).owed == "still" and run.inherited.generation > 0
+    return status(run).job == "success" and not is_in_vain
