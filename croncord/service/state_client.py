@@ -75,6 +75,8 @@ class ReadNote:
 
 read_note: ContextVar[ReadNote | None] = ContextVar("read_note", default=None)
 """Optionally set by the HTTP layer before it calls the services."""
+has_caller_left: ContextVar[Callable[[], bool]] = ContextVar("caller_left", default=lambda: False)
+"""Set by the HTTP layer. A request that makes a series of separate changes asks before each."""
 
 _KINDS: Final[Mapping[str, type[CronCordError]]] = MappingProxyType(
     {

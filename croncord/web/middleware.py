@@ -12,7 +12,13 @@ from aiohttp.typedefs import Handler, Middleware
 
 from croncord.errors import NotReady, Unauthenticated
 from croncord.service import Caller
-from croncord.service.state_client import ReadNote, caller_address, caller_check, read_note
+from croncord.service.state_client import (
+    ReadNote,
+    caller_address,
+    caller_check,
+    has_caller_left,
+    read_note,
+)
 from croncord.web import auth, errors
 from croncord.web.app_keys import SERVICES, SITE, has_disconnected, is_api, is_public, path_for_logs
 from croncord.web.forms import (
@@ -69,6 +75,7 @@ def observe(count: RequestCounter) -> Middleware:
         request[_NOTE] = note
         token = read_note.set(note)
         address = caller_address.set(auth.address_of(request))
+        left = has_caller_left.set(partial(has_disconnected, request))
         status = 500
         try:
             response = await handler(request)
@@ -86,6 +93,7 @@ def observe(count: RequestCounter) -> Middleware:
         finally:
             read_note.reset(token)
             caller_address.reset(address)
+            has_caller_left.reset(left)
             stream_ended(request)
             count(request.method, request.path, status)
             quiet = request.path.startswith(_QUIET) and status < 400

@@ -57,18 +57,68 @@ def current_runs(runs: Iterable[Run]) -> list[Run]:
     """
     ordered = _by_generation(runs)
     outdated = outdated_runs(ordered)
-    current = {run.id for run in _newest([run for run in ordered if run.id not in outdated])}
+    # The record of an omitted step replaces no run, so a failed load outlasts an idle extract.
+    valid = sorted((it for it in ordered if it.id not in outdated), key=_was_needed)
+    current = {run.id for run in _newest(valid)}
     return [run for run in ordered if run.is_open or run.id in current]
 
 
 def outdated_runs(runs: Iterable[Run]) -> set[str]:
-    """Return the ids of the runs whose inputs come from a run that a rerun has superseded."""
+    """Return the ids of the runs whose inputs come from a run that a rerun has superseded.
+
+    What a run has produced is superseded only by a rerun that is active or did work too.
+    """
     ordered = _by_generation(runs)
-    newest = {run.id for run in _newest(ordered)}
-    return _downstream_of((run.id for run in ordered if run.id not in newest), ordered)
+    repeated = {run.id for run in ordered} - {run.id for run in _newest(ordered)}
+    if not repeated:
+        return set()
+    standing = repeated & {run.id for run in _newest([*filter(_may_produce, ordered)])}
+    return _downstream_of(repeated - standing, ordered, stop_at=standing)
 
 
-def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:
+def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
+    """Return the ids of the reruns upstream of a step that did no work, and of the steps that they skipped.
+
+    A repetition of the step continues the workflow run as if those had not happened.
+    """
+    by_id, todo = {run.id: run for run in runs}, [step]
+    sources: dict[str, dict[str, Run]] = {}
+    while todo:
+        run = todo.pop()
+        for it in filter(None, (by_id.pop(key, None) for key in run.joined or (run.upstream,))):
+            todo.append(it)
+            if it.did_work:
+                sources.setdefault(it.job_id, {})[it.slot] = it
+    found = {
+        run.id
+        for run in runs
+        if run.inherited.generation
+        and not _may_produce(run)
+        and any(repeats(run, it) for it in sources.get(run.job_id, {}).values())
+    }
+    return found | _downstream_of(found, (it for it in runs if it.was_passed_over))
+
+
+def repeats(run: Run, earlier: Run) -> bool:
+    """Whether a run of a workflow run is a later try at the same step, node and item."""
+    if run.job_id != earlier.job_id or run.inherited.generation <= earlier.inherited.generation:
+        return False
+    if run.item and earlier.item:  # a new list can have the item at another position
+        return (run.inherited.lane, run.item) == (earlier.inherited.lane, earlier.item)
+    return run.rerun_of == earlier.id or slots_overlap(run.slot, earlier.slot)
+
+
+def _may_produce(run: Run) -> bool:
+    return run.is_open or run.did_work
+
+
+def _was_needed(run: Run) -> bool:
+    return status(run).shown != "not_needed"
+
+
+def _downstream_of(
+    run_ids: Iterable[str], runs: Iterable[Run], stop_at: Collection[str] = ()
+) -> set[str]:
     """Return the ids of the runs that these runs led to, directly or through others."""
     children: dict[str, set[str]] = {}
     for run in runs:
@@ -79,7 +129,7 @@ def _downstream_of(run_ids: Iterable[str], runs: Iterable[Run]) -> set[str]:
     while todo:
         fresh = children.get(todo.pop(), set()) - found
         found |= fresh
-        todo += fresh
+        todo += (it for it in fresh if it not in stop_at)
     return found
 
 
@@ -292,6 +342,8 @@ class StepOutcome(NamedTuple):
     """The step with nothing to do because of which this one did not start."""
     is_outdated: bool = False
     """Whether it succeeded without a result that an upstream job has now."""
+    is_owed: bool = False
+    """Whether it counts as `not_run` only because an earlier run of it is an open failure."""
 
     @property
     def passed_on(self) -> StepResult | Result:
@@ -342,6 +394,8 @@ class WorkflowOutcome(NamedTuple):
             text = f"{join_names(omitted)} did not run because {names or 'an earlier step'}"
             is_doubtful = any(step.may_lack_work for step in self.steps)
             yield f"{text} had nothing to do{' after a failure' if is_doubtful else ''}"
+        if owed := [step.job for step in self.steps if step.is_owed]:
+            yield f"the failure of {join_names(owed)} is still open"
         if outdated := [step.job for step in self.steps if step.is_outdated]:
             verb = "is" if len(outdated) == 1 else "are"
             yield f"warning: {join_names(outdated)} {verb} outdated, because an earlier step has newer results"
@@ -353,8 +407,13 @@ class WorkflowOutcome(NamedTuple):
         return shown.text + ("; you cannot access the other steps" if is_misleading else "")
 
 
-def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> WorkflowOutcome:
-    """Return the outcome of a workflow run from its runs and, by id, the jobs that can be its steps."""
+def workflow_outcome(
+    runs: Collection[Run], jobs: Mapping[str, Job], owed: Collection[str] = ()
+) -> WorkflowOutcome:
+    """Return the outcome of a workflow run from its runs and, by id, the jobs that can be its steps.
+
+    `owed` has the ids of its runs that are on the failure list.
+    """
     by_job: dict[str, list[Run]] = {}
     for run in current_runs(runs):
         by_job.setdefault(run.job_id, []).append(run)
@@ -374,8 +433,25 @@ def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> Workflow
         if job is not None:
             step = by_name[job.name] = _with_upstream(step, job, by_name)
         steps.append(step)
-    missing = (it._replace(result="not_run") if it.may_lack_work else it for it in steps)
-    return WorkflowOutcome(tuple(missing))
+    hidden = _hidden_failures(runs, owed) if owed else {}
+    return WorkflowOutcome(tuple(_with_missing_work(it, hidden.get(it.job_id)) for it in steps))
+
+
+def _hidden_failures(runs: Collection[Run], owed: Collection[str]) -> dict[str, Run]:
+    """Return, by job id, an open failure that a later run has replaced without doing its work."""
+    # A current failure counts by itself, unless its rollout tolerates it. An outdated one is that
+    # of a handler which the repaired workflow run does not need.
+    others = {run.id for run in current_runs(runs)} | outdated_runs(runs)
+    return {run.job_id: run for run in runs if run.id in owed and run.id not in others}
+
+
+def _with_missing_work(step: StepOutcome, failure: Run | None) -> StepOutcome:
+    if step.may_lack_work:
+        return step._replace(result="not_run")
+    if failure is None or step.result not in ("success", *_IDLE):
+        return step
+    text = f"the work of run {failure.id} is not done. Rerun this step, or acknowledge its failure."
+    return step._replace(result="not_run", text=text, is_owed=True)
 
 
 def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
@@ -388,6 +464,12 @@ def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcom
     if step.group is None or step.result not in ("success", "nothing"):
         return step
     runs = step.group.runs
+    for it in upstream:
+        # A rerun upstream took new input, failed, and then found nothing: this step never got it.
+        if it.group and it.group.run.variant == "nothing_after_failure":
+            read = max(run.inherited.generation for run in runs)
+            if it.group.run.inherited.generation > read:
+                return step._replace(idle_cause=it)
     if newer := [it.job for it in upstream if it.group and _has_newer_work(it.group.runs, runs)]:
         text = f"outdated: {join_names(newer)} has newer results. Rerun this step."
         return step._replace(text=text, is_outdated=True)

@@ -419,6 +419,12 @@ class Run(Value, frozen=True, kw_only=True):
         return self.state in (RunState.SKIPPED, RunState.MISSED)
 
     @property
+    def was_passed_over(self) -> bool:
+        """Whether it is a step that was skipped because of an upstream job's result."""
+        reasons = Reason.DEPENDENCY_FAILED, Reason.NOTHING_TO_DO
+        return self.state is RunState.SKIPPED and self.reason in reasons
+
+    @property
     def returns_file(self) -> bool:
         """Whether it has left its new file to the next run. A group keeps it to continue."""
         is_new = self.wait is not None and any(it.takes_new_file for it in self.wait.conditions)

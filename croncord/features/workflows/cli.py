@@ -114,6 +114,8 @@ async def rerun(client: Transport, args: argparse.Namespace) -> int:
     reply = await client.call(RERUN, RunRef(run=args.run))
     run = reply.value
     message = f"Rerunning {fmt.cell(run.job)} as run {run.id}."
+    if run.finished_at:
+        message = f"The rerun is run {run.id}, which has already finished: {run.state}."
     return await report_retry(client, args, reply, message)
 
 

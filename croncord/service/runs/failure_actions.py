@@ -5,8 +5,8 @@ from functools import partial
 from typing import Any
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.lifecycle import RunState
-from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, OutcomeUnknown
+from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
 from croncord.operations import failures as ops
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import handling_repetition
@@ -14,11 +14,10 @@ from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.service.runs.failures import CurrentFailure, FailureService
 from croncord.service.runs.reruns import RerunService
-from croncord.service.state_client import StateClient
+from croncord.service.state_client import StateClient, has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.failures.reading import is_still_open
-from croncord.text.timestamps import iso_utc
 
 _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
 
@@ -66,7 +65,8 @@ class FailureActions:
         async for failure in paced(selected):
             # One command reruns all members of a run group.
             change = (one_per_group and failure.entry.group) or failure.run.id
-            if len(changes) == ops.CHANGES_MAX and change not in changes:
+            is_full = len(changes) == ops.CHANGES_MAX and change not in changes
+            if is_full or has_caller_left.get()():
                 break
             try:
                 find_job(self._state_client.state, caller, failure.job.id, "run")
@@ -124,26 +124,28 @@ class FailureActions:
         return result
 
     async def _rerun(self, caller: Caller, failure: CurrentFailure) -> ops.FailureResult:
-        """Resume from the run, which the cluster does only once for each run."""
-        state, began = self._state_client.state, iso_utc(self._state_client.now())
+        """Resume from the last try, which the cluster does only once for each run."""
+        state = self._state_client.state
         if active := failure.active_rerun(state):
             return _result(failure, rerun=active, error="a rerun is already queued or running.")
         if not is_still_open(state, failure.job, failure.run.id):
             return _result(failure, error="the job has run again in the meantime.")
         if obstacle := self._failures.cannot_rerun(failure.entry):
             return _result(failure, error=obstacle)
-        run = await self._reruns.resume(caller, failure.run.id)
-        # An earlier rerun that was canceled, rejected or skipped must not block a new one.
-        while run.state in (RunState.KILLED, RunState.SKIPPED) and run.decided_at < began:
-            run = await self._reruns.resume(caller, run.id)
-        if run.state in (RunState.KILLED, RunState.SKIPPED, RunState.MISSED):
-            reason = (run.reason or "").replace("_", " ")
-            return _result(failure, rerun=run.id, error=f"the rerun was {run.state}: {reason}.")
-        if run.state is RunState.SUCCEEDED and is_still_open(state, failure.job, failure.run.id):
+        last = self._reruns.last_try(failure.run.id)
+        if last.variant == "nothing_after_failure":
             error = (
                 "its rerun found nothing to do. Acknowledge the failure if the work is done, or "
-                f"restore the input and run `croncord run rerun {run.id}`."
+                f"restore the input and run `croncord run rerun {last.id}`."
             )
+            return _result(failure, rerun=last.id, error=error)
+        try:
+            run = await self._reruns.resume(caller, last.id)
+        except NotFound:  # retention has deleted its killed retry, but keeps failures for longer
+            run = await self._reruns.rerun(caller, last.id)
+        if run.state not in OPEN_STATES:
+            why = f": {run.reason.replace('_', ' ')}" if run.reason else ""
+            error = f"the rerun has already ended as {run.state.replace('_', ' ')}{why}."
             return _result(failure, rerun=run.id, error=error)
         queued = self._state_client.state.open_runs.get(run.id)
         awaits_approval = queued is not None and queued.awaits_approval

@@ -12,7 +12,8 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import current_runs, outdated_runs
+from croncord.domain.runs.outcome import current_runs, fruitless_reruns, outdated_runs
+from croncord.domain.runs.placement import matches, overlap_scope
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
     Inherited,
@@ -46,7 +47,7 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import private_names
 from croncord.state.workflows.joins import joins_after, unneeded_ends, with_end
-from croncord.state.workflows.reruns import ContinueFlow
+from croncord.state.workflows.reruns import ContinueFlow, repetition_key
 
 
 class RerunService:
@@ -85,11 +86,12 @@ class RerunService:
         environment; `parameters` overrides individual values.
         """
         run, job = await self._repeatable(caller, run_id)
+        state = self._state_client.state
         group = known = None
         if run.group:
             history = self._history(run)
             if (known := history.repetition(run)) is None:
-                run, group = history.to_resume(self._state_client.state, run)
+                run, group = history.to_resume(state, run)
         elif run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."
@@ -100,22 +102,31 @@ class RerunService:
                 f"cannot retry the workflow from this run because its state is {run.state}",
                 hint=hint,
             )
-        elif run.target and run.target not in self._state_client.state.nodes:
-            raise _node_is_gone(run)
-        if not fire_dependents:
-            run = msgspec.structs.replace(run, fire_dependents=False)
+        elif _has_lost_its_node(state, job, run):
+            raise _node_is_gone(state, run)
+        else:
+            known = self._ledger.get(_retry_id(run))  # the record outlasts the idempotency key
         environment = run.environment if environment is None else environment
-        require_variables(self._state_client.state, caller, job, environment, parameters, files)
+        require_variables(state, caller, job, environment, parameters, files)
         if errors := list(environment_errors(environment)):
             raise Invalid(errors)
-        new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
+        new_id = _retry_id(run)
+        # The request that created a rerun holds that run's key, so its retry is keyed by its own ID.
+        is_key_taken = state.keys.get(repetition_key(job.id, run.id)) == run.id
         inputs = self._inputs(caller, job, run, new_id, _Changes(environment, parameters, files))
         async with inputs as (values, given):
             if known is not None:
                 started = await self._runs.get(caller, known.id)
             else:
                 started = await self._repeat(
-                    caller, run, values, given, has_uploads=bool(files), group=group
+                    caller,
+                    run,
+                    values,
+                    given,
+                    rerun_id=new_id if is_key_taken else "",
+                    has_uploads=bool(files),
+                    fire_dependents=fire_dependents,
+                    group=group,
                 )
         if not values.environment.items() <= started.environment.items():
             raise Conflict(
@@ -132,16 +143,16 @@ class RerunService:
         run, job = await self._repeatable(caller, run_id)
         require_variables(self._state_client.state, caller, job, run.environment)
         state, now = self._state_client.state, self._state_client.now()
-        target = run.target if run.target in state.nodes else ""
+        target = run.target if _is_in_target(state, job, run.target) else ""
         if (run.upstream or run.group) and run.is_open:
             kind = "workflow step" if run.upstream else "run of a group"
             raise Conflict(
                 f"cannot rerun a {kind} that is {run.state}",
                 hint="Wait for the run to finish, or kill it.",
             )
-        has_lost_its_node = job.spec.target.every_node and target != run.target
-        if (run.upstream or run.group) and has_lost_its_node:
-            raise _node_is_gone(run)
+        has_lost_its_node = _has_lost_its_node(state, job, run)
+        if has_lost_its_node and (run.upstream or run.group or run.target in state.nodes):
+            raise _node_is_gone(state, run)
         is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
         supersedes = bool(run.upstream) or (state.has(Rule.RERUNS_SUPERSEDE) and is_past)
         key = f"manual:{secrets.token_hex(8)}"
@@ -150,7 +161,6 @@ class RerunService:
         async with inputs as (values, given):
             if supersedes:
                 run, group = self._history(run).to_rerun(run) if run.group else (run, None)
-                run = msgspec.structs.replace(run, target=target)
                 return await self._repeat(caller, run, values, given, rerun_id=new_id, group=group)
             value = await self._state_client.propose(
                 lambda at: TriggerRun(
@@ -167,6 +177,18 @@ class RerunService:
                 )
             )
             return self._runs.started(caller, value)
+
+    def last_try(self, run_id: str) -> Run:
+        """Return the run from which to resume an open failure, or raise Conflict. Checks no permission."""
+        run = run_record(self._state_client.state, self._ledger, run_id)
+        records = workflow_records(self._state_client, self._ledger, run)
+        run = records.last_try(run)
+        if run.id in records.outdated and self._state_client.state.has(Rule.STEP_INHERITANCE):
+            raise _superseded(records.runs)
+        # Retries from below feature level 4 are linked only by their IDs.
+        while retry := self._ledger.get(_retry_id(run)):
+            run = retry
+        return run
 
     def group_action(self, run_id: str) -> str:
         """Return "kill", "continue" or nothing for the run's group. Checks no permission."""
@@ -221,25 +243,28 @@ class RerunService:
         *,
         rerun_id: str = "",
         has_uploads: bool = False,
+        fire_dependents: bool = True,
         group: GroupRepetition | None = None,
     ) -> RunView:
         state = self._state_client.state
         inherited, ends, new_files = NOTHING_INHERITED, None, {}
         listed, members = None, run.upstream_members
+        fruitless: set[str] = set()
+        if job := state.jobs.get(run.job_id):
+            run, group = _on_current_target(state, job, run, group)
         if state.has(Rule.STEP_INHERITANCE):
             rows = workflow_runs(state, self._ledger, run.flow_id)
             new_files = _new_files(run, group, rows)
             generation = 1 + max(it.inherited.generation for it in (run, *rows))
             inherited = _inherited(state, run, values, generation)
             inherited = _with_files(inherited, given, has_uploads=has_uploads)
-            is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in state.keys
+            is_known = repetition_key(run.job_id, rerun_id or run.id) in state.keys
             if not is_known and run.id in outdated_runs(rows):
-                raise Conflict(
-                    "cannot repeat this run because an earlier step has been repeated since",
-                    hint="Open the workflow and choose one of its current runs.",
-                )
+                raise _superseded(rows)
+            fruitless = fruitless_reruns(run, rows)
+            rows = [it for it in rows if it.id not in fruitless]
             listed, members = upstream_handover(state, run, rows)
-            if run.flow_id not in state.flows or has_handovers(state, run.flow_id):
+            if fruitless or run.flow_id not in state.flows or has_handovers(state, run.flow_id):
                 ends = _ends(state, rows)
         value = await self._state_client.propose(
             lambda at: ContinueFlow(
@@ -261,10 +286,12 @@ class RerunService:
                 joined=run.joined,
                 upstream_members=members,
                 listed=listed,
-                fire_dependents=run.fire_dependents,
+                # An upstream rerun has detached the step if that was active at the time.
+                fire_dependents=fire_dependents and (run.fire_dependents or bool(fruitless)),
                 rerun_id=rerun_id,
                 inherited=inherited,
                 ends=ends,
+                fruitless=tuple(sorted(fruitless)) if ends else (),
                 new_files=new_files,
                 group=group,
             )
@@ -295,9 +322,54 @@ def _new_files(
     }
 
 
-def _node_is_gone(run: Run) -> Conflict:
+def _retry_id(run: Run) -> str:
+    return id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
+
+
+def _is_in_target(state: ClusterState, job: Job, name: str) -> bool:
+    return name in state.nodes and matches(job.spec.target, state.nodes[name])
+
+
+def _has_lost_its_node(state: ClusterState, job: Job, run: Run) -> bool:
+    """Whether its work belongs to one node, on which the job no longer runs."""
+    node = overlap_scope(job.spec.target, run.target)
+    return bool(node) and not _is_in_target(state, job, node)
+
+
+def _on_current_target(
+    state: ClusterState, job: Job, run: Run, group: GroupRepetition | None
+) -> tuple[Run, GroupRepetition | None]:
+    """Keep a repetition from waiting for nodes on which its job no longer runs."""
+    replace = msgspec.structs.replace
+    nodes = {it.shard_index: it.target for it in group.others} if group else {}
+    nodes[run.shard_index] = run.target
+    former = {index for index, it in nodes.items() if it and not _is_in_target(state, job, it)}
+    if not former:
+        return run, group
+    if group and run.item:  # the items were started with `--node`
+        others = tuple(replace(it, target="") for it in group.others)
+        return replace(run, target=""), replace(group, others=others)
+    if group and job.spec.target.every_node:  # the rollout goes on without a node that had failed
+        return run, replace(group, failed=tuple(it for it in group.failed if it not in former))
+    return replace(run, target="", group="", shard_index=0, shard_count=1), None
+
+
+def _superseded(rows: Iterable[Run]) -> Conflict:
+    hint = (
+        "Open the workflow and choose one of its current runs. If this step is no longer needed, "
+        "acknowledge its failure."
+    )
+    if any(it.is_open for it in rows):
+        hint = "Wait for the workflow to finish: it may start this step again."
     return Conflict(
-        f"node {run.target} is no longer in the cluster",
+        "cannot repeat this run because an earlier step has been repeated since", hint=hint
+    )
+
+
+def _node_is_gone(state: ClusterState, run: Run) -> Conflict:
+    where = "the job's target" if run.target in state.nodes else "the cluster"
+    return Conflict(
+        f"node {run.target} is no longer in {where}",
         hint="Run the job again, or retry the workflow from a later step.",
     )
 

@@ -21,11 +21,12 @@ def job_runs_stamp(state: ClusterState, ledger: RunHistory, job_id: str) -> Hash
 
 
 def workflow_stamp(state: ClusterState, ledger: RunHistory, flow_id: str) -> Hashable:
-    """Return a value that changes with the runs of a workflow run, its jobs and their tags."""
+    """Return a value that changes with the runs of a workflow run, its failures and its jobs."""
     return (
         ledger.revision(flow_id),
         _active_stamp(state, state.runs_of_flow(flow_id)),
         state.has_finished_run(flow_id),  # the state can have a first run that the history lacks
+        state.failures.owed_in(flow_id),
         state.definitions_stamp,
         state.definitions_digest,
     )

@@ -6,11 +6,14 @@ from functools import cached_property
 from typing import Final
 
 from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.outcome import (
     GroupOutcome,
     WorkflowOutcome,
     event_order,
     group_outcome,
+    outdated_runs,
+    repeats,
     workflow_outcome,
 )
 from croncord.domain.runs.record import Run
@@ -20,7 +23,7 @@ from croncord.service.runs.stamps import runs_bytes, workflow_stamp
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
-_ALL_ROWS: Final = 1_000_000
+ALL_ROWS: Final = 1_000_000
 
 
 class WorkflowRecords:
@@ -29,6 +32,7 @@ class WorkflowRecords:
     def __init__(self, state: ClusterState, runs: Sequence[Run]) -> None:
         self.runs = runs
         self.jobs = _jobs(state, runs)
+        self.owed = state.failures.owed_in(runs[0].flow_id)
         self.by_job: dict[str, list[Run]] = {}
         for run in runs:
             self.by_job.setdefault(run.job_id, []).append(run)
@@ -37,7 +41,20 @@ class WorkflowRecords:
 
     @cached_property
     def outcome(self) -> WorkflowOutcome:
-        return workflow_outcome(self.runs, self.jobs)
+        return workflow_outcome(self.runs, self.jobs, self.owed)
+
+    @cached_property
+    def outdated(self) -> set[str]:
+        return outdated_runs(self.runs)
+
+    def last_try(self, failed: Run) -> Run:
+        """Return the run to retry for a failure: its newest repetition, such as a killed one."""
+        tries = (
+            it
+            for it in self.by_job.get(failed.job_id, ())
+            if repeats(it, failed) and not it.was_passed_over and it.id not in self.outdated
+        )
+        return max(tries, key=lambda it: it.inherited.generation, default=failed)
 
     def group(self, run: Run) -> GroupOutcome:
         """Return the outcome of a run's job."""
@@ -71,7 +88,7 @@ def workflow_runs(
 ) -> list[Run]:
     """Return the runs of a workflow run, or those of one job in it, the newest first."""
     where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
-    found = {run.id: run for run in ledger.page(where, limit=_ALL_ROWS)}
+    found = {run.id: run for run in ledger.page(where, limit=ALL_ROWS)}
     if first := ledger.get(flow_id) or state.run(flow_id):
         found[first.id] = first
     found |= {run.id: run for run in state.runs_of_flow(flow_id)}
@@ -85,7 +102,8 @@ def _jobs(state: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
     is_over = not any(run.is_open for run in rows)
     ended = max(run.finished_at or run.decided_at for run in rows) if is_over else None
     found = {run.job_id: state.jobs[run.job_id] for run in rows if run.job_id in state.jobs}
-    starting = {run.job_id for run in rows if run.fire_dependents}
+    # A step that an upstream rerun has detached starts nothing, but its later steps are still due.
+    starting = {it.job_id for it in rows if it.fire_dependents or it.trigger is Trigger.AFTER}
     todo = [job for job in found.values() if job.id in starting]
     while todo:
         upstream = todo.pop()

@@ -150,7 +150,7 @@ class WorkflowService:
             rows = [run for run in rows if sees_job_id(state, caller, run.job_id)]
             visible = (job for job in jobs.values() if sees_job_id(state, caller, job.id))
             jobs = {job.id: redact_job(state, caller, job) for job in visible}
-            shown = _restricted(whole, workflow_outcome(rows, jobs))
+            shown = _restricted(whole, workflow_outcome(rows, jobs, records.owed))
         await checkpoint()
         listed = [run for step in shown.steps for run in _listed_members(step)]
         listed += [run for run in rows if not run.group][:ROWS_MAX]
@@ -266,7 +266,7 @@ def _stops(outcome: GroupOutcome) -> list[str]:
 def _has_stopped(run: Run) -> bool:
     """Whether the workflow stopped at this run rather than at an upstream run."""
     is_good = run.is_open or run.state is RunState.SUCCEEDED
-    return not is_good and run.reason not in (Reason.DEPENDENCY_FAILED, Reason.NOTHING_TO_DO)
+    return not is_good and not run.was_passed_over
 
 
 def _is_unblocked(step: StepOutcome, succeeded: set[str]) -> bool:

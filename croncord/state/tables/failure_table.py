@@ -27,6 +27,7 @@ class FailureTable(PackedTable[OpenFailure]):
         self._by_time: SortedList[tuple[datetime, str]] = SortedList()
         self._by_run: dict[str, str] = {}
         self._by_slot: dict[tuple[str, ...], str] = {}
+        self._owed: SortedList[tuple[str, str]] = SortedList()
 
     def __setitem__(self, key: str, value: OpenFailure) -> None:
         if key in self:
@@ -41,6 +42,8 @@ class FailureTable(PackedTable[OpenFailure]):
         if value.acknowledgment is not None:
             self.acknowledged_counts[value.job_id] += 1
             self._acknowledged.add(key)
+        elif not value.is_overflow:
+            self._owed.add((value.run.flow, value.run.id))
 
     def __delitem__(self, key: str) -> None:
         self._unindex(key)
@@ -62,6 +65,11 @@ class FailureTable(PackedTable[OpenFailure]):
     def in_slot(self, slot: tuple[str, ...]) -> OpenFailure | None:
         return self.get(self._by_slot.get(slot, ""))
 
+    def owed_in(self, flow_id: str) -> frozenset[str]:
+        """Return the IDs of a workflow run's listed runs that no user has acknowledged."""
+        found = self._owed.irange((flow_id, ""), (flow_id, _LAST_CHARACTER))
+        return frozenset(run_id for _, run_id in found)
+
     def job_ids(self) -> Iterator[str]:
         """Yield each job once, starting with that of the newest failure."""
         seen: set[str] = set()
@@ -80,6 +88,7 @@ class FailureTable(PackedTable[OpenFailure]):
         self._keys.remove(key)
         self._by_time.remove((old.failed_at, key))
         del self._by_run[old.run.id]
+        self._owed.discard((old.run.flow, old.run.id))
         if not old.is_overflow:
             del self._by_slot[old.slot]
         if old.acknowledgment is not None:

@@ -287,6 +287,20 @@ def reopen(state: ClusterState, job: Job, run: Run) -> None:
     state.flows[run.flow_id] = msgspec.structs.replace(flow, ends=ends, decided=decided)
 
 
+def restore_ends(
+    state: ClusterState, flow_id: str, earlier: Mapping[str, UpstreamResult], void: Collection[str]
+) -> None:
+    """Put earlier results back where the `void` runs have replaced them. Newer results stay."""
+    _merge_ends(state, flow_id)
+    flow = state.flows[flow_id]
+    ends = dict(flow.ends)
+    for job_id, end in earlier.items():
+        known = ends.get(job_id, end)
+        kept = [it for it in known.steps if it.run not in void]
+        ends[job_id] = _with_steps(end, kept, [known.inherited]) if kept else end
+    state.flows[flow_id] = msgspec.structs.replace(flow, ends=ends)
+
+
 def detach_superseded(state: ClusterState, job: Job, run: Run) -> list[Run]:
     """Stop active runs downstream of a repeated run from starting more steps. Return them."""
     following = _lanes_after(state, job, run.slot)

@@ -31,7 +31,13 @@ from croncord.state.runs.manual import describe_inputs, refuse_request
 from croncord.state.runs.starting import admit, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.file_conditions import with_same_file
-from croncord.state.workflows.joins import detach_superseded, is_being_repeated, remember, reopen
+from croncord.state.workflows.joins import (
+    detach_superseded,
+    is_being_repeated,
+    remember,
+    reopen,
+    restore_ends,
+)
 
 
 class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueFlow"):
@@ -63,6 +69,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
     ends: Annotated[WorkflowState | None, since(4)] = None
     """The results that joins wait for, from the run history, in case the state has forgotten them."""
+    fruitless: Annotated[tuple[str, ...], since(6)] = ()
+    """See `fruitless_reruns`. For joins, `ends` takes the place of their results."""
     group: Annotated[GroupRepetition | None, since(4)] = None
     new_files: Annotated[dict[str, ReceivedFile], since(4)] = {}  # noqa: RUF012  # as above
     """By ID of each repeated run, the file that it received with `new`."""
@@ -79,7 +87,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         if job is None:
             return refuse("not_found", "no such job")
         new_id = self.rerun_id or run_id(job.id, self.nominal_time, f"continue:{self.failed_run}")
-        key = f"{job.id}/continue:{self.rerun_id or self.failed_run}"
+        key = repetition_key(job.id, self.rerun_id or self.failed_run)
         if (known := state.keys.get(key)) is not None:
             return Outcome(state.run(known) or known)
         earlier = state.run(self.failed_run)
@@ -108,6 +116,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
             rows += _supersede(state, job, step, self) if supersedes else []
         if self.ends is not None and self.flow not in state.flows:
             remember(state, self.flow, msgspec.structs.replace(self.ends, unmerged=0))
+        elif self.ends is not None and self.fruitless:
+            restore_ends(state, self.flow, self.ends.ends, set(self.fruitless))
         if supersedes:
             reopen(state, job, step)
         runs = admit(state, job, run, self.by, self.listed)
@@ -134,6 +144,11 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
 
     def created_runs(self, state: ClusterState) -> Iterable[Run]:
         return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)
+
+
+def repetition_key(job_id: str, run_id: str) -> str:
+    """Return the idempotency key for a `rerun_id`, or without one for a `failed_run`."""
+    return f"{job_id}/continue:{run_id}"
 
 
 def _group_obstacle(state: ClusterState, run: Run) -> str:

@@ -1,0 +1,297 @@
+"""A repair works also after an earlier one has failed, was killed, or found nothing to do."""
+
+from datetime import timedelta
+
+import pytest
+
+from croncord.domain.runs.record import Messages
+from croncord.errors import Conflict
+from croncord.features.backfills.operations import BackfillQuery
+from croncord.features.backfills.tasks import BackfillRecorder
+from croncord.operations import failures as ops
+from croncord.operations.runs import RunKill
+from croncord.service.state_client import has_caller_left
+from tests.support.backend.planner import planner_backend
+from tests.support.backend.services import ADMIN
+from tests.support.builders import NOON
+
+IDLE = {"exit_codes": {"nothing": [3]}}
+AFTER_EXTRACT = {"after": [{"job": "extract"}]}
+SHAPES = [{}, {"for_each": {"items": ["a"]}}, {"target": {"every_node": True, "nodes": ["n2"]}}]
+
+
+@pytest.fixture
+async def backend():
+    async with planner_backend() as it:
+        yield it
+
+
+async def rerun_all(backend, job="load"):
+    change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
+    report = await backend.services.failure_actions.rerun(ADMIN, change)
+    await backend.wait(1)
+    return [it.error for it in report.results]
+
+
+async def acknowledge(backend, job="load"):
+    change = ops.FailureChange(body=ops.FailureSelection(job=job))
+    await backend.services.failure_actions.acknowledge(ADMIN, change)
+
+
+async def run_again(backend, run_id):
+    await backend.services.reruns.rerun(ADMIN, run_id)
+    await backend.wait(1)
+
+
+async def end(backend, job, how):
+    if how == "nothing":
+        return await backend.end(job, "failed", exit_code=3)
+    if how == "killed":
+        await backend.services.runs.kill(ADMIN, RunKill(run=backend.running(job)[0].id))
+    return await backend.end(job, how)
+
+
+async def repair(backend, job="load"):
+    """Rerun the job's failures, let everything succeed, and return the jobs that ran."""
+    assert set(await rerun_all(backend, job)) == {""}
+    return [it.job for it in await backend.end_all()]
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("how", ["failed", "killed"])
+async def test_rerun_all_runs_the_work_after_reruns_that_did_not_succeed(backend, shape, how):
+    await backend.job("load", **shape)
+    first = await backend.start("load")
+    await end(backend, "load", "failed")
+    await run_again(backend, first)
+    for _ in range(2):
+        await end(backend, "load", how)
+        assert await rerun_all(backend) == [""]
+    assert len(await backend.end_all()) == 1
+    assert not backend.state.failures
+    assert (await backend.outcome(first))[0] == "succeeded"
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+async def test_a_failed_rerun_is_retried_exactly_once(backend, shape):
+    await backend.job("load", **shape)
+    await backend.start("load")
+    await run_again(backend, (await end(backend, "load", "failed")).id)
+    rerun = await end(backend, "load", "failed")
+    answers = [await backend.services.reruns.resume(ADMIN, rerun.id) for _ in range(2)]
+    await backend.wait(1)
+    retry = await end(backend, "load", "failed")
+    backend.state.keys.clear()  # as after months of other requests
+    answers.append(await backend.services.reruns.resume(ADMIN, rerun.id))
+    assert {it.id for it in answers} == {retry.id}
+    assert not backend.state.open_runs
+
+
+async def test_a_failure_is_rerun_after_the_record_of_its_killed_retry_has_expired(backend):
+    await backend.job("load")
+    await backend.start("load", environment={"REGION": "eu"})
+    await end(backend, "load", "failed")
+    await rerun_all(backend)
+    killed = await end(backend, "load", "killed")
+    while backend.state.run(killed.id):
+        await backend.start("load")
+        await backend.end("load")
+    await backend.ledger.delete([killed.id])
+    assert await repair(backend) == ["load"]
+    assert not backend.state.failures
+
+
+async def test_rerun_all_stops_when_its_caller_has_left(backend):
+    await backend.job("load")
+    for region in "abc":
+        await backend.start("load", environment={"REGION": region})
+        await end(backend, "load", "failed")
+    has_caller_left.set(lambda: bool(backend.state.open_runs))
+    assert await rerun_all(backend) == [""]
+    assert len(backend.state.open_runs) == 1
+
+
+@pytest.mark.parametrize("shape", SHAPES[:2])
+async def test_a_run_for_one_node_is_rerun_where_its_job_runs_now(backend, shape):
+    await backend.job("load", **shape)
+    await backend.start("load", node="n2")
+    await end(backend, "load", "failed")
+    await backend.services.jobs.patch(ADMIN, "load", {"target": {"nodes": ["n3"]}})
+    assert await rerun_all(backend) == [""]
+    assert [it.node for it in await backend.end_all()] == ["n3"]
+    assert not backend.state.failures
+
+
+@pytest.mark.parametrize("rollout", [{}, {"first": 1}])
+async def test_a_former_every_node_job_is_rerun_once(backend, rollout):
+    await backend.job("load", target={"every_node": True}, rollout=rollout)
+    first = await backend.start("load")
+    edit = {"target": {"every_node": False, "nodes": ["n2"]}, "rollout": None}
+    await backend.services.jobs.patch(ADMIN, "load", edit)
+    while backend.running():
+        await end(backend, "load", "failed")
+    assert await repair(backend) == ["load"]
+    assert not backend.state.failures
+    assert (await backend.outcome(first))[0] == "succeeded"
+
+
+async def test_a_rollout_continues_without_a_failed_node_that_left_the_target(backend):
+    await backend.job("extract", target={"every_node": True}, rollout={"first": 1})
+    await backend.job("load", **AFTER_EXTRACT)
+    await backend.start("extract")
+    canary = await end(backend, "extract", "failed")
+    await backend.services.jobs.patch(ADMIN, "extract", {"target": {"nodes": ["n2", "n3"]}})
+    with pytest.raises(Conflict, match="n1 is no longer in the job's target"):
+        await run_again(backend, canary.id)
+    assert await repair(backend, "extract") == ["extract", "extract", "load"]
+
+
+@pytest.mark.parametrize("shape", [{}, {"for_each": {"from": "extract"}}])
+@pytest.mark.parametrize("how", ["nothing", "killed", "failed"])
+async def test_an_upstream_rerun_without_work_leaves_a_failed_step_owed(backend, how, shape):
+    await backend.job("extract", **IDLE)
+    await backend.job("load", **AFTER_EXTRACT, **shape)
+    first = await backend.start("extract")
+    await backend.end("extract", messages=Messages(items=("a",)))
+    await end(backend, "load", "failed")
+    await run_again(backend, first)
+    assert "Wait for the workflow" in (await rerun_all(backend))[0]
+    await end(backend, "extract", how)
+    assert (await backend.outcome(first))[0] == "failed"
+    assert await rerun_all(backend) == [""]
+    assert [it.upstream for it in await backend.end_all()] == [first]
+    assert await rerun_all(backend) == []
+    assert (await backend.outcome(first))[0] == ("succeeded" if how == "nothing" else "failed")
+
+
+@pytest.mark.parametrize("other", ["extract", "clean"])
+async def test_a_join_follows_a_step_that_is_repaired_after_an_idle_rerun(backend, other):
+    await backend.job("extract", **IDLE)
+    await backend.job("clean", **AFTER_EXTRACT)
+    await backend.job("load", **AFTER_EXTRACT)
+    await backend.job("publish", after=[{"job": other}, {"job": "load"}], after_mode="all")
+    first = await backend.start("extract")
+    for job, how in ("extract", "succeeded"), ("clean", "succeeded"), ("load", "failed"):
+        await end(backend, job, how)
+    await run_again(backend, first)
+    await end(backend, "extract", "nothing")
+    assert await repair(backend) == ["load", "publish"]
+    summary = "4 of 4 steps succeeded, 1 with nothing to do"
+    assert await backend.outcome(first) == ("succeeded", summary)
+
+
+async def test_a_step_that_an_idle_rerun_has_detached_can_start_its_later_steps(backend):
+    await backend.job("extract", **IDLE)
+    await backend.job("load", **AFTER_EXTRACT)
+    await backend.job("publish", after=[{"job": "load"}])
+    first = await backend.start("extract")
+    await backend.end("extract")
+    await run_again(backend, first)
+    await end(backend, "extract", "nothing")
+    (load,) = await backend.end_all()
+    assert (await backend.outcome(first))[0] == "incomplete"
+    await run_again(backend, load.id)
+    assert [it.job for it in await backend.end_all()] == ["load", "publish"]
+
+
+async def test_a_step_is_repaired_through_its_newest_run(backend):
+    await backend.job("extract")
+    await backend.job("load", **AFTER_EXTRACT)
+    first = await backend.start("extract")
+    await backend.end("extract")
+    await end(backend, "load", "failed")
+    await run_again(backend, first)
+    newer = await backend.end("extract")
+    await end(backend, "load", "killed")
+    assert await rerun_all(backend) == [""]
+    assert [it.upstream for it in await backend.end_all()] == [newer.id]
+    assert not backend.state.failures
+
+
+async def test_a_step_runs_after_its_lost_upstream_run_has_reported_a_success(backend):
+    await backend.job("extract", target={"nodes": ["n2"]})
+    await backend.job("load", **AFTER_EXTRACT)
+    lost = await backend.start("extract")
+    await backend.lose(lost)
+    await run_again(backend, lost)
+    await end(backend, "extract", "failed")
+    await backend.finish(lost, node="n2")
+    assert await repair(backend) == ["load"]
+    assert not backend.state.failures
+
+
+async def test_a_workflow_is_incomplete_until_a_rerun_in_vain_is_acknowledged(backend):
+    await backend.job("extract")
+    await backend.job("load", **AFTER_EXTRACT, **IDLE)
+    first = await backend.start("extract")
+    await backend.end("extract")
+    await run_again(backend, (await end(backend, "load", "failed")).id)
+    await end(backend, "load", "nothing")
+    state, summary = await backend.outcome(first)
+    assert state == "incomplete"
+    assert summary.endswith("the failure of load is still open")
+    await acknowledge(backend)
+    assert (await backend.outcome(first))[0] == "succeeded"
+
+
+async def test_a_failed_rollback_is_not_repeated_after_the_repair(backend):
+    await backend.job("load")
+    await backend.job("rollback", after=[{"job": "load", "on": "failure"}])
+    await backend.start("load")
+    await end(backend, "load", "failed")
+    await end(backend, "rollback", "failed")
+    assert await repair(backend) == ["load"]
+    assert "acknowledge its failure" in (await rerun_all(backend, "rollback"))[0]
+    assert not backend.state.open_runs
+
+
+async def backfill(backend, *results, job="load", **options):
+    await backend.backfills.start(ADMIN, job, since=NOON - timedelta(days=2), until=NOON, **options)
+    await backend.wait(1)
+    return [await end(backend, job, how) for how in results]
+
+
+async def backfills(backend, job="load"):
+    found = await backend.backfills.list_active(ADMIN, BackfillQuery(job=job))
+    return [(it.state, it.succeeded, it.failed, it.canceled) for it in reversed(found.finished)]
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+async def test_a_repair_counts_for_every_backfill_of_that_time(backend, shape):
+    await backend.job("load", schedule="@daily", **shape)
+    for _ in range(2):
+        await backfill(backend, "failed", "failed")
+    assert await backfills(backend) == [("failed", 0, 2, 0)] * 2
+    await repair(backend)
+    assert await backfills(backend) == [("succeeded", 2, 0, 0)] * 2
+
+
+@pytest.mark.parametrize("deleted", [slice(None), slice(2, None), slice(1)])
+async def test_a_backfill_keeps_its_repaired_result_when_records_expire(backend, deleted):
+    await backend.job("load", schedule="@daily")
+    _, hung = await backfill(backend, "succeeded", "killed")
+    assert await backfills(backend) == [("incomplete", 1, 0, 1)]
+    await run_again(backend, hung.id)
+    await backend.end_all()
+    assert await backfills(backend) == [("succeeded", 2, 0, 0)]
+    await BackfillRecorder(backend.services).run_once()
+    await backend.ledger.delete([it.id for it in backend.runs("load")[deleted]])
+    assert await backfills(backend) == [("succeeded", 2, 0, 0)]
+
+
+async def test_only_a_success_for_its_date_repairs_an_acknowledged_backfill(backend):
+    await backend.job("load", schedule="@daily")
+    failed, _ = await backfill(backend, "failed", "succeeded")
+    await acknowledge(backend)
+    for day, result in ("", ("failed", 1, 1, 0)), (failed.business_date, ("succeeded", 2, 0, 0)):
+        await backend.start("load", business_date=str(day))
+        await backend.end_all()
+        assert await backfills(backend) == [result]
+
+
+async def test_a_backfill_without_steps_does_not_complete_one_with_steps(backend):
+    await backend.job("extract", schedule="@daily")
+    await backend.job("load", **AFTER_EXTRACT)
+    await backfill(backend, "failed", "failed", job="extract", fire_dependents=True)
+    await backfill(backend, "succeeded", "succeeded", job="extract")
+    assert (await backfills(backend, "extract"))[0] == ("incomplete", 2, 0, 2)
