@@ -439,10 +439,15 @@ def workflow_outcome(
 
 def _hidden_failures(runs: Collection[Run], owed: Collection[str]) -> dict[str, Run]:
     """Return, by job id, an open failure that a later run has replaced without doing its work."""
-    # A current failure counts by itself, unless its rollout tolerates it. An outdated one is that
-    # of a handler which the repaired workflow run does not need.
-    others = {run.id for run in current_runs(runs)} | outdated_runs(runs)
-    return {run.job_id: run for run in runs if run.id in owed and run.id not in others}
+    # A current failure counts by itself, unless its rollout tolerates it.
+    hidden = still_needed(runs, owed) - {run.id for run in current_runs(runs)}
+    return {run.job_id: run for run in runs if run.id in hidden}
+
+
+def still_needed(runs: Collection[Run], owed: Collection[str]) -> set[str]:
+    """Return a workflow run's open failures, except those of handlers whose cause was repeated."""
+    failed = (run.id for run in runs if status(run).dependents == "failure")
+    return set(owed) - (_downstream_of(failed, runs) & outdated_runs(runs))
 
 
 def _with_missing_work(step: StepOutcome, failure: Run | None) -> StepOutcome:
@@ -450,7 +455,7 @@ def _with_missing_work(step: StepOutcome, failure: Run | None) -> StepOutcome:
         return step._replace(result="not_run")
     if failure is None or step.result not in ("success", *_IDLE):
         return step
-    text = f"the work of run {failure.id} is not done. Rerun this step, or acknowledge its failure."
+    text = f"the work of run {failure.id} is not done. Rerun or acknowledge its failure."
     return step._replace(result="not_run", text=text, is_owed=True)
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import Work, is_owed
 from croncord.domain.model import Job
-from croncord.domain.runs.outcome import current_runs, group_outcome
+from croncord.domain.runs.outcome import current_runs, group_outcome, still_needed
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.protocol.ports import RunFilter
@@ -73,12 +73,7 @@ class BackfillResults:
         successes = _Successes(self._services, stored.first)
         counts: Counter[_Count] = Counter()
         for runs in flows:
-            own = Counter(
-                [await self._count(it, successes) async for it in paced(current_runs(runs))]
-            )
-            if not own["failed"] and not own["skipped"]:  # a backfill without steps was the repair
-                own["skipped"] = own["blocked"]
-            counts += own
+            counts += await self._count_time(runs, successes)
         records = sum(map(len, flows)) + successes.found
         if records < max(1, stored.records, stored.succeeded + stored.failed + stored.skipped):
             return stored
@@ -90,7 +85,21 @@ class BackfillResults:
             records=records,
         )
 
-    async def _count(self, run: Run, successes: "_Successes") -> _Count:
+    async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
+        by_id, counts = {run.id: run for run in runs}, Counter[_Count]()
+        async for run in paced(current_runs(runs)):
+            first = run
+            while first.rerun_of in by_id:
+                first = by_id[first.rerun_of]
+            counts[await self._count(run, first, successes)] += 1
+        # An item that is not on a newer list has no current run, but can still be owed.
+        if runs and (owed := self._services.replica.state.failures.owed_in(runs[0].flow_id)):
+            counts["failed"] = max(counts["failed"], len(still_needed(runs, owed)))
+        if not counts["failed"] and not counts["skipped"]:  # a run without steps was the repair
+            counts["skipped"] = counts["blocked"]
+        return counts
+
+    async def _count(self, run: Run, first: Run, successes: "_Successes") -> _Count:
         state = self._services.replica.state
         job = state.jobs.get(run.job_id)
         if job is not None and job.id in state.failures.counts:
@@ -99,7 +108,7 @@ class BackfillResults:
                 return "failed"
         if status(run).job == "exempt":
             return "exempt"
-        if _is_done(run) or (job is not None and await successes.include(job, run)):
+        if _is_done(run) or (job is not None and await successes.include(job, run, first)):
             return "succeeded"
         if run.was_passed_over:
             return "blocked"
@@ -118,9 +127,13 @@ class _Successes:
         self._works: dict[tuple[str, datetime | date | None], dict[Work, datetime]] = {}
         self.found = 0
 
-    async def include(self, job: Job, run: Run) -> bool:
+    async def include(self, job: Job, run: Run, first: Run) -> bool:
         """Whether the same work has succeeded since, for the same time or on request for its date."""
-        work = _timeless_work(self._services.replica.state, job, run)
+        state = self._services.replica.state
+        # A retry with other values is one more try at the work of the first run.
+        work = replace(
+            _timeless_work(state, job, run), values=work_of_run(state, job, first).values
+        )
         for when in (run.nominal_time, run.business_date):
             done = await self._done_for(job, when)
             times = (done.get(it) for it in (work, Work(values=work.values)))

@@ -127,7 +127,10 @@ class FailureActions:
         """Resume from the last try, which the cluster does only once for each run."""
         state = self._state_client.state
         if active := failure.active_rerun(state):
-            return _result(failure, rerun=active, error="a rerun is already queued or running.")
+            error = "a rerun is already queued or running."
+            if state.open_runs[active].is_waiting:
+                error += f" It waits for a job or file; see `croncord run show {active}`."
+            return _result(failure, rerun=active, error=error)
         if not is_still_open(state, failure.job, failure.run.id):
             return _result(failure, error="the job has run again in the meantime.")
         if obstacle := self._failures.cannot_rerun(failure.entry):

@@ -177,6 +177,12 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
             is_absent = failure.failed_at <= run.decided_at and failure.work.item not in tolerated
             if is_absent and replace(failure.work, item="").key in keys:
                 yield failure
+    elif not run.item and state.has(Rule.REPLACED_LISTS):
+        # An upstream rerun made a list without the failed item, and its group needed a retry.
+        for failure in table.of_job(job.id, "/#"):
+            is_earlier = failure.run.generation < run.inherited.generation
+            if failure.run.flow == run.flow_id and is_earlier:
+                yield failure
 
 
 def _correct(state: ClusterState, job: Job, run: Run, at: datetime) -> None:

@@ -15,6 +15,8 @@ from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
+pytestmark = pytest.mark.heavy
+
 IDLE = {"exit_codes": {"nothing": [3]}}
 AFTER_EXTRACT = {"after": [{"job": "extract"}]}
 SHAPES = [{}, {"for_each": {"items": ["a"]}}, {"target": {"every_node": True, "nodes": ["n2"]}}]
@@ -205,6 +207,20 @@ async def test_a_step_is_repaired_through_its_newest_run(backend):
     await end(backend, "load", "killed")
     assert await rerun_all(backend) == [""]
     assert [it.upstream for it in await backend.end_all()] == [newer.id]
+    assert not backend.state.failures
+
+
+async def test_a_repaired_group_closes_an_item_that_its_new_list_lacks(backend):
+    await backend.job("extract")
+    await backend.job("load", **AFTER_EXTRACT, for_each={"from": "extract"})
+    first = await backend.start("extract")
+    await backend.end("extract", messages=Messages(items=("typo",)))
+    await end(backend, "load", "failed")
+    await run_again(backend, first)
+    await backend.end("extract", messages=Messages(items=("a",)))
+    await end(backend, "load", "failed")
+    await rerun_all(backend)
+    assert [it.item for it in await backend.end_all()] == ["a"]
     assert not backend.state.failures
 
 

@@ -1,0 +1,75 @@
+"""Repairs since feature level 6."""
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Dependency, ExitCodes, ForEach
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Messages, WorkflowState
+from croncord.state.failures.backfill_results import BACKFILLS, PutBackfillResult
+from croncord.state.groups.repeating import GroupRepetition
+from croncord.state.runs.backfills import Backfill
+from croncord.state.workflows.joins import with_end
+from croncord.state.workflows.reruns import ContinueFlow
+from tests.recording.scene import Scene, at, scene
+
+
+def repeat(cluster, run, generation, **fields):
+    return cluster.do(
+        ContinueFlow,
+        job_id=run.job_id,
+        failed_run=run.id,
+        flow=run.flow_id,
+        nominal_time=run.nominal_time,
+        upstream=run.upstream,
+        inherited=replace(run.inherited, generation=generation),
+        **fields,
+    ).value
+
+
+@scene
+def a_join_ignores_an_idle_rerun() -> Scene:
+    """The join starts with the first result of `extract` once `load` is repaired."""
+    cluster = Scene()
+    after = Dependency(job="extract"), Dependency(job="load")
+    extract = cluster.job("extract", exit_codes=ExitCodes(nothing=(99,)))
+    load = cluster.job("load", after=after[:1])
+    publish = cluster.job("publish", after=after, after_mode="all")
+
+    first = cluster.finish(cluster.start(cluster.run(extract)))
+    failed = cluster.finish(cluster.start(*cluster.state.runs_of_job(load.id)), RunState.FAILED)
+    idle = repeat(cluster, first, 1, rerun_id=first.id[:-4] + "0000")
+    cluster.finish(cluster.start(idle), RunState.FAILED, exit_code=99)
+    ends = WorkflowState(ends={it.job_id: with_end(None, [it]) for it in (first, failed)})
+    cluster.finish(cluster.start(repeat(cluster, failed, 2, ends=ends, fruitless=(idle.id,))))
+    cluster.finish(cluster.start(*cluster.state.runs_of_job(publish.id)))
+    return cluster
+
+
+@scene
+def a_derived_backfill_result_is_stored() -> Scene:
+    """The second command is based on outdated counts, and changes nothing."""
+    cluster = Scene()
+    job = cluster.job("load")
+    cluster.do(Backfill, job_id=job.id, backfill_id="week", ticks=(at(-3600),))
+    cluster.finish(cluster.start(*cluster.state.runs_of_job(job.id)), RunState.FAILED)
+    [(key, stored)] = BACKFILLS.of(cluster.state).items()
+    for records in (2, 3):
+        result = replace(stored, succeeded=1, failed=0, records=records)
+        cluster.do(PutBackfillResult, key=key, result=result, replaces=stored)
+    return cluster
+
+
+@scene
+def a_continued_group_closes_the_items_of_a_replaced_list() -> Scene:
+    """The item `typo` has failed, and is not on the list of the rerun."""
+    cluster = Scene()
+    run = cluster.run(cluster.job("list"))
+    load = cluster.job("load", after=(Dependency(job="list"),), for_each=ForEach(from_job="list"))
+    for item in ("typo", "a"):
+        if item == "a":
+            run = repeat(cluster, run, 1, rerun_id=run.id[:-4] + "0000")
+        run = cluster.finish(cluster.start(run), messages=Messages(items=(item,)))
+        failed = cluster.finish(cluster.start(*cluster.state.runs_of_job(load.id)), RunState.FAILED)
+    group = GroupRepetition(id=failed.group, item="a")
+    cluster.finish(cluster.start(repeat(cluster, failed, 2, group=group)))
+    return cluster
