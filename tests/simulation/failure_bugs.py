@@ -1,11 +1,13 @@
-"""Planted bugs in the failure list. The checker must find each."""
+"""Planted bugs in the failure list and in repairs. A checker must find each."""
 
 from datetime import timedelta
 
 from croncord.domain.jobs import failures
-from croncord.state.failures import recording
+from croncord.domain.runs import outcome
+from croncord.features.backfills.results import BackfillResults
 from croncord.state.notifications import alerts
 from croncord.state.runs import endings
+from croncord.state.tables.run_queues import RunQueues
 
 
 def failures_expire_after_a_day(patch) -> None:
@@ -37,4 +39,26 @@ def any_success_is_a_recovery(patch) -> None:
 
 
 def backfills_count_no_failures(patch) -> None:
-    patch(recording, "count_in_backfill", lambda *_, **__: None)
+    async def succeeded(*_) -> str:
+        return "succeeded"
+
+    patch(BackfillResults, "_count", succeeded)
+
+
+def a_backfill_shows_its_counters(patch) -> None:
+    async def counters(_self, _key, stored):
+        return stored
+
+    patch(BackfillResults, "of", counters)
+
+
+def a_rerun_answers_for_its_own_retry(patch) -> None:
+    patch("croncord.service.runs.reruns.repetition_key", lambda *_: "")
+
+
+def any_rerun_supersedes_later_steps(patch) -> None:
+    patch(outcome, "_may_produce", lambda _run: True)
+
+
+def a_run_keeps_its_dead_node(patch) -> None:
+    patch(RunQueues, "outdated_versions", lambda *_: [])

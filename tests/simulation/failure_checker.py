@@ -29,7 +29,7 @@ class Debt:
     """A step that was skipped for a lost run. It is owed if that run turns out to have succeeded."""
     is_acknowledged: bool = False
     may_be_gone: bool = False
-    """The cluster may forget it, for example when its job has succeeded after the acknowledgment."""
+    """Either list is right: a user has acknowledged it, or another run or entry has its work."""
 
 
 def check(history: FailureHistory) -> Report:
@@ -130,7 +130,7 @@ class _Checker:
         process = next(
             (it for it in processes if run.created - SKEW_SECONDS < it.began < until), None
         )
-        if process is None:
+        if process is None:  # only an empty list lets a run succeed without a script
             is_empty_list = task.job.takes_items and not run.item
             self._require(run.state != "succeeded" or is_empty_list, "a success has run", task)
             return
@@ -182,7 +182,7 @@ class _Checker:
             elif is_same_share and self._stands_in(task, debt, own):
                 self._supersede(debt)
             elif not debt.is_held:
-                debt.may_be_gone |= debt.is_acknowledged
+                debt.may_be_gone |= debt.is_acknowledged  # it can be undone until the next success
                 self.report.counts[f"kept without {_rule_of(debt)}"] += 1
         for debt in debts:
             if debt not in self._debts and self._was_listed(debt):
@@ -206,7 +206,8 @@ class _Checker:
     def _supersede(self, debt: Debt) -> None:
         others = (it for it in self._with_work(debt.work) if it is not debt)
         if any(it.task.run.state == "lost" and self._was_listed(it) for it in others):
-            debt.may_be_gone = True  # it returns to the list if that loss is withdrawn
+            # Its work is done. The lost run keeps the entry, which may show it after a reconnect.
+            debt.may_be_gone = True
         else:
             self._close(debt, _rule_of(debt))
 
@@ -222,7 +223,7 @@ class _Checker:
             members[run.slot] = run
         if run.rerun_of:
             for debt in self._with_work(self._work_of(_for_group(task))):
-                debt.may_be_gone = True
+                debt.may_be_gone = True  # the members of a dropped group now have their own results
         last = [it for it in self._step.endings if it.group == run.group][-1]
         if run is not last or run.group in self._step.active.values():
             return
@@ -239,9 +240,14 @@ class _Checker:
         debts = [it for it in self._debts if it.work.job == group.job.name and not it.work.node]
         own = [it for it in debts if group.repeats(it.task)]
         for debt in debts:
-            debt.may_be_gone |= debt.is_acknowledged
+            debt.may_be_gone |= debt.is_acknowledged  # it can be undone until the next success
             is_absent = debt.work.item not in self._members[group.run.group]
-            if debt.work.item and (group.run.rerun_of or debt.task.run.ended > group.run.created):
+            failed = debt.task.run
+            is_relisted = failed.workflow == group.run.workflow and self._was_listed(debt)
+            if debt.work.item and is_absent and is_relisted and group.run.rerun_of:
+                for it in self._with_work(debt.work):
+                    self._close(it, "a group without its item")
+            if debt.work.item and (group.run.rerun_of or failed.ended > group.run.created):
                 continue  # the group's list is older than the failure
             if debt.work.item and debt.work.time not in (None, group.run.nominal_time):
                 continue  # another time of that date can have another list
@@ -302,11 +308,7 @@ class _Checker:
     def _check_backfill(self, request: FailureRequest, state: str) -> None:
         tasks = [it for it in self._tasks.values() if it.request is request]
         missing = {*request.times} - {it.run.nominal_time for it in tasks}
-        undone = [
-            str(it)
-            for it in tasks
-            if it.run.reason not in ("dependency_failed", "nothing_to_do") and not self._is_done(it)
-        ]
+        undone = [str(it) for it in tasks if not self._is_done(it) and not self._had_no_input(it)]
         subject = f"{request.backfill} is {state}: {[*missing, *undone]}"
         if state == "succeeded":
             self._require(
@@ -315,14 +317,18 @@ class _Checker:
             self.report.counts["repaired backfills"] += any(
                 it.run.state == "failed" for it in tasks
             )
-        elif state == "failed" and all(map(self._is_repairable, tasks)):
+        elif state != "running":
             self._require(undone, "a failed backfill has work left", subject)
 
-    def _is_repairable(self, task: Task) -> bool:
-        """A backfill is repaired only through an entry that belongs to it alone, and is still open."""
-        others = (it for it in self._tasks.values() if it.request is not task.request)
-        is_shared = task.job.recovery == "any_success" or any(it.work == task.work for it in others)
-        return not (is_shared or any(task.run.id in it.acknowledged for it in self._history.steps))
+    def _had_no_input(self, step: Task) -> bool:
+        """Whether a step was never due, because the step before it produced nothing."""
+        tries = [
+            it.run
+            for it in self._tasks.values()
+            if (it.run.job, it.run.workflow) == (step.job.after, step.run.workflow)
+        ]
+        reasons = {it.reason for it in tries if it.state == "succeeded"}
+        return step.run.reason == "nothing_to_do" or (bool(reasons) and None not in reasons)
 
     def _is_done(self, task: Task) -> bool:
         """Whether it or a later script has succeeded for its time, or for its date on request."""

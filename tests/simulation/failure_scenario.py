@@ -1,7 +1,7 @@
 """Runs failing jobs for some days on a simulated cluster with faults, and checks the failure list.
 
 The nodes run for about a minute on three of five days. Then the scripts are fixed, and users rerun what
-is owed.
+is owed, which must empty the list.
 
 python -m tests.simulation.failure_scenario 7          one seed
 python -m tests.simulation.failure_scenario 0 200      200 seeds, starting at 0
@@ -26,6 +26,7 @@ from tests.simulation.cluster_world import Habits
 from tests.simulation.failure_checker import check
 from tests.simulation.failure_history import FailureHistory, FailureJob
 from tests.simulation.failure_recorder import Recorder
+from tests.simulation.failure_work import task_of
 from tests.simulation.failure_workload import FailureUsers, random_jobs
 from tests.simulation.workflow_checker import Report
 from tests.simulation.workflow_scenario import act_during_faults, main, wait_until
@@ -35,7 +36,7 @@ _ACTIVE_SECONDS = 25
 _DRAIN_SECONDS = 200
 _OUTAGE_SECONDS = 30
 """Until then, the end of an earlier fault can start a stopped node."""
-_FIX_ROUNDS = 3
+_FIX_ROUNDS = 6
 
 
 class FixedScript(BatchScript):
@@ -106,7 +107,11 @@ class Scenario:
         world, rng = self.world, self.rng
         for number in rng.sample(range(4), 2):  # a later day can rewrite a file
             node, path = rng.choice(list(world.nodes)), INBOX.replace("*", str(number))
-            world.files.append(File(node, path, *[world.time + rng.randint(0, 15)] * 3))
+            written = world.time + rng.randint(0, 15)
+            for it in world.files:
+                if (it.node, it.path) == (node, path):
+                    it.removed = min(it.removed, written)
+            world.files.append(File(node, path, written, written, written))
         await asyncio.sleep(12 - world.time % DAY_SECONDS)
         tasks = [asyncio.create_task(self._lose_runs())] if rng.random() < 0.5 else []
         tasks += await act_during_faults(world, self.users, rng, _ACTIVE_SECONDS, 1.5)
@@ -133,9 +138,14 @@ class Scenario:
 
     async def fix_everything(self) -> None:
         self.use_scripts(FixedScript)
-        for _ in range(_FIX_ROUNDS):
+        runs = self.world.account.state.open_runs
+        for number in range(_FIX_ROUNDS):
             for job in sorted({it.job for it in await self.users.failures()}):
-                await self.users.rerun_failures(job)
+                await self.users.repair(job)
+            if number >= 2:  # by now, what a rerun waits for would have been repaired
+                await self.users.end_waits()
+            # The rerun of a run with a file waits until that file has stopped changing.
+            await wait_until(self.world, lambda: not any(it.rerun_of for it in runs.values()), 30)
             await self.drain()
         await self.users.review()
 
@@ -145,6 +155,9 @@ def run_seed(seed: int) -> Report:
     history, world = simulate(_simulate(seed), seed)
     report = check(history)
     report.violations += [it for it in world.account.problems if it[0] == "diverged"]
+    if left := [it for it in history.steps[-1].listed if not it.is_acknowledged]:
+        runs = [str(task_of(history, history.runs[it.run_id])) for it in left]
+        report.violations.append(("repairs empty the failure list", str(runs)))
     report.counts["leader changes"] = len({it.term for it in world.account.entries.values()}) - 1
     report.counts["restarts from a snapshot"] = world.snapshot_restarts
     return report

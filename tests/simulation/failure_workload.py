@@ -6,8 +6,9 @@ from typing import Any
 
 from croncord.features.backfills.operations import BackfillQuery
 from croncord.features.backfills.service import BackfillService
+from croncord.features.waiting.service import ReleaseService
 from croncord.operations import failures as ops
-from croncord.operations.runs import RunView
+from croncord.operations.runs import RunKill, RunRef, RunView
 from tests.simulation.batch_days import DAY_SECONDS
 from tests.simulation.batch_history import FAILURE, NOTHING, Pace, business_date
 from tests.simulation.batch_jobs import INBOX, api_fields
@@ -137,12 +138,34 @@ class FailureUsers(BatchUsers):
         change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
         await self._retry(lambda it: it.failure_actions.rerun(USER, change))
 
+    async def repair(self, job: str) -> None:
+        """Rerun a job's failures. Where a rerun had found nothing to do, repeat it as advised."""
+        change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
+        report, _ = await self._read(lambda it: it.failure_actions.rerun(USER, change))
+        for run_id in [it.rerun for it in report.results if "`croncord run rerun" in it.error]:
+            await self._retry(lambda it, run_id=run_id: it.reruns.rerun(USER, run_id))
+
+    async def end_waits(self) -> None:
+        """Take the ways out that the page of a waiting rerun offers."""
+        for run in [it for it in self._world.account.state.open_runs.values() if it.rerun_of]:
+            if not run.is_waiting:
+                continue
+            ref, file = RunRef(run=run.id), run.wait.new_file
+            if file is None:  # users have killed or acknowledged the run that it waits for
+                await self._retry(lambda it, ref=ref: it.get(ReleaseService).release(USER, ref))
+            elif file.found.node not in self._world.nodes:  # the file is gone with its node
+                await self._retry(lambda it, ref=ref: it.runs.kill(USER, RunKill(run=ref.run)))
+                for failure in await self.failures():
+                    if self._history.runs[failure.run_id].workflow == run.flow_id:
+                        await self._acknowledge_run(failure.run_id)
+
     async def _acknowledge(self) -> None:
         for failure in self._one_of(await self.failures()):
-            change = ops.FailureChange(body=ops.FailureSelection(run=failure.run_id))
-            await self._retry(
-                lambda it, change=change: it.failure_actions.acknowledge(USER, change)
-            )
+            await self._acknowledge_run(failure.run_id)
+
+    async def _acknowledge_run(self, run_id: str) -> None:
+        change = ops.FailureChange(body=ops.FailureSelection(run=run_id))
+        await self._retry(lambda it: it.failure_actions.acknowledge(USER, change))
 
     async def _unacknowledge(self) -> None:
         for failure in self._one_of(await self.failures(acknowledged=True)):

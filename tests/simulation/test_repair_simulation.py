@@ -1,0 +1,50 @@
+"""Once nodes are up and scripts work, the offered actions leave nothing owed, and all views agree."""
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation import failure_bugs as bugs
+from tests.simulation.repair_scenario import run_seed
+from tests.simulation.workflow_scenario import describe
+
+pytestmark = [pytest.mark.simulation, pytest.mark.full]
+
+SITUATIONS = (
+    "repeated reruns",
+    "killed reruns",
+    "edits of target",
+    "edits of after",
+    "edits of for_each",
+    "repaired backfills",
+    "a queued rerun is active",
+    "a moved job runs on its new node",
+    "no workflow succeeds with an owed step",
+    "retries repair a workflow run",
+    "a succeeded workflow has run its steps",
+    "a repaired backfill has succeeded",
+)
+
+
+@pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.slow)])
+def test_every_repair_works(seeds):
+    counts = Counter()
+    for seed in range(seeds):
+        report = run_seed(seed)
+        assert not report.violations, describe(seed, report, "repair")
+        counts += report.counts
+    assert [name for name in SITUATIONS if not counts[name]] == []
+
+
+@pytest.mark.parametrize(
+    ("plant", "rule"),
+    [
+        (bugs.a_rerun_answers_for_its_own_retry, "repairs empty the failure list"),
+        (bugs.a_run_keeps_its_dead_node, "a moved job runs on its new node"),
+        (bugs.any_rerun_supersedes_later_steps, "no workflow succeeds with an owed step"),
+        (bugs.a_backfill_shows_its_counters, "a repaired backfill has succeeded"),
+    ],
+)
+def test_the_checker_finds_a_planted_bug(plant, rule, monkeypatch):
+    plant(monkeypatch.setattr)
+    assert any(rule in dict(run_seed(seed).violations) for seed in range(60))
