@@ -363,7 +363,7 @@ def _ticks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     if not late or not has_leader(cluster):
         return
     message = (
-        f"scheduled runs of {plural(len(late), 'job')} are overdue, the oldest since "
+        f"scheduled runs of at least {plural(len(late), 'job')} are overdue, the oldest since "
         f"{_clock_time(min(late))}"
     )
     advice = (

@@ -104,12 +104,10 @@ def _read(
         batch.append(tick)
     later = chain([following], ticks) if following else ()
     newer: Iterator[datetime] = takewhile(lateness.is_late, later)
-    misfire = timetable.job.spec.misfire
-    window_start = lateness.now - timedelta(seconds=misfire.window_seconds)
-    candidates = [tick for tick in batch if tick >= window_start]
+    misfire, candidates = timetable.job.spec.misfire, batch
     if timetable.calendars:
         newer = filter(timetable.allows, islice(newer, _LOOK_AHEAD))
-        candidates = [*filter(timetable.allows, candidates)]
+        candidates = [*filter(timetable.allows, batch)]
     return batch, caught_up(misfire, lateness, candidates, newer), following
 
 

@@ -305,13 +305,13 @@ def ticks_beyond_the_batch_are_dropped(patch: Patch) -> None:
 @bug("late")
 def catch_up_outside_the_window(patch: Patch) -> None:
     """However late a tick is, it is caught up."""
-    caught_up = ticks.caught_up
+    caught_up = due_ticks.caught_up
 
     def eager(misfire, *arguments):
         wide = msgspec.structs.replace(misfire, window_seconds=86400)
         return caught_up(wide, *arguments)
 
-    patch(ticks, "caught_up", eager)
+    patch(due_ticks, "caught_up", eager)
 
 
 @bug("ledger-lie")
