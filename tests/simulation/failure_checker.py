@@ -6,6 +6,7 @@ each result. Unlike the product, it keeps each failed run, and groups them only 
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import dropwhile
 
 from tests.simulation.batch_days import DAY_SECONDS
@@ -308,7 +309,9 @@ class _Checker:
     def _check_backfill(self, request: FailureRequest, state: str) -> None:
         tasks = [it for it in self._tasks.values() if it.request is request]
         missing = {*request.times} - {it.run.nominal_time for it in tasks}
-        undone = [str(it) for it in tasks if not self._is_done(it) and not self._had_no_input(it)]
+        # A later run without that item or node does the time's work only once all of it succeeds.
+        is_done = partial(self._is_done, may_lack_share=state == "succeeded")
+        undone = [str(it) for it in tasks if not is_done(it) and not self._had_no_input(it)]
         subject = f"{request.backfill} is {state}: {[*missing, *undone]}"
         if state == "succeeded":
             self._require(
@@ -330,13 +333,14 @@ class _Checker:
         reasons = {it.reason for it in tries if it.state == "succeeded"}
         return step.run.reason == "nothing_to_do" or (bool(reasons) and None not in reasons)
 
-    def _is_done(self, task: Task) -> bool:
+    def _is_done(self, task: Task, *, may_lack_share: bool) -> bool:
         """Whether it or a later script has succeeded for its time, or for its date on request."""
         run = task.run
         # A rerun with other values is one more try at the work that it repeats.
         values = {it.work.value for it in self._tasks.values() if it is task or task.repeats(it)}
         for it in dropwhile(lambda it: it is not task, self._tasks.values()):
-            is_same_share = run.slot in ("", it.run.slot) or self._lacks_item(it.run, run)
+            is_same_share = run.slot in ("", it.run.slot)
+            is_same_share |= may_lack_share and self._lacks_share(it.run, run)
             has_succeeded = it.run.state == "succeeded" and it.run.id not in self._unrepaired
             if it.job is task.job and has_succeeded and is_same_share:
                 is_for_date = it.is_date_given and it.day == task.day
@@ -345,8 +349,10 @@ class _Checker:
                     return True
         return False
 
-    def _lacks_item(self, run: Ending, failed: Ending) -> bool:
-        """Another time of the same date can have another list."""
+    def _lacks_share(self, run: Ending, failed: Ending) -> bool:
+        if failed.node:
+            return failed.node not in self._step.nodes and run.workflow != failed.workflow
+        # Another time of the same date can have another list.
         is_same_time = run.nominal_time == failed.nominal_time
         return bool(failed.item) and is_same_time and failed.item not in self._members[run.group]
 

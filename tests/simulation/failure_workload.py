@@ -144,6 +144,11 @@ class FailureUsers(BatchUsers):
         report, _ = await self._read(lambda it: it.failure_actions.rerun(USER, change))
         for run_id in [it.rerun for it in report.results if "`croncord run rerun" in it.error]:
             await self._retry(lambda it, run_id=run_id: it.reruns.rerun(USER, run_id))
+        runs = self._history.runs
+        for run_id in [it.run for it in report.results if "acknowledge its" in it.error]:
+            # A user started the step although the one before had failed, so it never had input.
+            if runs[runs[run_id].upstream].state != "succeeded":
+                await self._acknowledge_run(run_id)
 
     async def end_waits(self) -> None:
         """Take the ways out that the page of a waiting rerun offers."""

@@ -188,5 +188,5 @@ def _timeless_work(state: ClusterState, job: Job, run: Run) -> Work:
 
 def _is_done(run: Run) -> bool:
     # A rerun that finds nothing to do after a failure has not done the work of the failed run.
-    is_in_vain = status(run).owed == "still" and run.inherited.generation > 0
+    is_in_vain = status(run).owed == "still" and (bool(run.rerun_of) or not run.attempts)
     return status(run).job == "success" and not is_in_vain
