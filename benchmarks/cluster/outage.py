@@ -63,7 +63,7 @@ class HealthProbe(threading.Thread):
         return (int(fields[11]) + int(fields[12])) * TICK_SECONDS
 
 
-class PastFleet(ClockFleet):
+class PastFleet(ClockFleet):  # type: ignore[misc]  # the tests are not typed
     """A cluster that first starts a week ago."""
 
     def start_nodes(self) -> None:
@@ -73,7 +73,7 @@ class PastFleet(ClockFleet):
 
     def clock_of(self, name: str) -> dict[str, str]:
         # With this workaround of libfaketime, a busy node stalls for seconds.
-        return super().clock_of(name) | {"FAKETIME_FORCE_MONOTONIC_FIX": "0"}
+        return {**super().clock_of(name), "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
 
 
 def led_term(node: FleetNode) -> int:

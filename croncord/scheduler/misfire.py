@@ -77,12 +77,14 @@ def ticks_with_rows(timetable: Timetable, lateness: Lateness) -> Iterator[dateti
     job, due = timetable.job, timetable.job.next_due
     assert due is not None, "it has a tick to come"
     # The committed tick counts even if the time zone data or the evaluator has changed since.
-    ticks = chain([due], dropwhile(lambda tick: tick == due, timetable.undecided()))
+    following = dropwhile(lambda tick: tick == due, timetable.undecided())
+    ticks: Iterator[datetime] = chain([due], following)
     if not lateness.is_late(due):
         return ticks
     rows = min(RetentionLimits().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
     ticks, ahead = tee(ticks)
-    if not any(islice(takewhile(lateness.is_late, ahead), rows, None)):
+    late = takewhile(lateness.is_late, ahead)
+    if not any(islice(late, rows, None)):  # all fit
         return ticks
     first = _first_with_row(timetable, lateness, rows)
     return ticks if first == due else timetable.undecided(first)
