@@ -42,6 +42,8 @@ BURST_EXTRA_SECONDS: Final = 1.0
 """Nodes claim a run at most two seconds ahead."""
 BURST_LOOKAHEAD_SECONDS: Final = 3.0
 
+_BURST_RUNS = 20
+
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The commands to propose, in order, and the latest time for the next plan."""
@@ -96,7 +98,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         wakes += [due.wake_at, waits.wake_at]
         failures = due.failures | waits.failures
     commands += deregistrations(state, facts)
-    if BACKLOG.of(state) and facts.knows_time and not commands:
+    if BACKLOG.of(state) and facts.knows_time and not commands and _has_time(state, facts.now):
         commands.append(
             RecordBacklog(at=facts.now, by=facts.by, term=facts.term, limit=limits.records)
         )
@@ -107,6 +109,15 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         failures=failures,
         node_waits=pending.node_waits,
     )
+
+
+def _has_time(state: ClusterState, now: datetime) -> bool:
+    """Whether to write old records. While a burst of runs starts, they get one second in ten."""
+    since = now - timedelta(minutes=1)
+    starting = sum(
+        bool(it.assigned_at and it.assigned_at > since) for it in state.open_runs.values()
+    )
+    return starting < _BURST_RUNS or now.second % 10 == 0
 
 
 def _horizon(

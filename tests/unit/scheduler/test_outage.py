@@ -115,6 +115,19 @@ def test_state_and_history_are_as_if_the_records_came_first(kind, result):
     assert_same_result(lambda it: it.add_job(**{"schedule": SCHEDULE, **JOBS[kind]}), result)
 
 
+def test_a_burst_of_runs_slows_the_old_records_without_stopping_them():
+    cluster = new_cluster()
+    for number in range(20):
+        cluster.add_job(f"job-{number}", schedule=SCHEDULE)
+    restart(cluster, late_seconds=101)
+    cluster.decide()
+    assert len(cluster.claim_all()) == 20
+    assert BACKLOG.of(cluster.state)
+    cluster.now += timedelta(seconds=9)
+    cluster.decide()
+    assert not BACKLOG.of(cluster.state)
+
+
 def test_each_schedule_keeps_its_parameter_values_and_its_failure():
     mode = Parameter(name="MODE", default="part", by_schedule={"5 * * * *": "full"})
     spec = JobSpec(
