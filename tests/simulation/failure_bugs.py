@@ -57,7 +57,7 @@ def a_rerun_answers_for_its_own_retry(patch) -> None:
 
 
 def any_rerun_supersedes_later_steps(patch) -> None:
-    patch(outcome, "_may_produce", lambda _run: True)
+    patch(outcome, "_productive", list)
 
 
 def a_run_keeps_its_dead_node(patch) -> None:

@@ -58,7 +58,9 @@ def current_runs(runs: Iterable[Run]) -> list[Run]:
     ordered = _by_generation(runs)
     outdated = outdated_runs(ordered)
     # The record of an omitted step replaces no run, so a failed load outlasts an idle extract.
-    valid = sorted((it for it in ordered if it.id not in outdated), key=_was_needed)
+    valid = [it for it in ordered if it.id not in outdated]
+    known = {it.id for it in valid}
+    valid.sort(key=lambda it: not (_had_no_input(it) and it.upstream in known))
     current = {run.id for run in _newest(valid)}
     return [run for run in ordered if run.is_open or run.id in current]
 
@@ -72,7 +74,7 @@ def outdated_runs(runs: Iterable[Run]) -> set[str]:
     repeated = {run.id for run in ordered} - {run.id for run in _newest(ordered)}
     if not repeated:
         return set()
-    standing = repeated & {run.id for run in _newest([*filter(_may_produce, ordered)])}
+    standing = repeated & {run.id for run in _newest(_productive(ordered))}
     return _downstream_of(repeated - standing, ordered, stop_at=standing)
 
 
@@ -89,14 +91,17 @@ def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
             todo.append(it)
             if it.did_work:
                 sources.setdefault(it.job_id, {})[it.slot] = it
+    productive = {it.id for it in _productive(runs)}
     found = {
         run.id
         for run in runs
         if run.inherited.generation
-        and not _may_produce(run)
+        and run.id not in productive
         and any(repeats(run, it) for it in sources.get(run.job_id, {}).values())
     }
-    return found | _downstream_of(found, (it for it in runs if it.was_passed_over))
+    return found | _downstream_of(
+        found, (it for it in runs if it.was_passed_over or _had_no_input(it))
+    )
 
 
 def repeats(run: Run, earlier: Run) -> bool:
@@ -108,12 +113,21 @@ def repeats(run: Run, earlier: Run) -> bool:
     return run.rerun_of == earlier.id or slots_overlap(run.slot, earlier.slot)
 
 
-def _may_produce(run: Run) -> bool:
-    return run.is_open or run.did_work
+def _productive(runs: Collection[Run]) -> list[Run]:
+    """Return the runs that are active or did work. To list no items for a fan-out is no work."""
+    empty = (it for it in runs if it.variant == "empty_list" and not it.never_started)
+    sources = {
+        (key, it.inherited.generation) for it in empty for key in it.joined or (it.upstream,)
+    }
+    return [
+        it
+        for it in runs
+        if it.is_open or (it.did_work and (it.id, it.inherited.generation) not in sources)
+    ]
 
 
-def _was_needed(run: Run) -> bool:
-    return status(run).shown != "not_needed"
+def _had_no_input(step: Run) -> bool:
+    return status(step).dependents in ("not_needed", "empty")
 
 
 def _downstream_of(

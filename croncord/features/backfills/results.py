@@ -164,17 +164,22 @@ class _Successes:
 
 def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[Work, datetime]]:
     """Yield what a job's runs in one workflow run have done, and when the cluster learned of it."""
-    outcome = group_outcome(runs)
-    is_whole = outcome.succeeded and all(map(_is_done, outcome.runs))
-    # A run that was started for one node says nothing about the others.
-    is_whole = is_whole and not (outcome.run.is_date_given and _is_for_one_node(job, outcome.run))
+    if any(it.item for it in runs):  # an upstream rerun that lists nothing has repaired no item
+        runs = [it for it in runs if it.variant != "empty_list"]
     for run in filter(_is_done, runs):
-        work, at = _timeless_work(state, job, run), run.finished_at or run.decided_at
-        if run.reconnected is not None:
-            at = max(at, run.reconnected.at)
-        yield work, at
-        if is_whole:  # this covers nodes and items that the job no longer has
-            yield Work(values=work.values), at
+        yield _timeless_work(state, job, run), _reported_at(run)
+    whole = group_outcome(runs)
+    if whole.run.is_date_given and _is_for_one_node(job, whole.run):
+        return  # it says nothing about the other nodes
+    # A complete success also covers the nodes and items that the job no longer has.
+    if whole.succeeded and all(map(_is_done, whole.runs)):
+        values = work_of_run(state, job, whole.run).values
+        yield Work(values=values), min(map(_reported_at, whole.runs))
+
+
+def _reported_at(run: Run) -> datetime:
+    at = run.finished_at or run.decided_at
+    return max(at, run.reconnected.at) if run.reconnected else at
 
 
 def _is_for_one_node(job: Job, run: Run) -> bool:

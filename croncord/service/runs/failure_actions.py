@@ -5,9 +5,11 @@ from functools import partial
 from typing import Any
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
 from croncord.operations import failures as ops
+from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
@@ -142,10 +144,7 @@ class FailureActions:
                 f"restore the input and run `croncord run rerun {last.id}`."
             )
             return _result(failure, rerun=last.id, error=error)
-        try:
-            run = await self._reruns.resume(caller, last.id)
-        except NotFound:  # retention has deleted its killed retry, but keeps failures for longer
-            run = await self._reruns.rerun(caller, last.id)
+        run = await self._repeat(caller, failure, last)
         if run.state not in OPEN_STATES:
             why = f": {run.reason.replace('_', ' ')}" if run.reason else ""
             error = f"the rerun has already ended as {run.state.replace('_', ' ')}{why}."
@@ -153,6 +152,17 @@ class FailureActions:
         queued = self._state_client.state.open_runs.get(run.id)
         awaits_approval = queued is not None and queued.awaits_approval
         return _result(failure, rerun=run.id, awaits_approval=awaits_approval)
+
+    async def _repeat(self, caller: Caller, failure: CurrentFailure, last: Run) -> RunView:
+        work = failure.entry.work
+        is_for_group = bool(last.group) and not (work.item or work.node)
+        # A slow, superseded run has failed after its successor had succeeded.
+        if last.state is RunState.SUCCEEDED and not is_for_group:
+            return await self._reruns.rerun(caller, last.id)
+        try:
+            return await self._reruns.resume(caller, last.id)
+        except NotFound:  # retention has deleted its killed retry, but keeps failures for longer
+            return await self._reruns.rerun(caller, last.id)
 
 
 def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:

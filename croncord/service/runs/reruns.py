@@ -105,7 +105,7 @@ class RerunService:
         elif _has_lost_its_node(state, job, run):
             raise _node_is_gone(state, run)
         else:
-            known = self._ledger.get(_retry_id(run))  # the record outlasts the idempotency key
+            known = self._known_retry(run)
         environment = run.environment if environment is None else environment
         require_variables(state, caller, job, environment, parameters, files)
         if errors := list(environment_errors(environment)):
@@ -189,6 +189,16 @@ class RerunService:
         while retry := self._ledger.get(_retry_id(run)):
             run = retry
         return run
+
+    def _known_retry(self, run: Run) -> Run | None:
+        if retry := self._ledger.get(_retry_id(run)):  # the record outlasts the idempotency key
+            return retry
+        # A user opens an old alert, and retries a run that *Run again* has repaired since.
+        records = workflow_records(self._state_client, self._ledger, run)
+        last = records.last_try(run)
+        is_repair = last.slot == run.slot and (last.is_open or last.did_work)
+        is_other = last.id != _retry_id(run) and run.id not in records.outdated
+        return last if is_repair and is_other else None
 
     def group_action(self, run_id: str) -> str:
         """Return "kill", "continue" or nothing for the run's group. Checks no permission."""

@@ -52,7 +52,10 @@ class WorkflowRecords:
         tries = (
             it
             for it in self.by_job.get(failed.job_id, ())
-            if repeats(it, failed) and not it.was_passed_over and it.id not in self.outdated
+            if repeats(it, failed)
+            and not it.was_passed_over
+            and it.variant != "empty_list"
+            and it.id not in self.outdated
         )
         return max(tries, key=lambda it: it.inherited.generation, default=failed)
 

@@ -1,6 +1,7 @@
 """Failure groups for display, each with the workflow that it blocks."""
 
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 from croncord.clock.pacing import paced
@@ -8,7 +9,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
-from croncord.errors import NotFound
+from croncord.errors import Conflict, NotFound
 from croncord.operations.failures import FailureGroup
 from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
@@ -36,6 +37,8 @@ class Attention(NamedTuple):
     workflow: Workflow | None
     """That of the newest failure that is a workflow step."""
     may_acknowledge: bool
+    retry_from: str
+    """For a single failure, the ID of its last try, which a user may have killed."""
 
 
 async def attention(
@@ -52,9 +55,12 @@ async def attention(
         step = next(steps, None)
         workflow = _workflow(services, caller, step, outcomes) if step else None
         run = _run(services, caller, group.failures[0].run)
-        rows.append(
-            Attention(group, run, workflow, group.may_change and state.has(Rule.JOB_RESULTS))
-        )
+        retry_from = group.failures[0].run
+        if run and group.runs == 1 and (run.group or workflow):
+            with suppress(Conflict):  # the button then explains why it cannot be retried
+                retry_from = services.reruns.last_try(run.id).id
+        may_acknowledge = group.may_change and state.has(Rule.JOB_RESULTS)
+        rows.append(Attention(group, run, workflow, may_acknowledge, retry_from))
     return rows
 
 

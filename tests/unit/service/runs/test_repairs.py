@@ -11,6 +11,7 @@ from croncord.features.backfills.tasks import BackfillRecorder
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service.state_client import has_caller_left
+from croncord.web.pages.attention import attention
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -101,6 +102,46 @@ async def test_a_failure_is_rerun_after_the_record_of_its_killed_retry_has_expir
     await backend.ledger.delete([killed.id])
     assert await repair(backend) == ["load"]
     assert not backend.state.failures
+
+
+async def test_retrying_a_run_that_a_rerun_repairs_starts_nothing(backend):
+    await backend.job("load", overlap="allow")
+    first = await backend.start("load")
+    await end(backend, "load", "failed")
+    await run_again(backend, first)
+    during = await backend.services.reruns.resume(ADMIN, first)
+    (rerun,) = await backend.end_all()
+    after = await backend.services.reruns.resume(ADMIN, first)
+    assert during.id == after.id == rerun.id
+    assert not backend.state.open_runs
+
+
+async def test_the_overview_retries_a_step_from_its_killed_retry(backend):
+    await backend.job("extract")
+    await backend.job("load", **AFTER_EXTRACT)
+    await backend.start("extract")
+    await end(backend, "extract", "failed")
+    await rerun_all(backend, "extract")
+    killed = await end(backend, "extract", "killed")
+    groups = await backend.services.failures.groups(ADMIN, ops.FailuresQuery())
+    (row,) = await attention(backend.services, ADMIN, groups.items)
+    assert row.retry_from == killed.id
+
+
+async def test_an_upstream_rerun_that_lists_nothing_hides_no_failed_item(backend):
+    await backend.job("extract")
+    await backend.job("load", **AFTER_EXTRACT, for_each={"from": "extract"})
+    await backend.job("publish", after=[{"job": "load"}, {"job": "extract"}], after_mode="all")
+    first = await backend.start("extract")
+    await backend.end("extract", messages=Messages(items=("a",)))
+    failed = await end(backend, "load", "failed")
+    await run_again(backend, first)
+    await backend.end_all()
+    assert (await backend.outcome(first))[0] == "failed"
+    await backend.services.reruns.resume(ADMIN, failed.id)
+    await backend.wait(1)
+    assert [it.job for it in await backend.end_all()] == ["load", "publish"]
+    assert (await backend.outcome(first))[0] == "succeeded"
 
 
 async def test_rerun_all_stops_when_its_caller_has_left(backend):

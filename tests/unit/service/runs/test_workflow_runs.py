@@ -10,6 +10,7 @@ from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
+from croncord.operations.failures import FailureRerun, FailureRerunBody
 from croncord.operations.runs import RunRef, RunRejection, RunsQuery
 from croncord.service import Caller
 from croncord.service.runs.input_files import InputFile
@@ -344,6 +345,12 @@ async def test_a_workflow_is_running_while_a_superseded_run_is_still_active(back
     await backend.finish(newer.id, node=newer.node)
     assert (await backend.outcome(run))[0] == "running"
     await backend.end("second", "failed")
+    assert (await backend.outcome(run))[0] == "incomplete"
+    (failure,) = backend.state.failures.values()
+    change = FailureRerun(body=FailureRerunBody(run=failure.run.id))
+    await backend.services.failure_actions.rerun(ADMIN, change)
+    await backend.wait(1)
+    await backend.end_all()
     assert (await backend.outcome(run))[0] == "succeeded"
 
 
