@@ -135,7 +135,7 @@ class Rule(Enum):
     LATE_RETRIES = 6, "A lost run gets its retries if its node reports a failure later"
     REQUEUE_RUNS = 6, "A run without a usable node follows an edit, and frees its locks and turn"
     RECORD_BACKLOG = 6, "After an outage, runs start before the missed times get their records"
-    REPLACED_LISTS = 6, "A continued group closes the failed items of the list that it replaced"
+    REPLACED_STEPS = 6, "A repaired step closes its failures for an earlier list or upstream node"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -214,7 +214,9 @@ class _Checker:
 
     def _stands_in(self, task: Task, debt: Debt, own: list[Debt]) -> bool:
         """A rerun also closes the earlier failures of its entry, even with other values."""
-        if any(it.work == debt.work for it in own):
+        if debt.is_held and debt.work.day:  # the lost run's output for that date is still to come
+            return False
+        if any(it.work == debt.work and self._was_listed(it) for it in own):
             task = replace(task, value=debt.work.value)
         return task.does(debt.work, debt.task)
 

@@ -21,6 +21,7 @@ from croncord.domain.jobs.failures import (
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import is_reported_drop
 from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.outcome import slots_overlap
 from croncord.domain.runs.placement import cleared_scopes, matches, overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
@@ -127,7 +128,9 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         done = new_failure(state, job, run)
         own = table.in_slot(done.slot)
         others = (
-            it for it in _candidates(state, job, run, done.work) if stands_in(run, it, job, at)
+            it
+            for it in _candidates(state, job, run, done.work)
+            if stands_in(run, it, job, at) or _replaces_lane(state, run, it)
         )
         # The member that stands for a group may have left its failure open.
         repeated = None if run.group and run.variant else table.of_run(run.rerun_of)
@@ -150,6 +153,14 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
                 closed[failure.key] = failure
                 _remove(state, failure)
     return bool(closed)
+
+
+def _replaces_lane(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
+    """Whether it repeats the failed step after an upstream rerun on other nodes, as after a move."""
+    failed, lane = failure.run, run.inherited.lane
+    is_later = failed.flow == run.flow_id and failed.generation < run.inherited.generation
+    is_moved = failed.lane != lane and slots_overlap(failed.lane, lane)
+    return is_later and is_moved and state.has(Rule.REPLACED_STEPS)
 
 
 def _close_behind_loss(state: ClusterState, done: OpenFailure) -> None:
@@ -177,7 +188,7 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
             is_absent = failure.failed_at <= run.decided_at and failure.work.item not in tolerated
             if is_absent and replace(failure.work, item="").key in keys:
                 yield failure
-    elif not run.item and state.has(Rule.REPLACED_LISTS):
+    elif not run.item and state.has(Rule.REPLACED_STEPS):
         # An upstream rerun made a list without the failed item, and its group needed a retry.
         for failure in table.of_job(job.id, "/#"):
             is_earlier = failure.run.generation < run.inherited.generation

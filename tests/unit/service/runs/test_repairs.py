@@ -178,6 +178,18 @@ async def test_a_former_every_node_job_is_rerun_once(backend, rollout):
     assert (await backend.outcome(first))[0] == "succeeded"
 
 
+async def test_a_step_is_repaired_by_an_upstream_rerun_on_another_node(backend):
+    await backend.job("extract")
+    await backend.job("load", **AFTER_EXTRACT)
+    first = await backend.start("extract", node="n2")
+    await backend.end("extract")
+    await end(backend, "load", "failed")
+    await backend.services.jobs.patch(ADMIN, "extract", {"target": {"nodes": ["n3"]}})
+    await run_again(backend, first)
+    assert [it.job for it in await backend.end_all()] == ["extract", "load"]
+    assert not backend.state.failures
+
+
 async def test_a_rollout_continues_without_a_failed_node_that_left_the_target(backend):
     await backend.job("extract", target={"every_node": True}, rollout={"first": 1})
     await backend.job("load", **AFTER_EXTRACT)
