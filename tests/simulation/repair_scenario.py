@@ -75,6 +75,11 @@ class Repairs(RepairUsers):
                 self.report.counts["acknowledged as no longer needed"] += 1
                 change = ops.FailureChange(body=ops.FailureSelection(run=result.run))
                 await self.services.failure_actions.acknowledge(ADMIN, change)
+            elif "Open the workflow" in result.error and self.runs[result.run].item:
+                # The item is not on the newer list, whose group a user has killed.
+                flow = await self.services.flows.get(ADMIN, result.run)
+                for run_id in next(it.go_on_from for it in flow.parts if it.job == job):
+                    await self.do(self.services.reruns.resume, ADMIN, run_id)
 
     def _is_obsolete(self, run: Run) -> bool:
         """Whether a user would agree that a step need not run. Nothing else is ever acknowledged."""
