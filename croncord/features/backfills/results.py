@@ -74,9 +74,11 @@ class BackfillResults:
         counts: Counter[_Count] = Counter()
         for runs in flows:
             counts += await self._count_time(runs, successes)
-        records = sum(map(len, flows)) + successes.found
-        if records < max(1, stored.records, stored.succeeded + stored.failed + stored.skipped):
-            return stored
+        records = sum(map(len, flows))
+        if records < (stored.records or stored.succeeded + stored.failed + stored.skipped):
+            return stored  # some of its own records have expired
+        if records == stored.records and counts["succeeded"] < stored.succeeded:
+            return stored  # the record of a repair by another run has expired
         return replace(
             stored,
             succeeded=counts["succeeded"],
@@ -125,7 +127,6 @@ class _Successes:
         self._since = since
         self._times: dict[str, dict[datetime | date | None, list[list[Run]]]] = {}
         self._works: dict[tuple[str, datetime | date | None], dict[Work, datetime]] = {}
-        self.found = 0
 
     async def include(self, job: Job, run: Run, first: Run) -> bool:
         """Whether the same work has succeeded since, for the same time or on request for its date."""
@@ -138,7 +139,6 @@ class _Successes:
             done = await self._done_for(job, when)
             times = (done.get(it) for it in (work, Work(values=work.values)))
             if any(it and it >= (run.finished_at or run.decided_at) for it in times):
-                self.found += 1
                 return True
         return False
 

@@ -9,7 +9,7 @@ from croncord.errors import CronCordError
 from croncord.features.backfills.results import BackfillResults
 from croncord.service import Services
 from croncord.service.supervisor import Tasks
-from croncord.state.failures.backfill_results import BACKFILLS, PutBackfillResult
+from croncord.state.failures.backfill_results import BACKFILLS, BackfillResult, PutBackfillResult
 from croncord.state.failures.reading import backfill_of
 from croncord.state.leader_task import LeaderTask
 from croncord.state.port import ReplicaStatus
@@ -24,17 +24,23 @@ class BackfillRecorder(LeaderTask):
         super().__init__(services.replica, services.clock)
         self._history = services.ledger
         self._results = BackfillResults(services)
+        self._succeeded: dict[str, BackfillResult] = {}
+        """The successes that the records have confirmed, which need no further reading."""
 
     async def step(self, status: ReplicaStatus) -> None:
         state = self._replica.state
         if state.level < PutBackfillResult.needs_level or self._history.sync_revision() is None:
             return
-        results = BACKFILLS.of(state).items()
-        unsettled = {key: it for key, it in results if not it.records or it.state != "succeeded"}
+        results = BACKFILLS.of(state)
+        self._succeeded = {key: it for key, it in self._succeeded.items() if results.get(key) == it}
+        unsettled = {key: it for key, it in results.items() if key not in self._succeeded}
         active = {backfill_of(run) for run in state.open_runs.values()} if unsettled else set()
         async for key in paced(sorted(unsettled.keys() - active)):
             stored = unsettled[key]
-            if (result := await self._results.of(key, stored)) != stored:
+            result = await self._results.of(key, stored)
+            if result.state == "succeeded":
+                self._succeeded[key] = result
+            if result != stored:
                 at, by = to_milliseconds(self._clock.now()), f"node:{status.name}"
                 await self._replica.propose(
                     PutBackfillResult(

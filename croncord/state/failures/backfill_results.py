@@ -30,7 +30,7 @@ class BackfillResult(Value, frozen=True, kw_only=True):
     skipped: int = 0
     """Canceled, killed, or skipped on purpose."""
     records: Annotated[int, since(6)] = 0
-    """The number of run records from which the counts were last derived."""
+    """The number of its run records when the counts were last derived."""
 
     @property
     def state(self) -> str:
