@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from croncord.domain.model import Dependency, ExitCodes, ForEach
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages, WorkflowState
 from croncord.state.failures.backfill_results import BACKFILLS, PutBackfillResult
 from croncord.state.groups.repeating import GroupRepetition
@@ -72,4 +72,17 @@ def a_continued_group_closes_the_items_of_a_replaced_list() -> Scene:
         failed = cluster.finish(cluster.start(*cluster.state.runs_of_job(load.id)), RunState.FAILED)
     group = GroupRepetition(id=failed.group, item="a")
     cluster.finish(cluster.start(repeat(cluster, failed, 2, group=group)))
+    return cluster
+
+
+@scene
+def a_late_result_starts_a_new_join() -> Scene:
+    """The job became a join after it was skipped for the loss."""
+    cluster = Scene()
+    extract, after = cluster.job("extract"), (Dependency(job="extract"),)
+    cluster.job("load", after=after)
+    run = cluster.conclude(cluster.start(cluster.run(extract)), RunState.LOST, Reason.NODE_DOWN)
+    load = cluster.job("load", after=after, after_mode="all")
+    cluster.finish(run)
+    cluster.finish(cluster.start(*cluster.state.runs_of_job(load.id)))
     return cluster

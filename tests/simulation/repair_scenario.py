@@ -32,9 +32,9 @@ class Repairs(RepairUsers):
         await self.create_jobs()
         for _ in range(_ACTIONS):
             await self.act()
-            await self._compare_views()
             if self.report.violations:
                 return
+            await self._compare_views()
         await self.heal()
         await self._drain()
         await self._empty_the_list()
@@ -75,11 +75,16 @@ class Repairs(RepairUsers):
                 self.report.counts["acknowledged as no longer needed"] += 1
                 change = ops.FailureChange(body=ops.FailureSelection(run=result.run))
                 await self.services.failure_actions.acknowledge(ADMIN, change)
-            elif "Open the workflow" in result.error and self.runs[result.run].item:
-                # The item is not on the newer list, whose group a user has killed.
-                flow = await self.services.flows.get(ADMIN, result.run)
-                for run_id in next(it.go_on_from for it in flow.parts if it.job == job):
-                    await self.do(self.services.reruns.resume, ADMIN, run_id)
+            elif "Open the workflow" in result.error:
+                await self._continue_workflow(self.runs[result.run])
+
+    async def _continue_workflow(self, failed: Run) -> None:
+        """An earlier step has newer results, and the workflow has stopped before this work."""
+        flow = await self.services.flows.get(ADMIN, failed.id)
+        if offered := [it for part in flow.parts for it in part.go_on_from]:
+            await self.do(self.services.reruns.resume, ADMIN, offered[0])
+        elif failed.decided_at < self.edited_at:  # those results were for other nodes or items
+            await self.do(self.services.reruns.rerun, ADMIN, flow.parts[0].runs[0].id)
 
     def _is_obsolete(self, run: Run) -> bool:
         """Whether a user would agree that a step need not run. Nothing else is ever acknowledged."""

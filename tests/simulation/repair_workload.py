@@ -89,6 +89,9 @@ class RepairUsers:
         changed = (*outcome.rows, *self.backend.state.open_runs.values())
         for run in sorted(changed, key=lambda it: (it.job, it.nominal_time, it.shard_index)):
             known, self.runs[run.id] = self.runs.get(run.id), run
+            if known is not None:
+                is_same = known.decided_at == run.decided_at
+                self.require(is_same, "no run overwrites another's record", self.name(run.id))
             cause = run.rerun_of or run.upstream
             if known is None and cause in self.runs:
                 link = "repeats" if run.rerun_of else "follows"

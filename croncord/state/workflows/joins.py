@@ -23,6 +23,7 @@ from croncord.state.workflows.dependents import (
     downstream_result,
     new_step,
     omitted,
+    step_run_id,
     unneeded_after,
 )
 from croncord.state.workflows.inheritance import lane_after, merged, passed_on, with_work
@@ -191,6 +192,10 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
     inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
     has_work = not WITHOUT_WORK.issuperset(results.values())
     row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
+    if ended.reconnected is not None and state.has(Rule.LATE_JOIN_IDS):
+        # The job got a record for the loss if it was not yet a join at that time.
+        late_id = step_run_id(job.id, ended.nominal_time, f"{ended.id}/late")
+        row = msgspec.structs.replace(row, id=late_id)
     needed = [each for each in upstream if results[each.name] != "not_needed"]
     row = _with_joined(state, row, [flow.ends[each.id] for each in needed or upstream])
     return _decide(state, job, row, steps)

@@ -289,6 +289,20 @@ async def test_a_step_runs_after_its_lost_upstream_run_has_reported_a_success(ba
     assert not backend.state.failures
 
 
+async def test_a_job_that_became_a_join_keeps_its_record_for_a_loss(backend):
+    await backend.job("extract", target={"nodes": ["n2"]})
+    await backend.job("load", after=[{"job": "extract", "on": "always"}])
+    lost = await backend.start("extract")
+    await backend.lose(lost)
+    await backend.wait(1)
+    first = await end(backend, "load", "failed")
+    await backend.services.jobs.patch(ADMIN, "load", {"after_mode": "all"})
+    await backend.finish(lost, node="n2")
+    await backend.wait(1)
+    await backend.end_all()
+    assert backend.ledger.get(first.id).state == "failed"
+
+
 async def test_a_workflow_is_incomplete_until_a_rerun_in_vain_is_acknowledged(backend):
     await backend.job("extract")
     await backend.job("load", **AFTER_EXTRACT, **IDLE)
@@ -362,5 +376,9 @@ async def test_a_backfill_without_steps_does_not_complete_one_with_steps(backend
     await backend.job("extract", schedule="@daily")
     await backend.job("load", **AFTER_EXTRACT)
     await backfill(backend, "failed", "failed", job="extract", fire_dependents=True)
+    recorder = BackfillRecorder(backend.services)
+    await recorder.run_once()
     await backfill(backend, "succeeded", "succeeded", job="extract")
+    await recorder.run_once()
+    await backend.ledger.delete([it.id for it in backend.runs("extract")])
     assert (await backfills(backend, "extract"))[0] == ("incomplete", 2, 0, 2)
