@@ -312,7 +312,7 @@ class _Checker:
         tasks = [it for it in self._tasks.values() if it.request is request]
         missing = {*request.times} - {it.run.nominal_time for it in tasks}
         # A later run without that item or node does the time's work only once all of it succeeds.
-        is_done = partial(self._is_done, may_lack_share=state == "succeeded")
+        is_done = partial(self._is_done, is_lenient=state == "succeeded")
         undone = [str(it) for it in tasks if not is_done(it) and not self._had_no_input(it)]
         subject = f"{request.backfill} is {state}: {[*missing, *undone]}"
         if state == "succeeded":
@@ -335,14 +335,16 @@ class _Checker:
         reasons = {it.reason for it in tries if it.state == "succeeded"}
         return step.run.reason == "nothing_to_do" or (bool(reasons) and None not in reasons)
 
-    def _is_done(self, task: Task, *, may_lack_share: bool) -> bool:
+    def _is_done(self, task: Task, *, is_lenient: bool) -> bool:
         """Whether it or a later script has succeeded for its time, or for its date on request."""
         run = task.run
         # A rerun with other values is one more try at the work that it repeats.
         values = {it.work.value for it in self._tasks.values() if it is task or task.repeats(it)}
         for it in dropwhile(lambda it: it is not task, self._tasks.values()):
+            if not is_lenient and it.run.ended < run.ended:
+                continue  # it was reported later, but the failed script had the last word
             is_same_share = run.slot in ("", it.run.slot)
-            is_same_share |= may_lack_share and self._lacks_share(it.run, run)
+            is_same_share |= is_lenient and self._lacks_share(it.run, run)
             has_succeeded = it.run.state == "succeeded" and it.run.id not in self._unrepaired
             if it.job is task.job and has_succeeded and is_same_share:
                 is_for_date = it.is_date_given and it.day == task.day
