@@ -60,6 +60,7 @@ class Verdict:
     others: tuple[Run, ...]
     """Runs of the same job that were open before the command, or when it may have been planned."""
     up: frozenset[str]
+    joined: frozenset[str]
     command: Command
     time: float
 
@@ -105,6 +106,7 @@ class Account:
         self._first_version: dict[str, int] = {}
         self.raised: dict[str, float] = {}
         """When each node that is up came to be so."""
+        self._joined: dict[str, float] = {}
         self.definitions: dict[tuple[str, int], Job] = {}
         self._requests = AppliedRequests()
         self._digests: dict[int, str] = {}
@@ -164,6 +166,8 @@ class Account:
         now = self._world.time
         up = [node.name for node in state.nodes.values() if node.up]
         self.raised = {name: self.raised.get(name, now) for name in up}
+        joined = [node.name for node in state.nodes.values() if not node.joining]
+        self._joined = {name: self._joined.get(name, now) for name in joined}
         self.applied.append(Applied(index, now, command, outcome, request_id))
         for row in outcome.rows:
             self._file(row, command, before, now)
@@ -277,6 +281,7 @@ class Account:
         self.closed.setdefault(row.job_id, []).append((now, row))
         if row.state in (RunState.SKIPPED, RunState.MISSED):
             job, others = before.get(row.job_id, (self.state.jobs.get(row.job_id), ()))
+            seen = _seen_from(command, now)
             self.verdicts.append(
                 Verdict(
                     row=row,
@@ -288,9 +293,8 @@ class Account:
                         *(run for run in others if run.id != row.id),
                         *self._just_closed(row, command, now),
                     ),
-                    up=frozenset(
-                        name for name, at in self.raised.items() if at <= _seen_from(command, now)
-                    ),
+                    up=frozenset(name for name, at in self.raised.items() if at <= seen),
+                    joined=frozenset(name for name, at in self._joined.items() if at <= seen),
                     command=command,
                     time=now,
                 )

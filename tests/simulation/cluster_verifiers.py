@@ -262,7 +262,7 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
         # A drained node, or one with a wrong clock, gets no runs (reference/guarantees.md).
         case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(scenario):
             return f"{row.target} was up"
-        case Reason.NO_TARGET if _matching_then(scenario, verdict, spec):
+        case Reason.NO_TARGET if verdict.joined.intersection(matching(scenario, spec, row.target)):
             return "nodes match"
         case Reason.NO_CAPACITY if not is_limited(scenario):
             return "there is no limit"
@@ -284,12 +284,6 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
         case Reason.DEPENDENCY_FAILED if not row.upstream:
             return "it follows from nothing"
     return ""
-
-
-def _matching_then(scenario, verdict: Verdict, spec: JobSpec) -> set[str]:
-    """Return the matching nodes, without those that may have joined after the decision."""
-    names = set(matching(scenario, spec, verdict.row.target))
-    return names & verdict.up if "member" in scenario.plan.faults else names
 
 
 def _recency(run: Run) -> tuple[datetime, datetime]:
