@@ -136,6 +136,7 @@ class Rule(Enum):
     REQUEUE_RUNS = 6, "A run without a usable node follows an edit, and frees its locks and turn"
     RECORD_BACKLOG = 6, "After an outage, runs start before the missed times get their records"
     REPLACED_STEPS = 6, "A repaired step closes its failures for an earlier list or upstream node"
+    IDLE_REPETITIONS = 6, "A failure stays open if a run for its time or date finds nothing to do"
     LATE_JOIN_IDS = 6, "A join that a late result starts does not reuse the ID of an earlier step"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
 

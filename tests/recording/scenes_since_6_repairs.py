@@ -54,7 +54,7 @@ def a_derived_backfill_result_is_stored() -> Scene:
     cluster.finish(cluster.start(*cluster.state.runs_of_job(job.id)), RunState.FAILED)
     [(key, stored)] = BACKFILLS.of(cluster.state).items()
     for records in (2, 3):
-        result = replace(stored, succeeded=1, failed=0, records=records)
+        result = replace(stored, failed=0, blocked=1, records=records, newest_record=at(0))
         cluster.do(PutBackfillResult, key=key, result=result, replaces=stored)
     return cluster
 
@@ -85,4 +85,15 @@ def a_late_result_starts_a_new_join() -> Scene:
     load = cluster.job("load", after=after, after_mode="all")
     cluster.finish(run)
     cluster.finish(cluster.start(*cluster.state.runs_of_job(load.id)))
+    return cluster
+
+
+@scene
+def an_idle_backfill_leaves_the_failure_open() -> Scene:
+    cluster = Scene()
+    job = cluster.job("load", exit_codes=ExitCodes(nothing=(99,)))
+    for name, exit_code in ("first", 1), ("second", 99):
+        cluster.do(Backfill, job_id=job.id, backfill_id=name, ticks=(at(-3600),))
+        run = cluster.start(*cluster.state.runs_of_job(job.id))
+        cluster.finish(run, RunState.FAILED, exit_code=exit_code)
     return cluster

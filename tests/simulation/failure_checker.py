@@ -117,10 +117,11 @@ class _Checker:
             return False
         # A late result returns the failure that the lost rerun had replaced on the list.
         lost = {it.work for it in self._owed() if it.task.run.id == run.id}
-        listed = (it.task for it in self._owed() if self._was_listed(it) or it.work in lost)
-        own = [it.run for it in listed if task.repeats(it) and it.run.slot == run.slot]
-        own = [it for it in own if it.id != run.id]
-        has_broken = run.attempt > 1 or any(it.state in FAILED for it in own)
+        listed = [it for it in self._owed() if self._was_listed(it) or it.work in lost]
+        listed = [it for it in listed if it.task.run.id != run.id and it.work.job == run.job]
+        own = [it for it in listed if task.repeats(it.task) and it.task.run.slot == run.slot]
+        own = own or [it for it in listed if _would_repair(task, it)]
+        has_broken = run.attempt > 1 or any(it.task.run.state in FAILED for it in own)
         is_right = has_broken == (run.reason == "warning")
         self._require(is_right, "nothing to do after a failure is a warning", task)
         return has_broken and bool(own)
@@ -169,18 +170,15 @@ class _Checker:
 
     def _succeed(self, task: Task) -> None:
         run = task.run
-        # A failure without a node is closed on any node, except in a group.
-        nodes = {run.node} if run.group else {run.node, ""}
         debts = [it for it in self._debts if it.work.job == run.job]
         own = [it for it in debts if task.repeats(it.task)]
         # A run that reached no node or item is replaced by the runs of its rerun.
         replaced = {it.work for it in own if it.task.run.slot != run.slot and self._was_listed(it)}
         for debt in debts:
-            is_same_share = debt.work.node in nodes and debt.work.item == run.item
             if debt in own or (debt.work in replaced and not debt.is_held):
                 self._close(debt, "a late success" if debt.task.run.id == run.id else "its rerun")
                 self.report.counts["reruns with other values"] += debt.work.value != task.work.value
-            elif is_same_share and self._stands_in(task, debt, own):
+            elif _is_same_share(run, debt.work) and self._stands_in(task, debt, own):
                 self._supersede(debt)
             elif not debt.is_held:
                 debt.may_be_gone |= debt.is_acknowledged  # it can be undone until the next success
@@ -246,6 +244,8 @@ class _Checker:
             debt.may_be_gone |= debt.is_acknowledged  # it can be undone until the next success
             is_absent = debt.work.item not in self._members[group.run.group]
             failed = debt.task.run
+            if debt.work.item and self._may_lack_input(group, debt):
+                continue
             is_relisted = failed.workflow == group.run.workflow and self._was_listed(debt)
             if debt.work.item and is_absent and is_relisted and group.run.rerun_of:
                 for it in self._with_work(debt.work):
@@ -256,6 +256,13 @@ class _Checker:
                 continue  # another time of that date can have another list
             if debt in own or (is_absent and self._stands_in(group, debt, own)):
                 self._close(debt, "a group without its item")
+
+    def _may_lack_input(self, group: Task, debt: Debt) -> bool:
+        """Whether a group for the failed time has no items or a warning, so the item stays listed."""
+        members = self._members[group.run.group].values()
+        has_warning = any(it.state != "succeeded" or it.reason == "warning" for it in members)
+        listed = (it.task for it in self._with_work(debt.work) if self._was_listed(it))
+        return (has_warning or not members) and any(map(group.is_meant_for, listed))
 
     def _compare(self, listed: frozenset[Listed]) -> None:
         works = {it: self._work_of(self._tasks[it.run_id]) for it in listed}
@@ -386,6 +393,19 @@ class _Checker:
         self.report.counts[rule] += 1
         if not holds:
             self.report.violations.append((rule, f"at {self._step.time:.2f}, {subject}"))
+
+
+def _is_same_share(run: Ending, work: Work) -> bool:
+    # A failure without a node is closed on any node, except in a group.
+    nodes = {run.node} if run.group else {run.node, ""}
+    return work.node in nodes and work.item == run.item
+
+
+def _would_repair(task: Task, debt: Debt) -> bool:
+    """Whether a user meant to repair another workflow run's failure with this run."""
+    if task.run.workflow == debt.task.run.workflow or not _is_same_share(task.run, debt.work):
+        return False
+    return task.is_meant_for(debt.task) and task.does(debt.work, debt.task)
 
 
 def _for_group(member: Task) -> Task:

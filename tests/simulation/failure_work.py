@@ -106,6 +106,13 @@ class Task:
         places = ((it.job, it.workflow, it.slot) for it in (self.run, other.run))
         return len(set(places)) == 1 or self.run.rerun_of == other.run.id
 
+    def is_meant_for(self, failed: "Task") -> bool:
+        """Whether a user has asked for the failed run's scheduled time or date again."""
+        if self.is_date_given and self.day == failed.day:
+            return True
+        is_requested = self.is_backfill or self.is_repair
+        return is_requested and self.run.nominal_time == failed.run.nominal_time
+
     def does(self, work: Work, failed: "Task") -> bool:
         """Whether its success does the work that another workflow run has left undone."""
         mine = self.work

@@ -21,7 +21,6 @@ from croncord.state.failures.reading import backfill_of, new_failure, work_of_ru
 from croncord.state.state import ClusterState
 
 _Count = Literal["succeeded", "failed", "skipped", "blocked", "exempt"]
-"""`blocked`: a step that was skipped because an earlier one failed."""
 _MOMENT: Final = timedelta(milliseconds=1)
 
 
@@ -74,8 +73,11 @@ class BackfillResults:
         counts: Counter[_Count] = Counter()
         for runs in flows:
             counts += await self._count_time(runs, successes)
-        records = sum(map(len, flows))
-        if records < (stored.records or stored.succeeded + stored.failed + stored.skipped):
+        created = [run.decided_at for runs in flows for run in runs]
+        records = known = len(created)
+        if stored.newest_record:  # a rerun's new record must not make up for an expired one
+            known = sum(it <= stored.newest_record for it in created)
+        if known < (stored.records or stored.succeeded + stored.failed + stored.skipped):
             return stored  # some of its own records have expired
         if records == stored.records and counts["succeeded"] < stored.succeeded:
             return stored  # the record of a repair by another run has expired
@@ -84,7 +86,9 @@ class BackfillResults:
             succeeded=counts["succeeded"],
             failed=counts["failed"],
             skipped=counts["skipped"],
+            blocked=counts["blocked"],
             records=records,
+            newest_record=max(created, default=None),
         )
 
     async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
@@ -97,15 +101,16 @@ class BackfillResults:
         # An item that is not on a newer list has no current run, but can still be owed.
         if runs and (owed := self._services.replica.state.failures.owed_in(runs[0].flow_id)):
             counts["failed"] = max(counts["failed"], len(still_needed(runs, owed)))
-        if not counts["failed"] and not counts["skipped"]:  # a run without steps was the repair
-            counts["skipped"] = counts["blocked"]
         return counts
 
     async def _count(self, run: Run, first: Run, successes: "_Successes") -> _Count:
         state = self._services.replica.state
         job = state.jobs.get(run.job_id)
         if job is not None and job.id in state.failures.counts:
-            listed = state.failures.in_slot(new_failure(state, job, run).slot)
+            own = new_failure(state, job, run)
+            listed = state.failures.in_slot(own.slot)
+            if listed is None and status(run).owed == "still":  # an earlier backfill has failed
+                listed = state.failures.get(own.key)
             if listed is not None and listed.acknowledgment is None:
                 return "failed"
         if status(run).job == "exempt":

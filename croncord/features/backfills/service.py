@@ -195,7 +195,7 @@ class BackfillService:
             state="running" if runs else result.state,
             succeeded=result.succeeded,
             failed=result.failed,
-            canceled=result.skipped,
+            canceled=result.canceled,
             first=iso_utc(result.first),
             last=iso_utc(result.last),
         )

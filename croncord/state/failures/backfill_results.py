@@ -29,15 +29,23 @@ class BackfillResult(Value, frozen=True, kw_only=True):
     """Becomes a success when the same work succeeds."""
     skipped: int = 0
     """Canceled, killed, or skipped on purpose."""
+    blocked: Annotated[int, since(6)] = 0
+    """Steps that were skipped because an earlier one did not succeed, and have not run since."""
     records: Annotated[int, since(6)] = 0
-    """The number of its run records when the counts were last derived."""
+    newest_record: Annotated[datetime | None, since(6)] = None
+    """The run records from which the counts were last derived: their number and latest creation."""
+
+    @property
+    def canceled(self) -> int:
+        """Blocked steps count once their cause is gone, as after a repair without downstream jobs."""
+        return self.skipped if self.failed or self.skipped else self.blocked
 
     @property
     def state(self) -> str:
         """Once all of its runs have finished."""
         if self.failed:
             return "failed"
-        return "incomplete" if self.skipped else "succeeded"
+        return "incomplete" if self.canceled else "succeeded"
 
 
 BACKFILLS = FeatureTable("backfill_results", BackfillResult)
@@ -67,7 +75,13 @@ def add_backfill(state: ClusterState, key: str, result: BackfillResult) -> None:
 
 
 def count_in_backfill(
-    state: ClusterState, key: str, *, succeeded: int = 0, failed: int = 0, skipped: int = 0
+    state: ClusterState,
+    key: str,
+    *,
+    succeeded: int = 0,
+    failed: int = 0,
+    skipped: int = 0,
+    blocked: int = 0,
 ) -> None:
     if key and (known := BACKFILLS.of(state).get(key)):
         BACKFILLS.of(state)[key] = replace(
@@ -75,4 +89,5 @@ def count_in_backfill(
             succeeded=known.succeeded + succeeded,
             failed=max(0, known.failed + failed),
             skipped=known.skipped + skipped,
+            blocked=max(0, known.blocked + blocked),
         )

@@ -32,6 +32,7 @@ from croncord.state.failures.reading import (
     jobs_with_failures,
     new_failure,
     repeated_failure,
+    work_of_run,
 )
 from croncord.state.notifications.alerts import blocking_runs
 from croncord.state.state import LOST_KEPT, ClusterState, FeatureTable
@@ -45,7 +46,11 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
     job = state.jobs.get(run.job_id)
     if job is None or not state.has(Rule.OPEN_FAILURES):
         return False
-    if status(run).owed == "still" and repeated_failure(state, run):
+    if _replaces_blocked_step(run) and not was_lost:
+        count_in_backfill(state, backfill_of(run), blocked=-1)
+    if status(run).owed == "still" and repeated_failures(state, run, at):
+        if not repeated_failure(state, run):  # the failure is from before its own backfill
+            count_in_backfill(state, backfill_of(run), failed=1)
         if was_lost:
             withdraw_loss(state, run.id)
         return False
@@ -58,6 +63,36 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
     else:
         _open_if_owed(state, job, run, at)
     return False
+
+
+def _replaces_blocked_step(run: Run) -> bool:
+    follows_rerun = run.inherited.generation > 0 and not run.rerun_of
+    return follows_rerun and run.shard_index == 0 and run.reason is not Reason.DEPENDENCY_FAILED
+
+
+def repeated_failures(state: ClusterState, run: Run, at: datetime) -> list[OpenFailure]:
+    """Return the open failures that a user meant to repair with this run."""
+    if own := repeated_failure(state, run):
+        return [own]
+    job = state.jobs.get(run.job_id)
+    if job is None or job.id not in state.failures.counts:
+        return []
+    work = work_of_run(state, job, run)
+    others = (it for it in _candidates(state, job, run, work) if it.run.flow != run.flow_id)
+    return [it for it in others if _is_meant_for(state, run, it) and stands_in(run, it, job, at)]
+
+
+def _is_meant_for(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
+    """Whether a user has repeated the failure's workflow run, scheduled time or date."""
+    if not state.has(Rule.IDLE_REPETITIONS):
+        return False
+    is_requested = bool(backfill_of(run) or run.is_date_given or run.inherited.generation)
+    return is_requested and _is_for_same_time(run, failure)
+
+
+def _is_for_same_time(run: Run, failure: OpenFailure) -> bool:
+    is_same_date = run.is_date_given and run.business_date == failure.business_date
+    return is_same_date or failure.run.nominal_time == run.nominal_time
 
 
 def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
@@ -135,14 +170,13 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         # The member that stands for a group may have left its failure open.
         repeated = None if run.group and run.variant else table.of_run(run.rerun_of)
         found = filter(None, (own, repeated, *others))
-        closed = {it.key: it for it in found if not it.is_overflow}
+        closed = {it.key: it for it in found if not (it.is_overflow or _stays_owed(state, run, it))}
         if run.did_work:
             _close_behind_loss(state, done)
     for failure in closed.values():
         _remove(state, failure)
-        is_same_date = run.is_date_given and run.business_date == failure.business_date
         # With `any_success`, a run for another time closes the entry without doing its work.
-        if failure.run.nominal_time == run.nominal_time or is_same_date:
+        if _is_for_same_time(run, failure):
             count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
     if is_first_result and own is None:
         count_in_backfill(state, backfill_of(run), succeeded=1)
@@ -153,6 +187,14 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
                 closed[failure.key] = failure
                 _remove(state, failure)
     return bool(closed)
+
+
+def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
+    """Whether a group's success hides that it found no input for a failed item."""
+    # A group with tolerated failures is a warning too, and does not say what its members found.
+    may_be_idle = result.variant == "empty_list" or result.reason is Reason.WARNING
+    is_for_item = bool(failure.work.item) and not result.item
+    return may_be_idle and is_for_item and _is_meant_for(state, result, failure)
 
 
 def _replaces_lane(state: ClusterState, run: Run, failure: OpenFailure) -> bool:

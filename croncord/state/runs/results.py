@@ -22,7 +22,7 @@ from croncord.domain.runs.record import NO_FILES, Execution, Kill, LogInfo, Mess
 from croncord.domain.runs.status import HasStatus, states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
-from croncord.state.failures.reading import repeated_failure
+from croncord.state.failures.recording import repeated_failures
 from croncord.state.groups.group import with_node_expected
 from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
@@ -113,7 +113,7 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             kill = _kill_after(run, result) if is_from_node else run.kill
             ended = _with_result(run, result, state_after, by, kill)
             ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
-            if ended.had_no_work and _follows_failure(state, ended):
+            if ended.had_no_work and _follows_failure(state, ended, self.at):
                 ended = as_nothing_after_failure(ended)
             ended = with_wait_warning(state, ended)
             if state.has(Rule.ATTEMPT_DETAILS):
@@ -145,12 +145,12 @@ def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:
     return job.spec.exit_codes if job else ExitCodes()
 
 
-def _follows_failure(state: ClusterState, run: Run) -> bool:
+def _follows_failure(state: ClusterState, run: Run, at: datetime) -> bool:
     """Whether the script broke in an earlier attempt at this work, and may have taken the input."""
     if not state.has(Rule.NOTHING_REPAIRS_NOTHING):
         return False
-    failure = repeated_failure(state, run)
-    earlier: list[HasStatus] = [*run.attempts, failure.run] if failure else [*run.attempts]
+    failures = repeated_failures(state, run, at)
+    earlier: list[HasStatus] = [*run.attempts, *(it.run for it in failures)]
     return any(status(it).broke != "no" and it.reason != Reason.START_FAILED for it in earlier)
 
 

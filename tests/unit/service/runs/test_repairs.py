@@ -382,3 +382,82 @@ async def test_a_backfill_without_steps_does_not_complete_one_with_steps(backend
     await recorder.run_once()
     await backend.ledger.delete([it.id for it in backend.runs("extract")])
     assert (await backfills(backend, "extract"))[0] == ("incomplete", 2, 0, 2)
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+async def test_a_second_backfill_with_nothing_to_do_repairs_nothing(backend, shape):
+    await backend.job("load", schedule="@daily", **IDLE, **shape)
+    failed, _ = await backfill(backend, "failed", "succeeded")
+    repeated = await backfill(backend, "nothing", "nothing")
+    assert [backend.ledger.get(it.id).reason for it in repeated] == ["warning", "nothing_to_do"]
+    assert [it.run.id for it in backend.state.failures.values()] == [failed.id]
+    assert await backfills(backend) == [("failed", 1, 1, 0)] * 2
+    assert await repair(backend) == ["load"]
+    assert await backfills(backend) == [("succeeded", 2, 0, 0)] * 2
+
+
+async def test_a_run_for_a_failed_date_with_nothing_to_do_repairs_nothing(backend):
+    await backend.job("load", schedule="@daily", **IDLE)
+    failed, done = await backfill(backend, "failed", "succeeded")
+    for run, reason in (done, "nothing_to_do"), (failed, "warning"):
+        await backend.start("load", business_date=str(run.business_date))
+        idle = await end(backend, "load", "nothing")
+        assert backend.ledger.get(idle.id).reason == reason
+        assert await backfills(backend) == [("failed", 1, 1, 0)]
+
+
+async def test_an_idle_item_stays_owed_although_its_group_succeeds(backend):
+    await backend.job("load", for_each={"items": ["a", "b"]}, rollout={"batch": 1}, **IDLE)
+    for results in ("failed", "failed"), ("nothing", "succeeded"):
+        await backend.start("load", business_date=str(NOON.date()))
+        for how in results:
+            await end(backend, "load", how)
+    assert [it.work.item for it in backend.state.failures.values()] == ["a"]
+
+
+@pytest.mark.parametrize("is_rerun", [False, True])
+async def test_an_empty_list_for_a_failed_date_repairs_no_item(backend, is_rerun):
+    await backend.job("extract")
+    await backend.job("load", for_each={"from": "extract"}, **AFTER_EXTRACT)
+    first = await backend.start("extract", business_date=str(NOON.date()))
+    await backend.end("extract", messages=Messages(items=("a",)))
+    await end(backend, "load", "failed")
+    if is_rerun:
+        await run_again(backend, first)
+    else:
+        await backend.start("extract", business_date=str(NOON.date()))
+    await backend.end("extract")
+    assert [it.work.item for it in backend.state.failures.values()] == ["a"]
+    assert await repair(backend) == ["load"]
+    assert not backend.state.failures
+
+
+async def expire(backend, *jobs):
+    """Delete the records that no open failure keeps."""
+    await BackfillRecorder(backend.services).run_once()
+    ids = (it.id for job in jobs for it in backend.runs(job))
+    await backend.ledger.delete([it for it in ids if not backend.state.failures.of_run(it)])
+
+
+@pytest.mark.parametrize("has_steps", [False, True])
+async def test_a_backfill_still_needs_its_skipped_steps_after_their_records_expire(
+    backend, has_steps
+):
+    await backend.job("extract", schedule="@daily")
+    await backend.job("load", **AFTER_EXTRACT)
+    await backfill(backend, "failed", "failed", job="extract", fire_dependents=True)
+    await expire(backend, "load")
+    if has_steps:
+        await repair(backend, "extract")
+    else:
+        await backfill(backend, "succeeded", "succeeded", job="extract")
+    result = ("succeeded", 4, 0, 0) if has_steps else ("incomplete", 2, 0, 2)
+    assert (await backfills(backend, "extract"))[0] == result
+
+
+async def test_the_record_of_a_rerun_does_not_make_up_for_an_expired_one(backend):
+    await backend.job("load", schedule="@daily")
+    await backfill(backend, "failed", "killed")
+    await expire(backend, "load")
+    await repair(backend)
+    assert await backfills(backend) == [("incomplete", 1, 0, 1)]
