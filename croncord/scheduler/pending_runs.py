@@ -10,9 +10,9 @@ from croncord.domain.runs.deferral import Skip, is_scheduled, overlap_with
 from croncord.domain.runs.gates import gates_of, queues
 from croncord.domain.runs.group_verdict import NODE_UNAVAILABLE
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState, Trigger
-from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.superseding import event_order
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_FOR, without_node
 from croncord.scheduler.ephemeral import Departures

@@ -10,7 +10,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, join_names
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.placement import matches
+from croncord.domain.runs.placement import is_in_target
 from croncord.domain.runs.record import Run
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
@@ -70,7 +70,7 @@ class StrandedRuns:
         if before.every_node != now.every_node:
             return True
         if node:
-            return not self._is_in_target(job, node)
+            return not is_in_target(now, self._state.nodes, node)
         return (before.nodes, before.labels) != (now.nodes, now.labels)
 
     def _decide(self, run: Run, old: Job, job: Job) -> Requeue | Conclusion | None:
@@ -98,8 +98,9 @@ class StrandedRuns:
 
     def _conflict(self, run: Run, old: Job, job: Job) -> str:
         """Return why the run cannot get the current version; empty if it can."""
-        if run.required_node and not self._is_in_target(job, run.required_node):
-            return f"it must run on {run.required_node}, which is no longer in the target"
+        node = run.required_node
+        if node and not is_in_target(job.spec.target, self._state.nodes, node):
+            return f"it must run on {node}, which is no longer in the target"
         if run.approval is not None:
             return f"it was approved for version {old.version}"
         if names := self._changed_fields(run, old, job):
@@ -118,7 +119,3 @@ class StrandedRuns:
         if run.inherited.request is not None:  # the requester's permissions were for these tags
             names.update(changed_fields(state, run, job.spec, ["tags"]))
         return names
-
-    def _is_in_target(self, job: Job, name: str) -> bool:
-        node = self._state.nodes.get(name)
-        return node is not None and matches(job.spec.target, node)

@@ -5,7 +5,7 @@ from functools import lru_cache
 from itertools import islice
 
 from croncord.domain.model import Job
-from croncord.domain.runs.jitter import jitter_seconds
+from croncord.domain.runs.delays import jitter_seconds
 from croncord.domain.runs.record import milliseconds, run_id
 from croncord.schedule import compile_all
 

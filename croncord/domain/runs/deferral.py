@@ -12,8 +12,8 @@ from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from croncord.domain.model import Job
+from croncord.domain.runs.delays import jitter_seconds
 from croncord.domain.runs.gates import gates_of
-from croncord.domain.runs.jitter import jitter_seconds
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState
 from croncord.domain.runs.record import Run, milliseconds
 

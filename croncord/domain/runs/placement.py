@@ -22,6 +22,10 @@ def cleared_scopes(spec: JobSpec, node_name: str) -> set[str]:
     return {scope} if spec.has_groups else {"", scope}
 
 
+def is_in_target(target: Target, nodes: Mapping[str, Node], name: str) -> bool:
+    return name in nodes and matches(target, nodes[name])
+
+
 def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:
     """Return whether the node matches the target.
 

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, TypedDict
 
-from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run, milliseconds
+from croncord.domain.runs.superseding import event_order
 from croncord.text.timestamps import iso_utc
 
 

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import Work, is_owed
 from croncord.domain.model import Job
-from croncord.domain.runs.outcome import current_runs, group_outcome, still_needed
+from croncord.domain.runs.outcome import group_outcome
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
+from croncord.domain.runs.superseding import current_runs, still_needed
 from croncord.protocol.ports import RunFilter
 from croncord.service import Services
 from croncord.service.runs.workflow_records import ALL_ROWS, workflow_runs

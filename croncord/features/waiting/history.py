@@ -19,8 +19,8 @@ from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_of_run, day_start
 from croncord.domain.runs.lifecycle import Trigger
-from croncord.domain.runs.outcome import current_runs, event_order
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.superseding import current_runs, event_order
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.state.groups.results import with_group_results

@@ -11,10 +11,11 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import worst_failure
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import StepOutcome, event_order
+from croncord.domain.runs.outcome import StepOutcome
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import shown_state
 from croncord.domain.runs.summary import ms_between
+from croncord.domain.runs.superseding import event_order
 from croncord.features.workflows.groups import upstream_names
 from croncord.features.workflows.operations import StepStatus, WorkflowRun
 from croncord.protocol.ports import RunFilter

@@ -9,8 +9,8 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.superseding import event_order
 from croncord.metrics import Family, Labels, Sample, gauge
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.auth.rbac import Caller

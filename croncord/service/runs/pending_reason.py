@@ -8,8 +8,8 @@ from croncord.domain.model import Job
 from croncord.domain.runs.explanation import RULES, Step, approver, hold_text, wait_text, when
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.superseding import event_order
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission
 from croncord.scheduler.obstacles import obstacle_of

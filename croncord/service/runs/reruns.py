@@ -12,8 +12,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import current_runs, fruitless_reruns, outdated_runs
-from croncord.domain.runs.placement import matches, overlap_scope
+from croncord.domain.runs.placement import is_in_target, overlap_scope
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
     Inherited,
@@ -24,6 +23,7 @@ from croncord.domain.runs.record import (
 )
 from croncord.domain.runs.record import run_id as id_of_run
 from croncord.domain.runs.status import status
+from croncord.domain.runs.superseding import current_runs, fruitless_reruns, outdated_runs
 from croncord.domain.runs.wait import ReceivedFile
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.operations.runs import RunView
@@ -143,7 +143,7 @@ class RerunService:
         run, job = await self._repeatable(caller, run_id)
         require_variables(self._state_client.state, caller, job, run.environment)
         state, now = self._state_client.state, self._state_client.now()
-        target = run.target if _is_in_target(state, job, run.target) else ""
+        target = run.target if is_in_target(job.spec.target, state.nodes, run.target) else ""
         if (run.upstream or run.group) and run.is_open:
             kind = "workflow step" if run.upstream else "run of a group"
             raise Conflict(
@@ -336,14 +336,10 @@ def _retry_id(run: Run) -> str:
     return id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
 
 
-def _is_in_target(state: ClusterState, job: Job, name: str) -> bool:
-    return name in state.nodes and matches(job.spec.target, state.nodes[name])
-
-
 def _has_lost_its_node(state: ClusterState, job: Job, run: Run) -> bool:
     """Whether its work belongs to one node, on which the job no longer runs."""
     node = overlap_scope(job.spec.target, run.target)
-    return bool(node) and not _is_in_target(state, job, node)
+    return bool(node) and not is_in_target(job.spec.target, state.nodes, node)
 
 
 def _on_current_target(
@@ -353,7 +349,11 @@ def _on_current_target(
     replace = msgspec.structs.replace
     nodes = {it.shard_index: it.target for it in group.others} if group else {}
     nodes[run.shard_index] = run.target
-    former = {index for index, it in nodes.items() if it and not _is_in_target(state, job, it)}
+    former = {
+        index
+        for index, it in nodes.items()
+        if it and not is_in_target(job.spec.target, state.nodes, it)
+    }
     if not former:
         return run, group
     if group and run.item:  # the items were started with `--node`

@@ -10,13 +10,11 @@ from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.outcome import (
     GroupOutcome,
     WorkflowOutcome,
-    event_order,
     group_outcome,
-    outdated_runs,
-    repeats,
     workflow_outcome,
 )
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.superseding import event_order, outdated_runs, repeats
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.runs.group_history import GroupHistory
 from croncord.service.runs.stamps import runs_bytes, workflow_stamp

@@ -21,10 +21,10 @@ from croncord.domain.jobs.failures import (
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import is_reported_drop
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.outcome import slots_overlap
-from croncord.domain.runs.placement import cleared_scopes, matches, overlap_scope
+from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
+from croncord.domain.runs.superseding import slots_overlap
 from croncord.state.failures.backfill_results import count_in_backfill
 from croncord.state.failures.reading import (
     backfill_of,
@@ -310,8 +310,7 @@ def _is_for_former_node(state: ClusterState, failure: OpenFailure) -> bool:
     name, target = failure.work.node, state.jobs[failure.job_id].spec.target
     if not name:
         return False
-    node = state.nodes.get(name)
-    return node is None or not overlap_scope(target, name) or not matches(target, node)
+    return not (overlap_scope(target, name) and is_in_target(target, state.nodes, name))
 
 
 def start_from_results(state: ClusterState, at: datetime) -> None:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.model import Instant, Job, Value
-from croncord.domain.runs.jitter import jitter_seconds
+from croncord.domain.runs.delays import jitter_seconds
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, milliseconds, run_id
 from croncord.state.command import LeaderCommand

@@ -8,10 +8,10 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
+from croncord.domain.runs.delays import retry_delay_seconds
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import NO_DETAILS, Attempt, AttemptDetails, Run
-from croncord.domain.runs.retries import retry_delay_seconds
 from croncord.domain.runs.status import status
 from croncord.state.runs.holds import fields_in_conflict, follows_edits, held, pause_of
 from croncord.state.runs.starting import with_version

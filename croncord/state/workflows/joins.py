@@ -12,9 +12,10 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
-from croncord.domain.runs.outcome import conditions, meets_condition, newest_in_slots, slots_overlap
+from croncord.domain.runs.outcome import conditions, meets_condition
 from croncord.domain.runs.record import Inherited, Run, StepEnd, UpstreamResult, WorkflowState
 from croncord.domain.runs.status import RESULTS_WORST_FIRST, WITHOUT_WORK, Result, status
+from croncord.domain.runs.superseding import newest_in_slots, slots_overlap
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.state import ClusterState, FeatureTable

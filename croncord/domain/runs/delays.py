@@ -1,7 +1,15 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The delay before a retry."""
+"""The delays before a start: jitter, and the wait for a retry."""
 
 from croncord.domain.model import Retries
+from croncord.domain.runs.stable_hash import stable_hash
+
+
+def jitter_seconds(limit_seconds: int, job_id: str, nominal_ms: int) -> float:
+    """Return a deterministic delay in [0, limit), with millisecond resolution."""
+    if limit_seconds == 0:
+        return 0.0
+    return stable_hash(job_id, str(nominal_ms)) % (limit_seconds * 1000) / 1000
 
 
 def retry_delay_seconds(retries: Retries, failed_attempt: int) -> float | None:

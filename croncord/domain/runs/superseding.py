@@ -1,0 +1,172 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Which runs of a workflow run still count after reruns. Pure.
+
+Run ids sort by nominal time and then by a digest, so they say nothing about the order of events.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from datetime import datetime
+from itertools import accumulate
+from typing import TypeVar
+
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
+
+T = TypeVar("T")
+
+
+def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
+    """Return a sort key for the order in which runs were created."""
+    return run.decided_at, run.is_open, bool(run.rerun_of), run.fence
+
+
+def current_runs(runs: Iterable[Run]) -> list[Run]:
+    """Return the runs that no rerun has superseded, directly or upstream, oldest first.
+
+    An active run always counts: it can still do its work with the inputs from before the rerun.
+    """
+    ordered = _by_generation(runs)
+    outdated = outdated_runs(ordered)
+    # The record of an omitted step replaces no run, so a failed load outlasts an idle extract.
+    valid = [it for it in ordered if it.id not in outdated]
+    known = {it.id for it in valid}
+    valid.sort(key=lambda it: not (_had_no_input(it) and it.upstream in known))
+    current = {run.id for run in _newest(valid)}
+    return [run for run in ordered if run.is_open or run.id in current]
+
+
+def outdated_runs(runs: Iterable[Run]) -> set[str]:
+    """Return the ids of the runs whose inputs come from a run that a rerun has superseded.
+
+    What a run has produced is superseded only by a rerun that is active or did work too.
+    """
+    ordered = _by_generation(runs)
+    repeated = {run.id for run in ordered} - {run.id for run in _newest(ordered)}
+    if not repeated:
+        return set()
+    standing = repeated & {run.id for run in _newest(_productive(ordered))}
+    return _downstream_of(repeated - standing, ordered, stop_at=standing)
+
+
+def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
+    """Return the ids of the reruns upstream of a step that did no work, and of the steps that they skipped.
+
+    A repetition of the step continues the workflow run as if those had not happened.
+    """
+    by_id, todo = {run.id: run for run in runs}, [step]
+    sources: dict[str, dict[str, Run]] = {}
+    while todo:
+        run = todo.pop()
+        for it in filter(None, (by_id.pop(key, None) for key in run.joined or (run.upstream,))):
+            todo.append(it)
+            if it.did_work:
+                sources.setdefault(it.job_id, {})[it.slot] = it
+    productive = {it.id for it in _productive(runs)}
+    found = {
+        run.id
+        for run in runs
+        if run.inherited.generation
+        and run.id not in productive
+        and any(repeats(run, it) for it in sources.get(run.job_id, {}).values())
+    }
+    return found | _downstream_of(
+        found, (it for it in runs if it.was_passed_over or _had_no_input(it))
+    )
+
+
+def repeats(run: Run, earlier: Run) -> bool:
+    """Whether a run of a workflow run is a later try at the same step, node and item."""
+    if run.job_id != earlier.job_id or run.inherited.generation <= earlier.inherited.generation:
+        return False
+    if run.item and earlier.item:  # a new list can have the item at another position
+        return (run.inherited.lane, run.item) == (earlier.inherited.lane, earlier.item)
+    return run.rerun_of == earlier.id or slots_overlap(run.slot, earlier.slot)
+
+
+def _productive(runs: Collection[Run]) -> list[Run]:
+    """Return the runs that are active or did work. To list no items for a fan-out is no work."""
+    empty = (it for it in runs if it.variant == "empty_list" and not it.never_started)
+    sources = {
+        (key, it.inherited.generation) for it in empty for key in it.joined or (it.upstream,)
+    }
+    return [
+        it
+        for it in runs
+        if it.is_open or (it.did_work and (it.id, it.inherited.generation) not in sources)
+    ]
+
+
+def _had_no_input(step: Run) -> bool:
+    return status(step).dependents in ("not_needed", "empty")
+
+
+def _downstream_of(
+    run_ids: Iterable[str], runs: Iterable[Run], stop_at: Collection[str] = ()
+) -> set[str]:
+    """Return the ids of the runs that these runs led to, directly or through others."""
+    children: dict[str, set[str]] = {}
+    for run in runs:
+        for upstream in run.joined or (run.upstream,):
+            children.setdefault(upstream, set()).add(run.id)
+    found: set[str] = set()
+    todo = [*run_ids]
+    while todo:
+        fresh = children.get(todo.pop(), set()) - found
+        found |= fresh
+        todo += (it for it in fresh if it not in stop_at)
+    return found
+
+
+def _by_generation(runs: Iterable[Run]) -> list[Run]:
+    return sorted(runs, key=lambda run: (run.inherited.generation, event_order(run)))
+
+
+def _newest(ordered: Sequence[Run]) -> list[Run]:
+    known = {run.id for run in ordered}
+
+    def slot_of(run: Run) -> str:
+        # Steps from below feature level 4 have no lane; their upstream run identifies the path.
+        has_no_lane = not run.inherited.lane and not run.joined and run.upstream in known
+        return f"{run.job_id} {run.flow_id} {run.upstream if has_no_lane else ''}{run.slot}"
+
+    # A later group replaces all of an earlier one, which may have had more members.
+    groups = {
+        (run.job_id, run.flow_id, run.inherited.lane): run.group for run in ordered if run.group
+    }
+    current = {"", *groups.values()}
+    return [run for run in newest_in_slots(ordered, slot_of) if run.group in current]
+
+
+def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
+    """Return the last item of each slot, in the given order.
+
+    A slot also stands for the more specific ones, `a` for `a/n1` and `a/n2`: a step that is skipped
+    has one run record, and its rerun has one per node.
+    """
+    later: set[str] = set()
+    above_later: set[str] = set()
+    kept: list[T] = []
+    for item in reversed(ordered):
+        slot = slot_of(item)
+        above = slots_above(slot)
+        if slot not in later and slot not in above_later and later.isdisjoint(above):
+            kept.append(item)
+        later.add(slot)
+        above_later.update(above)
+    return kept[::-1]
+
+
+def slots_above(slot: str) -> list[str]:
+    """Return the slots that include this one: `a` and `a/n1` for `a/n1/n2`."""
+    return list(accumulate(slot.split("/")[:-1], "{}/{}".format))
+
+
+def slots_overlap(first: str, second: str) -> bool:
+    """Return whether two slots are the same, or one includes the other."""
+    return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
+
+
+def still_needed(runs: Collection[Run], owed: Collection[str]) -> set[str]:
+    """Return a workflow run's open failures, except those of handlers whose cause was repeated."""
+    failed = (run.id for run in runs if status(run).dependents == "failure")
+    return set(owed) - (_downstream_of(failed, runs) & outdated_runs(runs))
