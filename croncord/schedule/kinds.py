@@ -12,6 +12,7 @@ Arguments are aware datetimes. Results are whole seconds in UTC, from 1970 to th
 import heapq
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from typing import ClassVar
 
 from croncord.errors import ScheduleError
@@ -74,7 +75,7 @@ class Schedule:
         at = self.next(after)
         while at is not None:
             yield at
-            at = self.next(at)
+            at = _following(self, at)
 
     def next_second(self, after: int) -> int | None:
         """Like `next`, in Unix seconds."""
@@ -92,6 +93,12 @@ class Schedule:
 
     def __repr__(self) -> str:
         return f"<{' '.join(str(part) for part in self.key)}>"
+
+
+@lru_cache(maxsize=2048)
+def _following(schedule: Schedule, time: datetime) -> datetime | None:
+    """Return the next time. After an outage, all jobs with one schedule ask for the same ones."""
+    return schedule.next(time)
 
 
 class CronSchedule(Schedule):
