@@ -156,8 +156,9 @@ class FailureActions:
     async def _repeat(self, caller: Caller, failure: CurrentFailure, last: Run) -> RunView:
         work = failure.entry.work
         is_for_group = bool(last.group) and not (work.item or work.node)
-        # A slow, superseded run has failed after its successor had succeeded.
-        if last.state is RunState.SUCCEEDED and not is_for_group:
+        has_members_left = is_for_group and bool(self._reruns.group_action(last.id))
+        # A slow, superseded run has ended after its successor had succeeded.
+        if last.state is RunState.SUCCEEDED and not has_members_left:
             return await self._reruns.rerun(caller, last.id)
         try:
             return await self._reruns.resume(caller, last.id)

@@ -271,9 +271,11 @@ def _has_stopped(run: Run) -> bool:
 
 def _is_unblocked(step: StepOutcome, succeeded: set[str]) -> bool:
     """Whether a step was skipped because of a lost run that has since turned into a success."""
-    if step.group is None or step.text:
+    if step.group is None:
         return False
     run = step.group.run
+    if run.joined and step.text:  # only a join needs its other conditions too
+        return False
     return run.reason is Reason.DEPENDENCY_FAILED and {run.upstream, *run.joined} <= succeeded
 
 
