@@ -11,6 +11,8 @@ import random
 import sys
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from croncord.domain.runs.record import Run
 from croncord.features.backfills.operations import BackfillQuery
 from croncord.features.backfills.tasks import BackfillRecorder
@@ -22,6 +24,7 @@ from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.state.snapshots import through_snapshot
 
+_RUN_THE_SOURCE = "run that job instead"
 _ACTIONS = 50
 _ROUNDS = 12
 """A repair can uncover the next one: a later step, or a rerun that the concurrency policy dropped."""
@@ -71,12 +74,24 @@ class Repairs(RepairUsers):
             if f"`croncord run rerun {result.rerun}`" in result.error:
                 self.report.counts["reruns after restoring the input"] += 1
                 await self.do(self.services.reruns.rerun, ADMIN, result.rerun)
+                if _RUN_THE_SOURCE in self.trace[-1]:
+                    await self._run_list_source(self.runs[result.run])
+            elif _RUN_THE_SOURCE in result.error:
+                await self._run_list_source(self.runs[result.run])
             elif "acknowledge" in result.error and self._is_obsolete(self.runs[result.run]):
                 self.report.counts["acknowledged as no longer needed"] += 1
                 change = ops.FailureChange(body=ops.FailureSelection(run=result.run))
                 await self.services.failure_actions.acknowledge(ADMIN, change)
             elif "Open the workflow" in result.error:
                 await self._continue_workflow(self.runs[result.run])
+
+    async def _run_list_source(self, failed: Run) -> None:
+        """An edit has made the job a fan-out, and its workflow run has no list for it."""
+        job = failed.job
+        while source := self.backend.state.job_named(job).spec.for_each.from_job:
+            job = source
+        day = str(failed.business_date)
+        await self.backend.start(job, business_date=day, environment=failed.environment)
 
     async def _continue_workflow(self, failed: Run) -> None:
         """An earlier step has newer results, and the workflow has stopped before this work."""
@@ -154,8 +169,19 @@ class Repairs(RepairUsers):
             self.require(has_run and not owed, "a succeeded backfill has done its work", subject)
             self.report.counts["repaired backfills"] += any(it.state != "succeeded" for it in own)
         elif not any(it.flow_id in flows for it in listed):
-            undone = [it for it in own if not self._is_done(it)]
+            undone = [it for it in own if not self._is_done(it) or self._lacks_a_step(it)]
             self.require(undone, "a repaired backfill has succeeded", subject)
+
+    def _lacks_a_step(self, run: Run) -> bool:
+        """Whether it found nothing to do after a failure, and a next step has not run since."""
+        if run.reason != "warning" or not run.fire_dependents:
+            return False
+        for job in self.backend.state.jobs_after(run.job):
+            is_due = any((it.job, it.on) == (run.job, "success") for it in job.spec.after)
+            done = self._successes(replace(run, job=job.name))
+            if is_due and all(it.finished_at < run.finished_at for it in done):
+                return True
+        return False
 
     def _successes(self, run: Run) -> list[Run]:
         """Return the runs whose script has succeeded for the same time, or on request for its date."""

@@ -37,6 +37,19 @@ def test_every_repair_works(seeds):
 
 
 @pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(5228, id="a lost run reports after its retry has completed a group"),
+        pytest.param(5344, id="a step that also handles a failure was skipped for a lost run"),
+        pytest.param(5398, id="a backfill's lost run reconnects after its repair"),
+    ],
+)
+def test_a_rare_repair_works(seed):
+    report = run_seed(seed)
+    assert not report.violations, describe(seed, report, "repair")
+
+
+@pytest.mark.parametrize(
     ("plant", "rule"),
     [
         (bugs.a_rerun_answers_for_its_own_retry, "repairs empty the failure list"),

@@ -115,5 +115,9 @@ def _print_backfills(job: str, found: list[ops.BackfillView]) -> None:
     print_table(columns, found, "There are no backfills.")
     if any(it.failed for it in found):
         note(
-            f"List the open failures with `croncord failure show --job {fmt.cell(shlex.quote(job))}`, and add --acknowledged for the others. Omit --job to include downstream steps."
+            f"List the open failures with `croncord failure show --job {fmt.cell(shlex.quote(job))}`, and add --acknowledged for the others. Omit --job to include downstream steps. `croncord failure rerun` repeats them."
+        )
+    if any(it.state == "incomplete" for it in found):
+        note(
+            "An incomplete backfill has canceled runs or skipped steps. Repeat those times, with --dependents for the steps."
         )

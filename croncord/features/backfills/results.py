@@ -3,14 +3,15 @@
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from datetime import date, datetime, timedelta
+from itertools import chain
 from typing import Final, Literal
 
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.failures import Work, is_owed
+from croncord.domain.jobs.failures import OpenFailure, Work, is_owed
 from croncord.domain.model import Job
-from croncord.domain.runs.outcome import group_outcome
+from croncord.domain.runs.outcome import conditions, group_outcome
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.domain.runs.superseding import current_runs, still_needed
@@ -38,6 +39,8 @@ class BackfillResults:
             revision = self._history.revision()
             flows = await self._workflow_runs(key, stored)
             job_ids = {key.partition("/")[0], *(run.job_id for runs in flows for run in runs)}
+            state = self._services.replica.state
+            job_ids |= {it.id for run in chain(*flows) for it in _omitted_steps(state, run)}
             result = await self._derive(flows, stored)
             # A record that arrived meanwhile may have been overlooked.
             is_settled = all(self._history.revision(it) <= revision for it in job_ids)
@@ -74,13 +77,15 @@ class BackfillResults:
         counts: Counter[_Count] = Counter()
         for runs in flows:
             counts += await self._count_time(runs, successes)
-        created = [run.decided_at for runs in flows for run in runs]
+        created = [run.decided_at for run in chain(*flows)]
         records = known = len(created)
         if stored.newest_record:  # a rerun's new record must not make up for an expired one
             known = sum(it <= stored.newest_record for it in created)
-        if known < (stored.records or stored.succeeded + stored.failed + stored.skipped):
+        # A lost run counts twice if another run repairs it, and it then reconnects and succeeds.
+        succeeded = stored.succeeded - sum(bool(run.reconnected) for run in chain(*flows))
+        if known < (stored.records or succeeded + stored.failed + stored.skipped):
             return stored  # some of its own records have expired
-        if records == stored.records and counts["succeeded"] < stored.succeeded:
+        if records == stored.records and counts["succeeded"] < succeeded:
             return stored  # the record of a repair by another run has expired
         return replace(
             stored,
@@ -94,13 +99,19 @@ class BackfillResults:
 
     async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
         by_id, counts = {run.id: run for run in runs}, Counter[_Count]()
-        async for run in paced(current_runs(runs)):
+        state, current = self._services.replica.state, current_runs(runs)
+        counted = {run.job_id for run in current if status(run).job != "exempt"}
+        async for run in paced(current):
             first = run
             while first.rerun_of in by_id:
                 first = by_id[first.rerun_of]
             counts[await self._count(run, first, successes)] += 1
+            for step in _omitted_steps(state, run):
+                if step.id not in counted and not await successes.include_step(step, run):
+                    counts["blocked"] += 1
+                counted.add(step.id)
         # An item that is not on a newer list has no current run, but can still be owed.
-        if runs and (owed := self._services.replica.state.failures.owed_in(runs[0].flow_id)):
+        if runs and (owed := state.failures.owed_in(runs[0].flow_id)):
             counts["failed"] = max(counts["failed"], len(still_needed(runs, owed)))
         return counts
 
@@ -108,10 +119,7 @@ class BackfillResults:
         state = self._services.replica.state
         job = state.jobs.get(run.job_id)
         if job is not None and job.id in state.failures.counts:
-            own = new_failure(state, job, run)
-            listed = state.failures.in_slot(own.slot)
-            if listed is None and status(run).owed == "still":  # an earlier backfill has failed
-                listed = state.failures.get(own.key)
+            listed = _open_failure(state, job, run)
             if listed is not None and listed.acknowledgment is None:
                 return "failed"
         if status(run).job == "exempt":
@@ -148,6 +156,14 @@ class _Successes:
                 return True
         return False
 
+    async def include_step(self, step: Job, upstream: Run) -> bool:
+        """Whether a step without a record has succeeded since, on all its nodes and items."""
+        for when in (upstream.nominal_time, upstream.business_date):
+            for work, at in (await self._done_for(step, when)).items():
+                if at >= upstream.decided_at and not (work.node or work.item):
+                    return True
+        return False
+
     async def _done_for(self, job: Job, when: datetime | date | None) -> dict[Work, datetime]:
         if job.id not in self._times:
             self._times[job.id] = await self._read(job)
@@ -166,6 +182,23 @@ class _Successes:
             first = runs[0]
             by_time[first.business_date if first.is_date_given else first.nominal_time].append(runs)
         return by_time
+
+
+def _open_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure | None:
+    own = new_failure(state, job, run)
+    earlier = state.failures.get(own.key)
+    if earlier and status(run).owed == "still" and earlier.since <= own.since:
+        return earlier  # the failed run of an earlier backfill may have taken its input
+    return state.failures.in_slot(own.slot)
+
+
+def _omitted_steps(state: ClusterState, run: Run) -> list[Job]:
+    """Return the jobs that did not start because the run found nothing to do after a failure."""
+    job = state.jobs.get(run.job_id)
+    if job is None or status(run).owed != "still" or not run.fire_dependents:
+        return []
+    steps = (it for it in state.jobs_after(job.name) if it.created_at <= run.decided_at)
+    return [it for it in steps if "success" in conditions(it)[job.name]]
 
 
 def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[Work, datetime]]:

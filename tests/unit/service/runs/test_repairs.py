@@ -432,6 +432,24 @@ async def test_an_empty_list_for_a_failed_date_repairs_no_item(backend, is_rerun
     assert not backend.state.failures
 
 
+async def test_an_idle_backfill_needs_the_steps_that_it_did_not_start(backend):
+    await backend.job("extract", schedule="@daily", **IDLE)
+    await backend.job("load", **AFTER_EXTRACT)
+    for how in "failed", "nothing":
+        await backfill(backend, how, how, job="extract", fire_dependents=True)
+    for has_steps, result in (False, "incomplete"), (True, "succeeded"):
+        await backfill(backend, job="extract", fire_dependents=has_steps)
+        await backend.end_all()
+        assert [it[0] for it in await backfills(backend, "extract")][:2] == [result] * 2
+
+
+async def test_a_later_failure_does_not_undo_the_repair_of_an_idle_backfill(backend):
+    await backend.job("load", schedule="@daily", **IDLE)
+    for how in "failed", "nothing", "succeeded", "failed":
+        await backfill(backend, how, how)
+    assert [it[0] for it in await backfills(backend)] == ["succeeded"] * 3 + ["failed"]
+
+
 async def expire(backend, *jobs):
     """Delete the records that no open failure keeps."""
     await BackfillRecorder(backend.services).run_once()
