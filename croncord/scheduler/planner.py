@@ -42,7 +42,7 @@ BURST_EXTRA_SECONDS: Final = 1.0
 """Nodes claim a run at most two seconds ahead."""
 BURST_LOOKAHEAD_SECONDS: Final = 3.0
 
-_BURST_RUNS = 20
+_MANY_STARTS = 20
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,7 +117,7 @@ def _has_time(state: ClusterState, now: datetime) -> bool:
     starting = sum(
         bool(it.assigned_at and it.assigned_at > since) for it in state.open_runs.values()
     )
-    return starting < _BURST_RUNS or now.second % 10 == 0
+    return starting < _MANY_STARTS or now.second % 10 == 0
 
 
 def _horizon(

@@ -95,6 +95,7 @@ def test_after_months_off_only_the_newest_ticks_have_rows(fields, rows, launched
     cluster.now = at(1) + 100 * DAY
     cluster.decide()
     late = cluster.now - timedelta(seconds=30)
+    cluster.run_until(cluster.now + timedelta(seconds=10))  # old records give way to many starts
     told = [run for run in (*cluster.rows, *cluster.open_runs()) if run.nominal_time < late]
     assert len(told) == rows
     assert len([run for run in told if run.trigger is Trigger.CATCH_UP]) == launched
