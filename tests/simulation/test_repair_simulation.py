@@ -42,6 +42,7 @@ def test_every_repair_works(seeds):
         pytest.param(5228, id="a lost run reports after its retry has completed a group"),
         pytest.param(5344, id="a step that also handles a failure was skipped for a lost run"),
         pytest.param(5398, id="a backfill's lost run reconnects after its repair"),
+        pytest.param(6237, id="a backfill's omitted step runs later on its only node"),
     ],
 )
 def test_a_rare_repair_works(seed):

@@ -12,6 +12,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, Work, is_owed
 from croncord.domain.model import Job
 from croncord.domain.runs.outcome import conditions, group_outcome
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.domain.runs.superseding import current_runs, still_needed
@@ -208,7 +209,7 @@ def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[W
     for run in filter(_is_done, runs):
         yield _timeless_work(state, job, run), _reported_at(run)
     whole = group_outcome(runs)
-    if whole.run.is_date_given and _is_for_one_node(job, whole.run):
+    if whole.run.is_date_given and _is_for_one_node(state, job, whole.run):
         return  # it says nothing about the other nodes
     # A complete success also covers the nodes and items that the job no longer has.
     if whole.succeeded and all(map(_is_done, whole.runs)):
@@ -221,8 +222,12 @@ def _reported_at(run: Run) -> datetime:
     return max(at, run.reconnected.at) if run.reconnected else at
 
 
-def _is_for_one_node(job: Job, run: Run) -> bool:
-    return job.spec.target.every_node and run.shard_count == 1
+def _is_for_one_node(state: ClusterState, job: Job, run: Run) -> bool:
+    """Whether an every-node job ran on only one of several nodes, as with `--node`."""
+    target = job.spec.target
+    if not target.every_node or run.shard_count > 1:
+        return False
+    return any(matches(target, it) for it in state.nodes.values() if it.name != run.target)
 
 
 def _timeless_work(state: ClusterState, job: Job, run: Run) -> Work:
