@@ -97,3 +97,11 @@ def an_idle_backfill_leaves_the_failure_open() -> Scene:
         run = cluster.start(*cluster.state.runs_of_job(job.id))
         cluster.finish(run, RunState.FAILED, exit_code=exit_code)
     return cluster
+
+
+@scene
+def a_rerun_does_not_replace_a_run_with_its_id() -> Scene:
+    cluster = Scene()
+    run = cluster.finish(cluster.start(cluster.run(cluster.job("load"))))
+    repeat(cluster, run, 1, rerun_id=run.id)
+    return cluster

@@ -88,7 +88,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
             return refuse("not_found", "no such job")
         new_id = self.rerun_id or run_id(job.id, self.nominal_time, f"continue:{self.failed_run}")
         key = repetition_key(job.id, self.rerun_id or self.failed_run)
-        if (known := state.keys.get(key)) is not None:
+        is_taken = state.has(Rule.UNIQUE_RERUN_IDS) and state.run(new_id) is not None
+        if (known := new_id if is_taken else state.keys.get(key)) is not None:
             return Outcome(state.run(known) or known)
         earlier = state.run(self.failed_run)
         if earlier is not None:
