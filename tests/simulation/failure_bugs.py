@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from croncord.domain.jobs import failures
-from croncord.domain.runs import superseding
+from croncord.domain.runs import outcome, superseding
 from croncord.features.backfills.results import BackfillResults
 from croncord.state.notifications import alerts
 from croncord.state.runs import endings
@@ -58,6 +58,7 @@ def a_rerun_answers_for_its_own_retry(patch) -> None:
 
 def any_rerun_supersedes_later_steps(patch) -> None:
     patch(superseding, "_productive", list)
+    patch(outcome, "_hidden_failures", lambda *_: {})
 
 
 def a_run_keeps_its_dead_node(patch) -> None:

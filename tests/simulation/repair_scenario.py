@@ -9,6 +9,7 @@ python -m tests.simulation.repair_scenario 0 300      300 seeds, starting at 0
 import asyncio
 import random
 import sys
+from collections import Counter
 from unittest.mock import patch
 
 from msgspec.structs import replace
@@ -173,13 +174,18 @@ class Repairs(RepairUsers):
             self.require(undone, "a repaired backfill has succeeded", subject)
 
     def _lacks_a_step(self, run: Run) -> bool:
-        """Whether it found nothing to do after a failure, and a next step has not run since."""
-        if run.reason != "warning" or not run.fire_dependents:
+        """Whether a step that needs its results has not run since, as after an idle rerun."""
+        if run.reason == "nothing_to_do" or not self.runs[run.flow_id].fire_dependents:
             return False
         for job in self.backend.state.jobs_after(run.job):
-            is_due = any((it.job, it.on) == (run.job, "success") for it in job.spec.after)
+            is_due = any(it.job == run.job and it.on != "failure" for it in job.spec.after)
+            is_handler = any(it.on == "failure" for it in job.spec.after)
+            if not is_due or (is_handler and job.spec.after_mode == "all"):
+                continue
             done = self._successes(replace(run, job=job.name))
-            if is_due and all(it.finished_at < run.finished_at for it in done):
+            done = [it for it in done if it.finished_at >= run.finished_at]
+            shares = Counter(flow for flow, _ in {(it.flow_id, it.shard_index) for it in done})
+            if all(shares[it.flow_id] < it.shard_count for it in done):
                 return True
         return False
 

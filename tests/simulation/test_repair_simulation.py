@@ -43,6 +43,8 @@ def test_every_repair_works(seeds):
         pytest.param(5344, id="a step that also handles a failure was skipped for a lost run"),
         pytest.param(5398, id="a backfill's lost run reconnects after its repair"),
         pytest.param(6237, id="a backfill's omitted step runs later on its only node"),
+        pytest.param(7810, id="the last try was for a node that has left the target"),
+        pytest.param(8151, id="a repaired backfill does not need a failure handler"),
     ],
 )
 def test_a_rare_repair_works(seed):

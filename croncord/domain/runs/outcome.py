@@ -23,7 +23,7 @@ from croncord.domain.runs.status import (
     status,
     worst_state,
 )
-from croncord.domain.runs.superseding import current_runs, still_needed
+from croncord.domain.runs.superseding import current_runs, outdated_runs, still_needed
 from croncord.text.format import plural
 
 WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
@@ -290,10 +290,25 @@ def workflow_outcome(
         else:
             step = _step_without_run(jobs[job_id], by_name)
         if job is not None:
-            step = by_name[job.name] = _with_upstream(step, job, by_name)
+            step = _with_upstream(step, job, by_name)
+            if step.result == "not_needed" and _had_all_inputs(job, by_name, runs):
+                text = "an upstream rerun found nothing to do before this step got its inputs."
+                step = step._replace(result="not_run", text=f"{text} Rerun the step before it.")
+            by_name[job.name] = step
         steps.append(step)
     hidden = _hidden_failures(runs, owed) if owed else {}
     return WorkflowOutcome(tuple(_with_missing_work(it, hidden.get(it.job_id)) for it in steps))
+
+
+def _had_all_inputs(job: Job, earlier: Mapping[str, StepOutcome], runs: Collection[Run]) -> bool:
+    """Whether only an idle rerun kept a join from starting with the results of the first run."""
+    if job.spec.after_mode != "all" or needs_a_failure(job):
+        return False
+    if not any(run.rerun_of and run.had_no_work for run in runs):
+        return False
+    outdated = outdated_runs(runs)
+    worked = {run.job_id for run in runs if run.did_work and run.id not in outdated}
+    return all(it in earlier and earlier[it].job_id in worked for it in conditions(job))
 
 
 def _hidden_failures(runs: Collection[Run], owed: Collection[str]) -> dict[str, Run]:
@@ -458,6 +473,12 @@ def conditions(job: Job) -> dict[str, set[str]]:
     for entry in job.spec.after:
         found.setdefault(entry.job, set()).add(entry.on)
     return found
+
+
+def needs_a_failure(job: Job) -> bool:
+    """Whether a step cannot start while all of its upstream jobs succeed."""
+    handles = [wanted == {"failure"} for wanted in conditions(job).values()]
+    return any(handles) and (job.spec.after_mode == "all" or all(handles))
 
 
 def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, Work, is_owed
 from croncord.domain.model import Job
-from croncord.domain.runs.outcome import conditions, group_outcome
+from croncord.domain.runs.outcome import group_outcome, needs_a_failure
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.domain.runs.superseding import current_runs, still_needed
 from croncord.protocol.ports import RunFilter
 from croncord.service import Services
-from croncord.service.runs.workflow_records import ALL_ROWS, workflow_runs
+from croncord.service.runs.workflow_records import ALL_ROWS, WorkflowRecords, workflow_runs
 from croncord.state.failures.backfill_results import BackfillResult
 from croncord.state.failures.reading import backfill_of, new_failure, work_of_run
 from croncord.state.state import ClusterState
@@ -41,8 +41,9 @@ class BackfillResults:
             flows = await self._workflow_runs(key, stored)
             job_ids = {key.partition("/")[0], *(run.job_id for runs in flows for run in runs)}
             state = self._services.replica.state
-            job_ids |= {it.id for run in chain(*flows) for it in _omitted_steps(state, run)}
-            result = await self._derive(flows, stored)
+            omitted = [_omitted_steps(state, runs) async for runs in paced(flows)]
+            job_ids |= {it.id for it in chain(*omitted)}
+            result = await self._derive(flows, omitted, stored)
             # A record that arrived meanwhile may have been overlooked.
             is_settled = all(self._history.revision(it) <= revision for it in job_ids)
             known = self._stamp(job_ids) if is_settled else None, job_ids, result
@@ -73,11 +74,15 @@ class BackfillResults:
         state = self._services.replica.state
         return [workflow_runs(state, self._history, it) async for it in paced(flow_ids)]
 
-    async def _derive(self, flows: list[list[Run]], stored: BackfillResult) -> BackfillResult:
+    async def _derive(
+        self, flows: list[list[Run]], omitted: list[list[Job]], stored: BackfillResult
+    ) -> BackfillResult:
         successes = _Successes(self._services, stored.first)
         counts: Counter[_Count] = Counter()
-        for runs in flows:
+        for runs, steps in zip(flows, omitted, strict=True):
             counts += await self._count_time(runs, successes)
+            for step in steps:
+                counts["blocked"] += not await successes.include_step(step, runs[-1])
         created = [run.decided_at for run in chain(*flows)]
         records = known = len(created)
         if stored.newest_record:  # a rerun's new record must not make up for an expired one
@@ -100,19 +105,13 @@ class BackfillResults:
 
     async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
         by_id, counts = {run.id: run for run in runs}, Counter[_Count]()
-        state, current = self._services.replica.state, current_runs(runs)
-        counted = {run.job_id for run in current if status(run).job != "exempt"}
-        async for run in paced(current):
+        async for run in paced(current_runs(runs)):
             first = run
             while first.rerun_of in by_id:
                 first = by_id[first.rerun_of]
             counts[await self._count(run, first, successes)] += 1
-            for step in _omitted_steps(state, run):
-                if step.id not in counted and not await successes.include_step(step, run):
-                    counts["blocked"] += 1
-                counted.add(step.id)
         # An item that is not on a newer list has no current run, but can still be owed.
-        if runs and (owed := state.failures.owed_in(runs[0].flow_id)):
+        if runs and (owed := self._services.replica.state.failures.owed_in(runs[0].flow_id)):
             counts["failed"] = max(counts["failed"], len(still_needed(runs, owed)))
         return counts
 
@@ -193,13 +192,17 @@ def _open_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure | None
     return state.failures.in_slot(own.slot)
 
 
-def _omitted_steps(state: ClusterState, run: Run) -> list[Job]:
-    """Return the jobs that did not start because the run found nothing to do after a failure."""
-    job = state.jobs.get(run.job_id)
-    if job is None or status(run).owed != "still" or not run.fire_dependents:
+def _omitted_steps(state: ClusterState, runs: list[Run]) -> list[Job]:
+    """Return the steps that a workflow run lacks, and for which no record counts."""
+    if all(it.did_work and not it.rerun_of for it in runs):
         return []
-    steps = (it for it in state.jobs_after(job.name) if it.created_at <= run.decided_at)
-    return [it for it in steps if "success" in conditions(it)[job.name]]
+    records, omitted = WorkflowRecords(state, runs), []
+    for step in records.outcome.steps:
+        job = records.jobs.get(step.job_id)
+        is_counted = step.group is not None and status(step.group.run).job != "exempt"
+        if job and step.result == "not_run" and not is_counted and not needs_a_failure(job):
+            omitted.append(job)
+    return omitted
 
 
 def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[Work, datetime]]:

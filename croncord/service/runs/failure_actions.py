@@ -6,6 +6,7 @@ from typing import Any
 
 from croncord.clock.pacing import paced
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.placement import is_in_target
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
 from croncord.operations import failures as ops
@@ -156,6 +157,11 @@ class FailureActions:
     async def _repeat(self, caller: Caller, failure: CurrentFailure, last: Run) -> RunView:
         work = failure.entry.work
         is_for_group = bool(last.group) and not (work.item or work.node)
+        # The job became an every-node job, and the node of its last try has left the target.
+        is_for_node = bool(last.target) and not (failure.run.target or last.group)
+        nodes = self._state_client.state.nodes
+        if is_for_node and not is_in_target(failure.job.spec.target, nodes, last.target):
+            return await self._reruns.rerun(caller, failure.run.id)
         has_members_left = is_for_group and bool(self._reruns.group_action(last.id))
         # A slow, superseded run has ended after its successor had succeeded.
         if last.state is RunState.SUCCEEDED and not has_members_left:

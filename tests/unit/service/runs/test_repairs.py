@@ -432,6 +432,25 @@ async def test_an_empty_list_for_a_failed_date_repairs_no_item(backend, is_rerun
     assert not backend.state.failures
 
 
+@pytest.mark.parametrize(
+    ("upstream", "mode"), [(["clean"], "any"), (["clean"], "all"), (["extract", "clean"], "all")]
+)
+async def test_an_idle_rerun_during_a_step_does_not_excuse_the_next_one(backend, upstream, mode):
+    await backend.job("extract", schedule="@daily", **IDLE)
+    await backend.job("clean", **AFTER_EXTRACT)
+    await backend.job("load", after=[{"job": it} for it in upstream], after_mode=mode)
+    first, _ = await backfill(backend, "succeeded", "nothing", job="extract", fire_dependents=True)
+    await run_again(backend, first.id)
+    await end(backend, "extract", "nothing")
+    [clean] = await backend.end_all()
+    assert (await backend.outcome(first.id))[0] == "incomplete"
+    assert (await backfills(backend, "extract"))[0][0] == "incomplete"
+    await run_again(backend, clean.id)
+    assert [it.job for it in await backend.end_all()] == ["clean", "load"]
+    assert (await backend.outcome(first.id))[0] == "succeeded"
+    assert (await backfills(backend, "extract"))[0][0] == "succeeded"
+
+
 async def test_an_idle_backfill_needs_the_steps_that_it_did_not_start(backend):
     await backend.job("extract", schedule="@daily", **IDLE)
     await backend.job("load", **AFTER_EXTRACT)
