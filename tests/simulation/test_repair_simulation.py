@@ -45,6 +45,8 @@ def test_every_repair_works(seeds):
         pytest.param(6237, id="a backfill's omitted step runs later on its only node"),
         pytest.param(7810, id="the last try was for a node that has left the target"),
         pytest.param(8151, id="a repaired backfill does not need a failure handler"),
+        pytest.param(9063, id="the only node of a dropped rollout has left the target"),
+        pytest.param(9275, id="the node chosen for a failed run has left the target"),
     ],
 )
 def test_a_rare_repair_works(seed):

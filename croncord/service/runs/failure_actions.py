@@ -6,7 +6,6 @@ from typing import Any
 
 from croncord.clock.pacing import paced
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
-from croncord.domain.runs.placement import is_in_target
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
 from croncord.operations import failures as ops
@@ -16,7 +15,7 @@ from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.service.runs.failures import CurrentFailure, FailureService
-from croncord.service.runs.reruns import RerunService
+from croncord.service.runs.reruns import RerunService, has_lost_its_node
 from croncord.service.state_client import StateClient, has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
@@ -155,14 +154,13 @@ class FailureActions:
         return _result(failure, rerun=run.id, awaits_approval=awaits_approval)
 
     async def _repeat(self, caller: Caller, failure: CurrentFailure, last: Run) -> RunView:
-        work = failure.entry.work
-        is_for_group = bool(last.group) and not (work.item or work.node)
-        # The job became an every-node job, and the node of its last try has left the target.
-        is_for_node = bool(last.target) and not (failure.run.target or last.group)
-        nodes = self._state_client.state.nodes
-        if is_for_node and not is_in_target(failure.job.spec.target, nodes, last.target):
-            return await self._reruns.rerun(caller, failure.run.id)
-        has_members_left = is_for_group and bool(self._reruns.group_action(last.id))
+        work, state = failure.entry.work, self._state_client.state
+        is_for_job = not (work.item or work.node)
+        is_alone = not last.group or last.shard_count == 1
+        # The job's failure outlasts the node of its last try, such as one chosen with `--node`.
+        if is_for_job and is_alone and has_lost_its_node(state, failure.job, last):
+            return await self._reruns.rerun(caller, last.id, on_all_nodes=True)
+        has_members_left = is_for_job and bool(self._reruns.group_action(last.id))
         # A slow, superseded run has ended after its successor had succeeded.
         if last.state is RunState.SUCCEEDED and not has_members_left:
             return await self._reruns.rerun(caller, last.id)

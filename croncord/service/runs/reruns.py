@@ -102,7 +102,7 @@ class RerunService:
                 f"cannot retry the workflow from this run because its state is {run.state}",
                 hint=hint,
             )
-        elif _has_lost_its_node(state, job, run):
+        elif has_lost_its_node(state, job, run):
             raise _node_is_gone(state, run)
         else:
             known = self._known_retry(run)
@@ -135,12 +135,14 @@ class RerunService:
             )
         return started
 
-    async def rerun(self, caller: Caller, run_id: str) -> RunView:
+    async def rerun(self, caller: Caller, run_id: str, *, on_all_nodes: bool = False) -> RunView:
         """Run a run's job again with the same inputs, in the same workflow run.
 
         Where the run cannot be superseded, start a new workflow run with its parameters instead.
         """
         run, job = await self._repeatable(caller, run_id)
+        if on_all_nodes:
+            run = _for_whole_job(run)
         require_variables(self._state_client.state, caller, job, run.environment)
         state, now = self._state_client.state, self._state_client.now()
         target = run.target if is_in_target(job.spec.target, state.nodes, run.target) else ""
@@ -150,10 +152,10 @@ class RerunService:
                 f"cannot rerun a {kind} that is {run.state}",
                 hint="Wait for the run to finish, or kill it.",
             )
-        has_lost_its_node = _has_lost_its_node(state, job, run)
-        if has_lost_its_node and (run.upstream or run.group or run.target in state.nodes):
+        lacks_node = has_lost_its_node(state, job, run)
+        if lacks_node and (run.upstream or run.group or run.target in state.nodes):
             raise _node_is_gone(state, run)
-        is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
+        is_past = not run.is_open and run.nominal_time <= now and not lacks_node
         supersedes = bool(run.upstream) or (state.has(Rule.RERUNS_SUPERSEDE) and is_past)
         key = f"manual:{secrets.token_hex(8)}"
         new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
@@ -336,7 +338,7 @@ def _retry_id(run: Run) -> str:
     return id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
 
 
-def _has_lost_its_node(state: ClusterState, job: Job, run: Run) -> bool:
+def has_lost_its_node(state: ClusterState, job: Job, run: Run) -> bool:
     """Whether its work belongs to one node, on which the job no longer runs."""
     node = overlap_scope(job.spec.target, run.target)
     return bool(node) and not is_in_target(job.spec.target, state.nodes, node)
@@ -361,7 +363,11 @@ def _on_current_target(
         return replace(run, target=""), replace(group, others=others)
     if group and job.spec.target.every_node:  # the rollout goes on without a node that had failed
         return run, replace(group, failed=tuple(it for it in group.failed if it not in former))
-    return replace(run, target="", group="", shard_index=0, shard_count=1), None
+    return _for_whole_job(run), None
+
+
+def _for_whole_job(run: Run) -> Run:
+    return msgspec.structs.replace(run, target="", group="", shard_index=0, shard_count=1)
 
 
 def _superseded(rows: Iterable[Run]) -> Conflict:

@@ -67,7 +67,7 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
 
 def _replaces_blocked_step(run: Run) -> bool:
     follows_rerun = run.inherited.generation > 0 and not run.rerun_of
-    return follows_rerun and run.shard_index == 0 and run.reason is not Reason.DEPENDENCY_FAILED
+    return follows_rerun and run.shard_index == 0 and not run.was_passed_over
 
 
 def repeated_failures(state: ClusterState, run: Run, at: datetime) -> list[OpenFailure]:
