@@ -80,16 +80,24 @@ class Repairs(RepairUsers):
             elif _RUN_THE_SOURCE in result.error:
                 await self._run_list_source(self.runs[result.run])
             elif "acknowledge" in result.error and self._is_obsolete(self.runs[result.run]):
-                self.report.counts["acknowledged as no longer needed"] += 1
-                change = ops.FailureChange(body=ops.FailureSelection(run=result.run))
-                await self.services.failure_actions.acknowledge(ADMIN, change)
+                await self._give_up(result.run)
             elif "Open the workflow" in result.error:
                 await self._continue_workflow(self.runs[result.run])
+
+    async def _give_up(self, run_id: str) -> None:
+        self.report.counts["acknowledged as no longer needed"] += 1
+        change = ops.FailureChange(body=ops.FailureSelection(run=run_id))
+        await self.services.failure_actions.acknowledge(ADMIN, change)
 
     async def _run_list_source(self, failed: Run) -> None:
         """An edit has made the job a fan-out, and its workflow run has no list for it."""
         job = failed.job
         while source := self.backend.state.job_named(job).spec.for_each.from_job:
+            spec = self.backend.state.job_named(job).spec
+            # It now gets items only when another job fails, so there is no such work to repeat.
+            if spec.after_mode == "all" and any(it.on == "failure" for it in spec.after):
+                await self._give_up(failed.id)
+                return
             job = source
         day = str(failed.business_date)
         await self.backend.start(job, business_date=day, environment=failed.environment)
@@ -103,7 +111,7 @@ class Repairs(RepairUsers):
             await self.do(self.services.reruns.rerun, ADMIN, flow.parts[0].runs[0].id)
 
     def _is_obsolete(self, run: Run) -> bool:
-        """Whether a user would agree that a step need not run. Nothing else is ever acknowledged."""
+        """Whether a user would agree that a step need not run."""
         if self.runs[run.flow_id].decided_at <= self.rewired_at:  # it has other inputs now
             return True
         # It handles a failure that has been repaired: a rollback must not undo the repair.

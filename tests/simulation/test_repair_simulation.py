@@ -47,6 +47,7 @@ def test_every_repair_works(seeds):
         pytest.param(8151, id="a repaired backfill does not need a failure handler"),
         pytest.param(9063, id="the only node of a dropped rollout has left the target"),
         pytest.param(9275, id="the node chosen for a failed run has left the target"),
+        pytest.param(10173, id="a backfill's counters count a late step twice"),
     ],
 )
 def test_a_rare_repair_works(seed):

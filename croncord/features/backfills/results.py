@@ -84,24 +84,18 @@ class BackfillResults:
             for step in steps:
                 counts["blocked"] += not await successes.include_step(step, runs[-1])
         created = [run.decided_at for run in chain(*flows)]
-        records = known = len(created)
-        if stored.newest_record:  # a rerun's new record must not make up for an expired one
-            known = sum(it <= stored.newest_record for it in created)
-        # A lost run counts twice if another run repairs it, and it then reconnects and succeeds.
-        succeeded = stored.succeeded - sum(bool(run.reconnected) for run in chain(*flows))
-        if known < (stored.records or succeeded + stored.failed + stored.skipped):
-            return stored  # some of its own records have expired
-        if records == stored.records and counts["succeeded"] < succeeded:
-            return stored  # the record of a repair by another run has expired
-        return replace(
+        derived = replace(
             stored,
             succeeded=counts["succeeded"],
             failed=counts["failed"],
             skipped=counts["skipped"],
             blocked=counts["blocked"],
-            records=records,
+            records=len(created),
             newest_record=max(created, default=None),
         )
+        if _lacks_records(stored, [*chain(*flows)]) or _lacks_a_repair(stored, derived):
+            return stored
+        return derived
 
     async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
         by_id, counts = {run.id: run for run in runs}, Counter[_Count]()
@@ -182,6 +176,25 @@ class _Successes:
             first = runs[0]
             by_time[first.business_date if first.is_date_given else first.nominal_time].append(runs)
         return by_time
+
+
+def _lacks_records(stored: BackfillResult, runs: list[Run]) -> bool:
+    """Whether some of the backfill's own records have expired."""
+    if stored.newest_record:  # a rerun's new record must not make up for an expired one
+        return sum(it.decided_at <= stored.newest_record for it in runs) < stored.records
+    # A lost run counts twice if another run repairs it, and it then reconnects and succeeds.
+    doubled = sum(bool(it.reconnected) for it in runs)
+    return len(runs) < (stored.records or stored.succeeded - doubled + _undone(stored))
+
+
+def _lacks_a_repair(stored: BackfillResult, derived: BackfillResult) -> bool:
+    """Whether the record of a repair by another workflow run has expired."""
+    is_worse = derived.succeeded < stored.succeeded and _undone(derived) > _undone(stored)
+    return is_worse and derived.records == stored.records
+
+
+def _undone(result: BackfillResult) -> int:
+    return result.failed + result.skipped + result.blocked
 
 
 def _open_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure | None:
