@@ -54,7 +54,9 @@ def a_derived_backfill_result_is_stored() -> Scene:
     cluster.finish(cluster.start(*cluster.state.runs_of_job(job.id)), RunState.FAILED)
     [(key, stored)] = BACKFILLS.of(cluster.state).items()
     for records in (2, 3):
-        result = replace(stored, failed=0, blocked=1, records=records, newest_record=at(0))
+        result = replace(
+            stored, failed=0, blocked=1, records=records, newest_record=at(0), is_derived=True
+        )
         cluster.do(PutBackfillResult, key=key, result=result, replaces=stored)
     return cluster
 

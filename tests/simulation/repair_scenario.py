@@ -190,10 +190,12 @@ class Repairs(RepairUsers):
             is_handler = any(it.on == "failure" for it in job.spec.after)
             if not is_due or (is_handler and job.spec.after_mode == "all"):
                 continue
-            done = self._successes(replace(run, job=job.name))
-            done = [it for it in done if it.finished_at >= run.finished_at]
+            step = replace(run, job=job.name)
+            done = [it for it in self._successes(step) if it.finished_at >= run.finished_at]
             shares = Counter(flow for flow, _ in {(it.flow_id, it.shard_index) for it in done})
             if all(shares[it.flow_id] < it.shard_count for it in done):
+                return True
+            if all(it.flow_id != run.flow_id for it in done) and self._lacks_a_step(step):
                 return True
         return False
 

@@ -48,6 +48,9 @@ def test_every_repair_works(seeds):
         pytest.param(9063, id="the only node of a dropped rollout has left the target"),
         pytest.param(9275, id="the node chosen for a failed run has left the target"),
         pytest.param(10173, id="a backfill's counters count a late step twice"),
+        pytest.param(11253, id="a backfill's omitted step is repaired between idle reruns"),
+        pytest.param(11454, id="a backfill's omitted step becomes a failure handler"),
+        pytest.param(12402, id="a superseded handler is repaired, but its backfill is not"),
     ],
 )
 def test_a_rare_repair_works(seed):

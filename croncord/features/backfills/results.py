@@ -52,9 +52,14 @@ class BackfillResults:
         return derived
 
     def _stamp(self, job_ids: Iterable[str]) -> Hashable:
-        failures = self._services.replica.state.failures
+        state = self._services.replica.state
         return tuple(
-            (self._history.revision(it), failures.counts[it], failures.acknowledged_counts[it])
+            (
+                self._history.revision(it),
+                it in state.jobs and state.jobs[it].version,
+                state.failures.counts[it],
+                state.failures.acknowledged_counts[it],
+            )
             for it in job_ids
         )
 
@@ -92,10 +97,16 @@ class BackfillResults:
             blocked=counts["blocked"],
             records=len(created),
             newest_record=max(created, default=None),
+            is_derived=True,
         )
-        if _lacks_records(stored, [*chain(*flows)]) or _lacks_a_repair(stored, derived):
-            return stored
-        return derived
+        if not (_lacks_records(stored, [*chain(*flows)]) or _lacks_a_repair(stored, derived)):
+            return derived
+        # The repair of a superseded step can have lowered the count in place of an open failure.
+        return replace(stored, failed=max(stored.failed, sum(map(self._owed, flows))))
+
+    def _owed(self, runs: list[Run]) -> int:
+        owed = self._services.replica.state.failures.owed_in(runs[0].flow_id) if runs else ()
+        return len(still_needed(runs, owed)) if owed else 0
 
     async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
         by_id, counts = {run.id: run for run in runs}, Counter[_Count]()
@@ -105,8 +116,7 @@ class BackfillResults:
                 first = by_id[first.rerun_of]
             counts[await self._count(run, first, successes)] += 1
         # An item that is not on a newer list has no current run, but can still be owed.
-        if runs and (owed := self._services.replica.state.failures.owed_in(runs[0].flow_id)):
-            counts["failed"] = max(counts["failed"], len(still_needed(runs, owed)))
+        counts["failed"] = max(counts["failed"], self._owed(runs))
         return counts
 
     async def _count(self, run: Run, first: Run, successes: "_Successes") -> _Count:
@@ -184,17 +194,15 @@ def _lacks_records(stored: BackfillResult, runs: list[Run]) -> bool:
         return sum(it.decided_at <= stored.newest_record for it in runs) < stored.records
     # A lost run counts twice if another run repairs it, and it then reconnects and succeeds.
     doubled = sum(bool(it.reconnected) for it in runs)
-    return len(runs) < (stored.records or stored.succeeded - doubled + _undone(stored))
+    return len(runs) < (
+        stored.records or stored.succeeded - doubled + stored.failed + stored.skipped
+    )
 
 
 def _lacks_a_repair(stored: BackfillResult, derived: BackfillResult) -> bool:
     """Whether the record of a repair by another workflow run has expired."""
-    is_worse = derived.succeeded < stored.succeeded and _undone(derived) > _undone(stored)
-    return is_worse and derived.records == stored.records
-
-
-def _undone(result: BackfillResult) -> int:
-    return result.failed + result.skipped + result.blocked
+    is_unchanged = stored.is_derived and derived.records == stored.records
+    return is_unchanged and derived.succeeded < stored.succeeded
 
 
 def _open_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure | None:
@@ -222,6 +230,7 @@ def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[W
     """Yield what a job's runs in one workflow run have done, and when the cluster learned of it."""
     if any(it.item for it in runs):  # an upstream rerun that lists nothing has repaired no item
         runs = [it for it in runs if it.variant != "empty_list"]
+    runs = [it for it in runs if not it.was_passed_over] or runs  # such a record undoes no work
     for run in filter(_is_done, runs):
         yield _timeless_work(state, job, run), _reported_at(run)
     whole = group_outcome(runs)

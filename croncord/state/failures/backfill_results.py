@@ -34,6 +34,8 @@ class BackfillResult(Value, frozen=True, kw_only=True):
     records: Annotated[int, since(6)] = 0
     newest_record: Annotated[datetime | None, since(6)] = None
     """The run records from which the counts were last derived: their number and latest creation."""
+    is_derived: Annotated[bool, since(6)] = False
+    """Whether no run has changed the counts since."""
 
     @property
     def canceled(self) -> int:
@@ -90,4 +92,5 @@ def count_in_backfill(
             failed=max(0, known.failed + failed),
             skipped=known.skipped + skipped,
             blocked=max(0, known.blocked + blocked),
+            is_derived=False,
         )
