@@ -51,6 +51,8 @@ def test_every_repair_works(seeds):
         pytest.param(11253, id="a backfill's omitted step is repaired between idle reruns"),
         pytest.param(11454, id="a backfill's omitted step becomes a failure handler"),
         pytest.param(12402, id="a superseded handler is repaired, but its backfill is not"),
+        pytest.param(13041, id="a repaired backfill does not need the step after a handler"),
+        pytest.param(13296, id="a backfill's omitted step is repaired on fewer nodes"),
     ],
 )
 def test_a_rare_repair_works(seed):

@@ -475,9 +475,9 @@ def conditions(job: Job) -> dict[str, set[str]]:
     return found
 
 
-def needs_a_failure(job: Job) -> bool:
-    """Whether a step cannot start while all of its upstream jobs succeed."""
-    handles = [wanted == {"failure"} for wanted in conditions(job).values()]
+def needs_a_failure(job: Job, handlers: Collection[str] = ()) -> bool:
+    """Whether a step cannot start while all goes well. `handlers` names earlier such steps."""
+    handles = [on == {"failure"} or name in handlers for name, on in conditions(job).items()]
     return any(handles) and (job.spec.after_mode == "all" or all(handles))
 
 

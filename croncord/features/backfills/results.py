@@ -18,6 +18,7 @@ from croncord.domain.runs.status import status
 from croncord.domain.runs.superseding import current_runs, still_needed
 from croncord.protocol.ports import RunFilter
 from croncord.service import Services
+from croncord.service.runs.reruns import has_lost_its_node
 from croncord.service.runs.workflow_records import ALL_ROWS, WorkflowRecords, workflow_runs
 from croncord.state.failures.backfill_results import BackfillResult
 from croncord.state.failures.reading import backfill_of, new_failure, work_of_run
@@ -218,10 +219,13 @@ def _omitted_steps(state: ClusterState, runs: list[Run]) -> list[Job]:
     if all(it.did_work and not it.rerun_of for it in runs):
         return []
     records, omitted = WorkflowRecords(state, runs), []
+    handlers: set[str] = set()
     for step in records.outcome.steps:
         job = records.jobs.get(step.job_id)
         is_counted = step.group is not None and status(step.group.run).job != "exempt"
-        if job and step.result == "not_run" and not is_counted and not needs_a_failure(job):
+        if job and step is not records.outcome.steps[0] and needs_a_failure(job, handlers):
+            handlers.add(job.name)
+        elif job and step.result == "not_run" and not is_counted:
             omitted.append(job)
     return omitted
 
@@ -233,7 +237,8 @@ def _done_by(state: ClusterState, job: Job, runs: list[Run]) -> Iterator[tuple[W
     runs = [it for it in runs if not it.was_passed_over] or runs  # such a record undoes no work
     for run in filter(_is_done, runs):
         yield _timeless_work(state, job, run), _reported_at(run)
-    whole = group_outcome(runs)
+    relevant = [it for it in runs if _is_done(it) or not has_lost_its_node(state, job, it)]
+    whole = group_outcome(relevant or runs)
     if whole.run.is_date_given and _is_for_one_node(state, job, whole.run):
         return  # it says nothing about the other nodes
     # A complete success also covers the nodes and items that the job no longer has.
