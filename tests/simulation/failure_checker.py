@@ -330,7 +330,21 @@ class _Checker:
                 it.run.state == "failed" for it in tasks
             )
         elif state != "running":
-            self._require(undone, "a failed backfill has work left", subject)
+            has_work = undone or any(map(self._lacks_a_step, tasks))
+            self._require(has_work, "a failed backfill has work left", subject)
+
+    def _lacks_a_step(self, task: Task) -> bool:
+        """Whether it found nothing to do after a failure, and a next step has not been done since."""
+        run, launches = task.run, defaultdict(dict)
+        if run.reason != "warning":
+            return False
+        for it in (it.run for it in self._tasks.values()):
+            if it.nominal_time == run.nominal_time and it.ended > run.ended:
+                launches[it.job, it.workflow][it.slot] = it.state
+        done = {job for (job, _), it in launches.items() if {*it.values()} == {"succeeded"}}
+        return any(
+            it.after == run.job and it.name not in done for it in self._history.jobs.values()
+        )
 
     def _had_no_input(self, step: Task) -> bool:
         """Whether a step was never due, because the step before it produced nothing."""

@@ -53,6 +53,8 @@ def test_every_repair_works(seeds):
         pytest.param(12402, id="a superseded handler is repaired, but its backfill is not"),
         pytest.param(13041, id="a repaired backfill does not need the step after a handler"),
         pytest.param(13296, id="a backfill's omitted step is repaired on fewer nodes"),
+        pytest.param(14370, id="a job becomes a rollout between a failure and its reruns"),
+        pytest.param(14607, id="a step becomes a join while a member of its group is lost"),
     ],
 )
 def test_a_rare_repair_works(seed):

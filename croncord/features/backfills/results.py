@@ -209,7 +209,7 @@ def _lacks_a_repair(stored: BackfillResult, derived: BackfillResult) -> bool:
 def _open_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure | None:
     own = new_failure(state, job, run)
     earlier = state.failures.get(own.key)
-    if earlier and status(run).owed == "still" and earlier.since <= own.since:
+    if earlier and status(run).owed == "still" and earlier.since < own.since:
         return earlier  # the failed run of an earlier backfill may have taken its input
     return state.failures.in_slot(own.slot)
 

@@ -161,7 +161,7 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
     closed: dict[str, OpenFailure] = {}
     if job.id in table.counts:
         done = new_failure(state, job, run)
-        own = table.in_slot(done.slot)
+        own = table.in_slot(done.slot) or _before_every_node(state, run, done)
         others = (
             it
             for it in _candidates(state, job, run, done.work)
@@ -187,6 +187,15 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
                 closed[failure.key] = failure
                 _remove(state, failure)
     return bool(closed)
+
+
+def _before_every_node(state: ClusterState, run: Run, done: OpenFailure) -> OpenFailure | None:
+    """Return the failure that a rerun repeats, if its job became an every-node job in between."""
+    if not (run.rerun_of and done.work.node and state.has(Rule.REPLACED_STEPS)):
+        return None
+    found = state.failures.in_slot(replace(done, work=replace(done.work, node="")).slot)
+    is_for_group = found is not None and bool(found.group) and not found.work.item
+    return found if found and found.run.target == run.target and not is_for_group else None
 
 
 def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:

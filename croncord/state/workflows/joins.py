@@ -193,7 +193,8 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
     inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
     has_work = not WITHOUT_WORK.issuperset(results.values())
     row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
-    if ended.reconnected is not None and state.has(Rule.LATE_JOIN_IDS):
+    # The run that stands for a group need not be the member that reported late.
+    if (ended.reconnected or state.run(row.id)) and state.has(Rule.LATE_JOIN_IDS):
         # The job got a record for the loss if it was not yet a join at that time.
         late_id = step_run_id(job.id, ended.nominal_time, f"{ended.id}/late")
         row = msgspec.structs.replace(row, id=late_id)
