@@ -285,7 +285,10 @@ class _Checker:
         sent = (it for it in self._history.notifications if it.raised == self._step.time)
         kinds = {it.kind for it in sent if it.job == job}
         debts = [it for it in self._owed() if it.work.job == job]
-        if "recovery" in kinds:
+        # Commands at one instant cannot be told apart, so the last one answers for a recovery.
+        steps = (it for it in reversed(self._history.steps) if it.time == self._step.time)
+        ending = (it for it in steps if any(run.job == job for run in it.endings))
+        if "recovery" in kinds and next(ending) is self._step:
             # The failures of the successful group itself are those that it tolerates.
             tolerated = {it.work for it in debts if it.task.run.group == last.run.group != ""}
             # One command can report a success and then a failure.
@@ -365,6 +368,14 @@ class _Checker:
             if not is_lenient and it.run.ended < run.ended:
                 continue  # it was reported later, but the failed script had the last word
             is_same_share = run.slot in ("", it.run.slot)
+            if it.run.group and not run.slot and it.run.workflow != run.workflow:
+                members = self._members[it.run.group].values()  # one of them is not the whole step
+                is_active = it.run.group in self._step.active.values()
+                is_whole = not is_active and all(
+                    each.state == "succeeded" and each.id not in self._unrepaired
+                    for each in members
+                )
+                is_same_share = is_lenient or is_whole
             is_same_share |= is_lenient and self._lacks_share(it.run, run)
             has_succeeded = it.run.state == "succeeded" and it.run.id not in self._unrepaired
             if it.job is task.job and has_succeeded and is_same_share:
