@@ -88,7 +88,8 @@ class BackfillResults:
         for runs, steps in zip(flows, omitted, strict=True):
             counts += await self._count_time(runs, successes)
             for step in steps:
-                counts["blocked"] += not await successes.include_step(step, runs[-1])
+                is_done = await successes.include_step(step, runs[-1])
+                counts["succeeded" if is_done else "blocked"] += 1
         created = [run.decided_at for run in chain(*flows)]
         derived = replace(
             stored,
@@ -195,9 +196,8 @@ def _lacks_records(stored: BackfillResult, runs: list[Run]) -> bool:
         return sum(it.decided_at <= stored.newest_record for it in runs) < stored.records
     # A lost run counts twice if another run repairs it, and it then reconnects and succeeds.
     doubled = sum(bool(it.reconnected) for it in runs)
-    return len(runs) < (
-        stored.records or stored.succeeded - doubled + stored.failed + stored.skipped
-    )
+    counted = stored.succeeded - doubled + stored.failed + stored.skipped
+    return len(runs) < (stored.records or counted)
 
 
 def _lacks_a_repair(stored: BackfillResult, derived: BackfillResult) -> bool:

@@ -460,6 +460,8 @@ async def test_an_idle_backfill_needs_the_steps_that_it_did_not_start(backend):
         await backfill(backend, job="extract", fire_dependents=has_steps)
         await backend.end_all()
         assert [it[0] for it in await backfills(backend, "extract")][:2] == [result] * 2
+    await expire(backend, "load")
+    assert (await backfills(backend, "extract"))[:2] == [("succeeded", 4, 0, 0)] * 2
 
 
 async def test_a_later_failure_does_not_undo_the_repair_of_an_idle_backfill(backend):
