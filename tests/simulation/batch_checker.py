@@ -91,6 +91,7 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     if run.state == "succeeded" and (run.slot or not job.takes_items):
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
         is_repeated = run.attempt > 1 or _same_step(seen, launch)[0] is not launch
+        is_repeated = is_repeated or _repeats_a_failed_date(seen, launch, run)
         # Missing work or inputs warn (jobs/exit-codes.md, reference/waiting-details.md).
         may_warn = (is_repeated and NOTHING in codes) or may_lack_inputs(seen, job, run)
         is_right = run.reason in reasons or (reasons and may_warn and run.reason == "warning")
@@ -110,6 +111,19 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     if job.retries and NO_RETRY in codes:
         seen.require(NO_RETRY not in codes[:-1], "no_retry ends a run", run)
     seen.count("retried members", job.is_group and len(codes) > 1)
+
+
+def _repeats_a_failed_date(seen: Evidence, launch: Launch, run: BatchRun) -> bool:
+    """Whether a user has asked for a date again, on which the same script had broken."""
+    if run.trigger not in ("manual", "backfill", "after"):
+        return False
+    return any(
+        (it.business_date, it.slot) == (run.business_date, run.slot)
+        and it.created < run.ended
+        and (it.state == "failed" or it.was_lost)
+        for other in seen.launches[launch.job.name]
+        for it in other.runs
+    )
 
 
 def _steps_after(seen: Evidence, job: BatchJob, upstream: Launch) -> list[Launch]:
