@@ -107,3 +107,19 @@ def a_rerun_does_not_replace_a_run_with_its_id() -> Scene:
     run = cluster.finish(cluster.start(cluster.run(cluster.job("load"))))
     repeat(cluster, run, 1, rerun_id=run.id)
     return cluster
+
+
+@scene
+def a_cleanup_after_nothing_to_do_belongs_to_its_backfill() -> Scene:
+    cluster = Scene()
+    extract = cluster.job("extract", exit_codes=ExitCodes(nothing=(99,)))
+    cluster.job("load", after=(Dependency(job="extract"),))
+    after = tuple(Dependency(job=it, on="always") for it in ("extract", "load"))
+    cleanup = cluster.job("cleanup", after=after, after_mode="all")
+    cluster.do(
+        Backfill, job_id=extract.id, backfill_id="day", ticks=(at(-3600),), fire_dependents=True
+    )
+    for job in extract, cleanup:
+        run = cluster.start(*cluster.state.runs_of_job(job.id))
+        cluster.finish(run, RunState.FAILED, exit_code=99)
+    return cluster

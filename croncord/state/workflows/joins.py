@@ -88,13 +88,14 @@ def unneeded_ends(
 ) -> dict[str, UpstreamResult]:
     """Return the results for joins of the steps that get no run because this one had nothing to do."""
     found = {}
+    backfill = ended.inherited.backfill if state.has(Rule.BACKFILL_JOINS) else ""
     for job, lane in unneeded_after(state, ended):
         if joins_after(state, job):
             step = msgspec.structs.replace(
                 _step_end(ended), slot=lane, result="not_needed", handover=None
             )
             found[job.id] = _with_steps(
-                ends.get(job.id), [step], [Inherited(generation=step.generation)]
+                ends.get(job.id), [step], [Inherited(generation=step.generation, backfill=backfill)]
             )
     return found
 

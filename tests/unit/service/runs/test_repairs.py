@@ -471,6 +471,19 @@ async def test_a_later_failure_does_not_undo_the_repair_of_an_idle_backfill(back
     assert [it[0] for it in await backfills(backend)] == ["succeeded"] * 3 + ["failed"]
 
 
+async def test_a_backfill_waits_for_a_cleanup_after_nothing_to_do(backend):
+    await backend.job("extract", schedule="@daily", **IDLE)
+    await backend.job("load", **AFTER_EXTRACT)
+    after = [{"job": it, "on": "always"} for it in ("extract", "load")]
+    await backend.job("cleanup", after=after, after_mode="all")
+    await backfill(backend, "nothing", "nothing", job="extract", fire_dependents=True)
+    assert await backfills(backend, "extract") == []
+    await end(backend, "cleanup", "failed")
+    await end(backend, "cleanup", "succeeded")
+    assert len(backend.state.failures) == 1
+    assert await backfills(backend, "extract") == [("failed", 3, 1, 0)]
+
+
 async def expire(backend, *jobs):
     """Delete the records that no open failure keeps."""
     await BackfillRecorder(backend.services).run_once()
