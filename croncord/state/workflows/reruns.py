@@ -88,8 +88,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
             return refuse("not_found", "no such job")
         new_id = self.rerun_id or run_id(job.id, self.nominal_time, f"continue:{self.failed_run}")
         key = repetition_key(job.id, self.rerun_id or self.failed_run)
-        is_taken = state.has(Rule.UNIQUE_RERUN_IDS) and state.run(new_id) is not None
-        if (known := new_id if is_taken else state.keys.get(key)) is not None:
+        if (known := state.keys.get(key)) is not None:
             return Outcome(state.run(known) or known)
         earlier = state.run(self.failed_run)
         if earlier is not None:
@@ -99,7 +98,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         run = as_requested(state, _repetition(state, job, self, new_id), self.by)
         if refusal := refuse_request(state, job, run, has_list=self.listed is not None):
             return refusal
-        if obstacle := _group_obstacle(state, run):
+        if obstacle := _obstacle(state, run):
             return refuse("conflict", obstacle)
         return self._repeat(state, job, run, key)
 
@@ -152,12 +151,14 @@ def repetition_key(job_id: str, run_id: str) -> str:
     return f"{job_id}/continue:{run_id}"
 
 
-def _group_obstacle(state: ClusterState, run: Run) -> str:
+def _obstacle(state: ClusterState, run: Run) -> str:
     if run.group in state.group_index.members:
         return f"{STILL_ACTIVE}; wait for it, or kill it"
     # The sender's run history lacks the last repetition, whose members would run again.
     if run.group and state.has(Rule.GROUPS_CONTINUE_ONCE) and _group_key(run) in state.keys:
         return "the group has just been continued; check its runs before you try again"
+    if state.has(Rule.UNIQUE_RERUN_IDS) and state.run(run.id) is not None:
+        return f"run {run.id} already exists"
     return ""
 
 
