@@ -484,6 +484,16 @@ async def test_a_backfill_waits_for_a_cleanup_after_nothing_to_do(backend):
     assert await backfills(backend, "extract") == [("failed", 3, 1, 0)]
 
 
+async def test_an_idle_rerun_after_a_repair_without_steps_completes_no_backfill(backend):
+    await backend.job("extract", schedule="@daily", **IDLE)
+    await backend.job("load", **AFTER_EXTRACT)
+    failed, _ = await backfill(backend, "failed", "nothing", job="extract", fire_dependents=True)
+    await backfill(backend, "succeeded", "nothing", job="extract")
+    await run_again(backend, failed.id)
+    await end(backend, "extract", "nothing")
+    assert (await backfills(backend, "extract"))[0] == ("incomplete", 2, 0, 1)
+
+
 async def expire(backend, *jobs):
     """Delete the records that no open failure keeps."""
     await BackfillRecorder(backend.services).run_once()
