@@ -140,6 +140,7 @@ class Rule(Enum):
     LATE_JOIN_IDS = 6, "A join that a late result starts does not reuse the ID of an earlier step"
     UNIQUE_RERUN_IDS = 6, "A rerun cannot take the ID of a run that the state still holds"
     BACKFILL_JOINS = 6, "A join after a step that was not needed still belongs to its backfill"
+    PROBLEM_REPORTS = 6, "Email and chat report changes of problems, and every alert gets its end"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
 
     def __init__(self, level: int, _summary: str) -> None:

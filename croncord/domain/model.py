@@ -468,6 +468,10 @@ class ScheduleState(Value, frozen=True, kw_only=True):
     """For `@after-end`: the end of its last scheduled run; None to run without the delay."""
 
 
+AUTO_PAUSE_ACTOR = "cluster"
+"""The actor recorded when a job is paused after too many failures."""
+
+
 class Job(Value, frozen=True, kw_only=True):
     """A stored job: its definition and the state that the cluster maintains."""
 
@@ -509,6 +513,10 @@ class Job(Value, frozen=True, kw_only=True):
     def with_last_end(self, at: datetime | None) -> "Job":
         changed = msgspec.structs.replace(self.schedule_state, last_ended_at=at)
         return msgspec.structs.replace(self, schedule_state=changed)
+
+    @property
+    def is_auto_paused(self) -> bool:
+        return self.spec.paused and self.paused_by == AUTO_PAUSE_ACTOR
 
     @property
     def trusted_tags(self) -> tuple[str, ...]:

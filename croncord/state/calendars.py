@@ -19,7 +19,7 @@ from croncord.domain.model import Name, join_names
 from croncord.domain.notifications.model import Notice
 from croncord.state.business_days import OUTDATED, JobMove, are_current, move_jobs
 from croncord.state.command import AuditText, Command, Event, LeaderCommand
-from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.runs.after_end import update_all_next_due
 from croncord.state.state import ClusterState, Outcome, refuse
 

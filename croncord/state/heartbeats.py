@@ -28,7 +28,12 @@ from croncord.domain.runs.external import (
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.command import Command, LeaderCommand, Part
-from croncord.state.notifications.alerts import Deadline, notify_overdue, store_watch
+from croncord.state.notifications.alerts import (
+    Deadline,
+    notify_overdue,
+    store_watch,
+    with_missed_deadline,
+)
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run
@@ -265,6 +270,8 @@ class _Tracker:
         watch = state.watches.get(job.id, Watch())
         wanted = kinds_of(job, state.notify_rule)
         alerted = with_alert(watch, "", "too_long", due=row.nominal_time, wanted=wanted)
+        if deadline is not None:
+            alerted = with_missed_deadline(state, alerted, deadline.at)
         store_watch(state, job.id, watch, alerted)
 
     def _time_out(self, run: ActiveRun, detail: str) -> None:

@@ -8,11 +8,11 @@ import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.notifications.model import Notice
-from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.record import run_id
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command
-from croncord.state.notifications.alerts import post
+from croncord.state.notifications.outbox import post, route_event
 from croncord.state.state import ClusterState, Outcome, refuse
 
 ADDRESSES_OF_JOB_MAX = 50
@@ -136,13 +136,6 @@ class RecordThrottling(Command[None], frozen=True, kw_only=True, tag="RecordThro
             f"requests were rejected with HTTP 429. Slow down the sender, or raise {source}_rate_limit. "
             "Further rejections are not reported for one hour.",
         )
-        for channel in channels_of(job, state.notify_rule):
-            if channel in state.channels:
-                post(
-                    state,
-                    run_id(job.id, at, f"throttled:{address.id}", channel),
-                    channel,
-                    notice,
-                    at,
-                )
+        for channel in route_event(state, job, notice):
+            post(state, run_id(job.id, at, f"throttled:{address.id}", channel), channel, notice, at)
         return Outcome(None)

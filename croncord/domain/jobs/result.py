@@ -9,10 +9,11 @@ per node. Work that is still owed is in `croncord.domain.jobs.failures`.
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
-from typing import Self
+from typing import Annotated, Self
 
 import msgspec
 
+from croncord.domain.feature_level import since
 from croncord.domain.jobs.eligibility import EligibilityTables, is_expected
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.lifecycle import MaybeReason, RunState
@@ -81,6 +82,7 @@ class Acknowledgment(Value, frozen=True, kw_only=True):
     """The state of the run at that time. A lost run that turns out to have failed is a new failure."""
     by: str
     at: datetime
+    note: Annotated[str, since(6)] = ""
 
 
 class JobResult(Value, frozen=True, kw_only=True):

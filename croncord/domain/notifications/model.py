@@ -48,6 +48,7 @@ Kind = Literal[
     "source_warning",
     "adoption_problem",
     "adoption_recovery",
+    "problems",
     "report",
     "test",
 ]
@@ -89,6 +90,10 @@ ChannelKind = Literal[
     "command",
 ]
 """See `ChannelKindInfo` for the fields that each kind requires."""
+INCIDENT_TOOLS: frozenset[ChannelKind] = frozenset({"pagerduty", "opsgenie", "alertmanager"})
+"""They group and repeat alerts themselves, so they always get events."""
+Style = Literal["changes", "events"]
+"""What a channel gets: the changes of the open problems, or one event per run."""
 
 
 class _Value(
@@ -117,6 +122,8 @@ class Notify(_Value, frozen=True, kw_only=True):
     """Send no notifications for the job."""
     ignore_unusual: Annotated[bool, since(2)] = False
     """Disable the detection of unusual runs."""
+    after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000), since(6)] = 1
+    """Alert only after this many consecutive failures."""
 
 
 class Channel(_Value, frozen=True, kw_only=True):
@@ -145,6 +152,8 @@ class Channel(_Value, frozen=True, kw_only=True):
     """For Telegram: the chat ID."""
     body: Annotated[str, since(2)] = ""
     """For a webhook: a JSON template with placeholders in braces; empty for the default payload."""
+    style: Annotated[Style | None, since(6)] = None
+    """None for the default of its kind."""
     updated_at: _Moment
     updated_by: str
 
@@ -247,6 +256,24 @@ class Outage(_Value, frozen=True, kw_only=True):
     more_jobs: int = 0
 
 
+ChangeStatus = Literal["new", "unstable", "changed", "open", "ended"]
+
+
+class ProblemChange(_Value, frozen=True, kw_only=True):
+    """What a message says about one problem."""
+
+    status: ChangeStatus
+    key: str
+    job_id: str = ""
+    name: str
+    """Of the job, or for example "the calendar holidays"."""
+    summary: str
+    """Completes a sentence that begins with the name."""
+    detail: str = ""
+    since: _Moment
+    ended_at: _Moment | None = None
+
+
 class Notice(_Value, frozen=True, kw_only=True):
     """A notification about an event."""
 
@@ -260,6 +287,7 @@ class Notice(_Value, frozen=True, kw_only=True):
         feature_level.since(
             5, "node_down", "node_up", "source_warning", "adoption_problem", "adoption_recovery"
         ),
+        feature_level.since(6, "problems"),
     ]
     at: _Moment
     job_id: str = ""
@@ -303,6 +331,12 @@ class Notice(_Value, frozen=True, kw_only=True):
     """The end of the logs, with secrets masked."""
     error: Annotated[str, feature_level.since(5)] = ""
     """The run's stored error; see `error_of`."""
+    is_paused: Annotated[bool, feature_level.since(6)] = False
+    """Whether `pause_after_failures` has paused the job."""
+    problems: Annotated[tuple[ProblemChange, ...], feature_level.since(6)] = ()
+    """For the style `changes`: the first of the problems that the message is about."""
+    problem_counts: Annotated[dict[ChangeStatus, int], feature_level.since(6)] = {}
+    """How many there are in all."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):
@@ -380,3 +414,5 @@ class Watch(_Value, frozen=True, kw_only=True):
     """Due times that wait for a success or for their deadline, oldest first."""
     last_deadline: Annotated[_Moment | None, feature_level.since(4)] = None
     """The newest missed deadline. No deadline up to this one causes another alert."""
+    missed_deadline: Annotated[_Moment | None, feature_level.since(6)] = None
+    """The first deadline that the job has missed since its last success."""

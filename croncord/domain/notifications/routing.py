@@ -5,8 +5,17 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from croncord.domain.jobs.failures import Work
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import JobKind, NotifySettings, Route, Watch
+from croncord.domain.notifications.model import (
+    INCIDENT_TOOLS,
+    Channel,
+    JobKind,
+    NotifySettings,
+    Route,
+    Style,
+    Watch,
+)
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
@@ -45,6 +54,19 @@ def alert_kind(run: Run) -> JobKind | None:
 def kinds_of(job: Job, settings: NotifySettings) -> tuple[JobKind, ...]:
     """Return the kinds of notifications that are enabled for a job."""
     return () if job.spec.notify.muted else job.spec.notify.on or settings.on
+
+
+def is_below_threshold(job: Job, work: Work) -> bool:
+    """Whether `notify.after_failures` holds back a failure, because the next run can repair it."""
+    if work.has_inputs or work.date or job.is_auto_paused:
+        return False
+    return max(job.failures, 1) < job.spec.notify.after_failures
+
+
+def style_of(channel: Channel) -> Style:
+    if channel.kind in INCIDENT_TOOLS:
+        return "events"
+    return channel.style or ("events" if channel.kind in ("webhook", "command") else "changes")
 
 
 def channels_of(job: Job, settings: NotifySettings) -> tuple[str, ...]:
@@ -120,6 +142,11 @@ def needs_deadline_alert(run_id: str, deadline: datetime, watch: Watch, now: dat
     return reported_as_missed is None or (not reported_as_missed and now >= deadline)
 
 
+def deadline_in_alert(watch: Watch) -> datetime | None:
+    """Stand in for `Watch.missed_deadline` before `Rule.PROBLEM_REPORTS`."""
+    return watch.last_deadline if "too_long" in watch.trouble.values() else None
+
+
 def with_long_run(job: Job, run: Run, watch: Watch) -> Watch:
     """Record that a run was reported as taking too long. Its success resolves the alert."""
     watch = msgspec.structs.replace(watch, long_runs=(*watch.long_runs, run.id))
@@ -146,6 +173,7 @@ def watch_after_job_change(job: Job, watch: Watch, at: datetime, *, resumed: boo
         skipping=tuple(scope for scope in watch.skipping if scope in trouble),
         unmet=watch.unmet if has_deadline and not job.spec.paused else (),
         last_deadline=watch.last_deadline if has_deadline else None,
+        missed_deadline=watch.missed_deadline if has_deadline else None,
     )
     if job.spec.expect_within_seconds is None:
         return msgspec.structs.replace(watch, trouble=trouble, since=None, is_late=False)

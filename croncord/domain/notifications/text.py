@@ -9,6 +9,7 @@ from msgspec.structs import asdict
 from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import Notice
 from croncord.domain.notifications.outage_text import outage_headline, outage_lines
+from croncord.domain.notifications.problem_text import is_summary, problem_lines, summary_headline
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
@@ -51,6 +52,8 @@ _BROADCAST_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNO
 
 def headline(notice: Notice) -> str:
     """Return one sentence without a final period, suitable as an email subject."""
+    if is_summary(notice):
+        return " ".join(summary_headline(notice).split())
     if notice.outage is not None:
         return outage_headline(notice, notice.outage)
     if notice.adoption:
@@ -102,6 +105,11 @@ def text(notice: Notice, link: str = "") -> str:
 
 def circumstances(notice: Notice) -> list[str]:
     """Return the lines other than the headline, the link and the log excerpt."""
+    lines = [] if is_summary(notice) else _event_lines(notice)
+    return lines + [readable(line) for line in problem_lines(notice)]
+
+
+def _event_lines(notice: Notice) -> list[str]:
     if notice.kind == "report":
         return readable(notice.detail).split("\n")[1:]
     if notice.outage is not None:

@@ -17,7 +17,6 @@ from croncord.operations.job_plans import STAYS_PAUSED
 from croncord.service.auth.rbac import Caller
 from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.jobs import was_saved_paused
-from croncord.state.runs.endings import CLUSTER
 from croncord.state.state import ClusterState
 
 
@@ -96,6 +95,6 @@ def _stays_paused(state: ClusterState, job: Job) -> str:
 
 
 def _origin(job: Job) -> str:
-    if job.paused_by == CLUSTER:
+    if job.is_auto_paused:
         return "after repeated failures"
     return f"by {actor(job.paused_by)}" if job.paused_by else "earlier"

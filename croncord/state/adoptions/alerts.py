@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import Notice
 from croncord.state.adoptions.table import Adoption
-from croncord.state.notifications.alerts import notify_cluster, notify_job
+from croncord.state.notifications.outbox import notify_cluster, notify_job
 from croncord.state.state import ClusterState
 
 

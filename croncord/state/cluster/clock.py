@@ -18,7 +18,8 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.state.adoptions.table import put_rescheduled
 from croncord.state.business_days import calendar_revision
 from croncord.state.command import LeaderCommand, Part
-from croncord.state.notifications.alerts import notify_cluster, store_watch
+from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.runs.backlog import drop_backlog_after
 from croncord.state.runs.endings import end_run, skip_pending
 from croncord.state.state import ClusterState, Outcome

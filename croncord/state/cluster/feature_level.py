@@ -11,6 +11,7 @@ from croncord.domain.node_model import Node
 from croncord.errors import Conflict
 from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.failures.recording import start_from_results
+from croncord.state.notifications.incidents import start_from_alerts
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.lost_files import redate_file_waits
@@ -115,6 +116,8 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
                 start_from_results(state, self.at)
             if Rule.DATE_OF_FILE.applies_at(self.level) and not state.has(Rule.DATE_OF_FILE):
                 redate_file_waits(state)
+            if Rule.PROBLEM_REPORTS.applies_at(self.level) and not state.has(Rule.PROBLEM_REPORTS):
+                start_from_alerts(state, self.at)
             state.level = self.level
         return Outcome(state.level)
 

@@ -11,10 +11,11 @@ from itertools import chain, count
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import (
     Owed,
+    is_outdated,
     judge_run,
     with_alert,
     without_removed_nodes,
@@ -23,7 +24,9 @@ from croncord.domain.notifications.alert_rules import (
 from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
 from croncord.domain.notifications.repeated_misses import repeats_miss
 from croncord.domain.notifications.routing import (
+    AlertDecision,
     channels_of,
+    is_below_threshold,
     judge,
     kinds_of,
     watch_after_job_change,
@@ -37,11 +40,9 @@ from croncord.domain.runs.status import status
 from croncord.state.command import Part
 from croncord.state.failures.reading import work_of_run
 from croncord.state.notifications.deadlines import unmet_after
+from croncord.state.notifications.outbox import finish, notify_job, post, route_event
 from croncord.state.state import ClusterState
 
-PENDING_MAX = 5000
-"""Maximum queued deliveries. Beyond it, the oldest is dropped."""
-FINISHED_KEPT = 500
 EXCERPT_CHARACTERS = 1000
 _DETAIL_CHARACTERS = 500
 _INPUT_CHARACTERS = 80
@@ -80,37 +81,77 @@ def notify_run_finished(
         # A group's result covers all of its nodes.
         current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
         judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
+        judged = _as_problems_require(state, job, row, current, judged)
     else:
         judged = judge(row, before, job, state.notify_rule)
     store_watch(state, job.id, before, judged.watch)
     is_repeat = state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent)
     for kind in () if is_repeat else judged.kinds:
-        shown = _without_foreign_names(state, job, row)
-        notice = _run_notice(shown, job, at, kind=kind)
-        if owed is not None:
-            notice = msgspec.structs.replace(
-                notice,
-                business_date=row.business_date,
-                work=work_of_run(state, job, row).text[:_DETAIL_CHARACTERS],
-                open_failures=owed.failures if judged.leaves_alert_open else 0,
-            )
+        notice = result_notice(state, job, row, at, kind)
+        if owed is not None and judged.leaves_alert_open:
+            notice = msgspec.structs.replace(notice, open_failures=owed.failures)
         if kind in ("recovery", "success") and state.has(Rule.REMAINING_ALERTS):
             still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
             notice = msgspec.structs.replace(
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
             )
         if kind == "warning" and row.messages.warnings and not hides_failure:
+            shown = _without_foreign_names(state, job, row)
             has_cause = row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS)
             causes = (shown.detail, *row.messages.warnings) if has_cause else row.messages.warnings
             detail = "; ".join(causes)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
         if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
-            # The upstream job may belong to a team that this job's channels are not for.
-            detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
-            notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
-            _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
+            is_listed = status(row).owed in ("always", "if_lost") or state.failures.of_run(row.id)
+            channels = route_event(state, job, notice, is_listed=bool(is_listed))
+            _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
         else:
             notify_job(state, job, notice, at)
+
+
+def _as_problems_require(
+    state: ClusterState, job: Job, row: Run, before: Watch, judged: AlertDecision
+) -> AlertDecision:
+    """Apply `notify.after_failures`, end a missed deadline, and let no paused job recover."""
+    if not state.has(Rule.PROBLEM_REPORTS):
+        return judged
+    if status(row).broke != "no" and is_below_threshold(job, work_of_run(state, job, row)):
+        return AlertDecision((), without_run(before, row.id))
+    if status(row).job != "success":
+        return judged
+    watch = judged.watch
+    if watch.missed_deadline and not watch.trouble_due:
+        is_met = not watch.trouble or not is_outdated(row, state.recent.get(job.id, ()))
+        watch = msgspec.structs.replace(watch, missed_deadline=None) if is_met else watch
+    if not job.is_auto_paused:
+        return msgspec.structs.replace(judged, watch=watch)
+    kinds = tuple(it for it in judged.kinds if it != "recovery")
+    if kinds != judged.kinds and "success" in kinds_of(job, state.notify_rule):
+        kinds = ("success", *kinds)
+    return AlertDecision(kinds, watch, leaves_alert_open=True)
+
+
+def with_missed_deadline(state: ClusterState, watch: Watch, deadline: datetime) -> Watch:
+    if not state.has(Rule.PROBLEM_REPORTS):
+        return watch
+    return msgspec.structs.replace(watch, missed_deadline=watch.missed_deadline or deadline)
+
+
+def result_notice(state: ClusterState, job: Job, row: Run, at: datetime, kind: Kind) -> Notice:
+    """Describe a finished run for the job's channels."""
+    notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
+    if state.has(Rule.OPEN_FAILURES):
+        notice = msgspec.structs.replace(
+            notice,
+            business_date=row.business_date,
+            work=work_of_run(state, job, row).text[:_DETAIL_CHARACTERS],
+            is_paused=job.is_auto_paused and state.has(Rule.PROBLEM_REPORTS),
+        )
+    if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
+        # The upstream job may belong to a team that this job's channels are not for.
+        detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
+        notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
+    return notice
 
 
 def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed | None:
@@ -152,41 +193,39 @@ def blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
 
 
 def _notify_dropped(
-    state: ClusterState, job: Job, notice: Notice, at: datetime, *, may_merge: bool
+    state: ClusterState, channels: Iterable[str], notice: Notice, *, may_merge: bool
 ) -> None:
     """Queue a `missed` notification, or merge it into an unsent one.
 
     Only notifications with the same minute and cause are merged. The first one after a recovery is
     never merged, so that it arrives after the recovery.
     """
-    for channel, key, unsent in _missed_deliveries(state, job, notice, at):
+    for channel, key, unsent in _missed_deliveries(state, channels, notice):
         if may_merge and unsent is not None:
             _add_more(state, unsent, 1)
         else:
-            post(state, key, channel, notice, at)
+            post(state, key, channel, notice, notice.at)
 
 
 def count_more_missed(state: ClusterState, job: Job, row: Run, more: int) -> None:
     """Add further runs to the notifications that a missed run has just queued."""
     notice = _run_notice(row, job, row.decided_at, kind="missed")
     notice = msgspec.structs.replace(notice, source=str(source_of(row)))
-    for _, _, unsent in _missed_deliveries(state, job, notice, row.decided_at):
+    for _, _, unsent in _missed_deliveries(state, channels_of(job, state.notify_rule), notice):
         if unsent is not None:
             _add_more(state, unsent, more)
 
 
 def _missed_deliveries(
-    state: ClusterState, job: Job, notice: Notice, at: datetime
+    state: ClusterState, channels: Iterable[str], notice: Notice
 ) -> Iterator[tuple[str, str, Delivery | None]]:
     """Yield each channel, its next free key, and its unsent delivery of this minute and cause."""
-    minute = at.replace(second=0, microsecond=0)
+    minute = notice.at.replace(second=0, microsecond=0)
     cause = f"missed:{notice.source}:{notice.state}:{notice.reason}"
-    for channel in channels_of(job, state.notify_rule):
-        if channel not in state.channels:
-            continue
+    for channel in channels:
         last = None
         for number in count():
-            key = run_id(job.id, minute, f"{cause}:{number}", channel)
+            key = run_id(notice.job_id, minute, f"{cause}:{number}", channel)
             if key not in state.deliveries and key not in state.delivered:
                 break
             last = state.deliveries.get(key)
@@ -286,6 +325,7 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
     )
     is_alert = is_new and bool(missed.run_id)
     if is_alert:
+        watch = with_missed_deadline(state, watch, missed.at)
         wanted = kinds_of(job, state.notify_rule)
         late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
         scopes = {overlap_scope(job.spec.target, run.target) for run in late}
@@ -387,63 +427,6 @@ def restart_watch(state: ClusterState, job_id: str, watch: Watch, at: datetime) 
 def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
     """Return the first name that is not an existing channel."""
     return next((name for name in names if name not in state.channels), None)
-
-
-def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
-    """Queue a notification for each of the job's channels.
-
-    Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
-    """
-    for channel in channels_of(job, state.notify_rule):
-        if channel not in state.channels:
-            continue
-        why = ":must_end_by" if notice.must_end_by else ""
-        key = f"{notice.kind}:{notice.run_id}:{notice.attempt}{why}"
-        if notice.kind == "missed":
-            shared = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
-            known = state.deliveries.get(shared)
-            if known is not None and known.tries == 0:
-                grown = msgspec.structs.replace(known.notice, more=known.notice.more + 1)
-                state.deliveries[shared] = msgspec.structs.replace(known, notice=grown)
-                continue
-            if known is None and shared not in state.delivered:
-                post(state, shared, channel, notice, at)
-                continue
-        post(state, run_id(job.id, at, key, channel), channel, notice, at)
-
-
-def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
-    """Queue a notification for the default channels, once per `key` and `happened_at`."""
-    for channel in state.notify_rule.channels:
-        if channel in state.channels:
-            post(state, run_id("cluster", happened_at, key, channel), channel, notice, notice.at)
-
-
-def post(state: ClusterState, key: str, channel: str, notice: Notice, at: datetime) -> Delivery:
-    """Queue a delivery, deduplicated by `key`. Drop the oldest if the queue is full."""
-    known = state.deliveries.get(key) or state.delivered.get(key)
-    if known is not None:
-        return known
-    delivery = Delivery(id=key, channel=channel, notice=notice, created_at=at, next_at=at)
-    state.deliveries[key] = delivery
-    while len(state.deliveries) > PENDING_MAX:
-        oldest = state.deliveries[next(iter(state.deliveries))]
-        queued = reworded(state.level, "notifications were queued", before="notices were waiting")
-        finish(state, oldest, at, dropped=f"more than {PENDING_MAX} {queued}")
-    return delivery
-
-
-def finish(state: ClusterState, delivery: Delivery, at: datetime, *, dropped: str = "") -> None:
-    """Move a delivery from the queue to the bounded delivery history."""
-    state.deliveries.pop(delivery.id, None)
-    state.delivered[delivery.id] = msgspec.structs.replace(
-        delivery,
-        state="dropped" if dropped else "delivered",
-        finished_at=at,
-        detail=dropped or delivery.detail,
-    )
-    while len(state.delivered) > FINISHED_KEPT:
-        del state.delivered[next(iter(state.delivered))]
 
 
 class UnusualRun(Part, frozen=True, kw_only=True):

@@ -7,7 +7,11 @@ from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import join_names
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.state.command import AuditText, Command
-from croncord.state.notifications.alerts import finish, unknown_channel
+from croncord.state.notifications.alerts import unknown_channel
+from croncord.state.notifications.deliveries import CHANNEL_ERRORS
+from croncord.state.notifications.incidents import INCIDENTS
+from croncord.state.notifications.outbox import finish
+from croncord.state.notifications.reports import REPORTED
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY
 
@@ -62,6 +66,10 @@ class DeleteChannel(Command[Channel], frozen=True, kw_only=True, tag="DeleteChan
         if users:
             return refuse("conflict", f"the channel is used by {join_names(users)}")
         del state.channels[self.name]
+        CHANNEL_ERRORS.of(state).pop(self.name, None)
+        for table in (INCIDENTS.of(state), REPORTED.of(state)):
+            for key in [it for it in table if it.startswith(f"{self.name}/")]:
+                del table[key]
         for delivery in [*state.deliveries.values()]:
             if delivery.channel == self.name:
                 finish(state, delivery, self.at, dropped="its channel was deleted")

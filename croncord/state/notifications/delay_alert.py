@@ -7,7 +7,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.delay_alert import delayed_at
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.record import Run
-from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.state import ClusterState
 from croncord.state.tables.notify_tables import NOTIFY_KEY
 

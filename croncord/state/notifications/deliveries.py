@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
-from croncord.domain.model import Instant
+from croncord.domain.model import Instant, Value
 from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice, NotifySettings
 from croncord.domain.notifications.routing import (
     KEPT_FOR,
@@ -17,13 +17,26 @@ from croncord.domain.notifications.routing import (
 )
 from croncord.domain.runs.record import run_id
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
-from croncord.state.notifications.alerts import finish, post
-from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.notifications.incidents import note_received
+from croncord.state.notifications.outbox import finish, post
+from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY
 
 ATTEMPTS_KEPT = 10
 ERROR_CHARACTERS = 500
 _REPORT_CHARACTERS = 20_000
+
+
+class ChannelErrors(Value, frozen=True, kw_only=True):
+    """The failed attempts since a channel last accepted a notification."""
+
+    since: Instant
+    count: int = 0
+    last: str = ""
+
+
+CHANNEL_ERRORS = FeatureTable("channel_errors", ChannelErrors)
+"""By channel name. The delivery history is too short to derive this."""
 
 
 class SendReport(LeaderCommand[NotifySettings], frozen=True, kw_only=True, tag="SendReport"):
@@ -114,6 +127,13 @@ class RecordDeliveries(
         return Outcome(tuple(changed))
 
 
+def _count_attempt(state: ClusterState, channel: str, attempt: DeliveryAttempt) -> None:
+    table = CHANNEL_ERRORS.of(state)
+    known = table.pop(channel, None) or ChannelErrors(since=attempt.at)
+    if attempt.error:
+        table[channel] = ChannelErrors(since=known.since, count=known.count + 1, last=attempt.error)
+
+
 def _record(
     state: ClusterState, delivery: Delivery, result: DeliveryResult, command: RecordDeliveries
 ) -> None:
@@ -123,6 +143,10 @@ def _record(
         error=result.error[:ERROR_CHARACTERS],
         answer=result.answer[:ERROR_CHARACTERS],
     )
+    if state.has(Rule.PROBLEM_REPORTS):
+        _count_attempt(state, delivery.channel, attempt)
+        if not result.error or result.is_unconfirmed or result.left:
+            note_received(state, delivery, command.at)
     tries = delivery.tries + 1
     refused = "; ".join(filter(None, (delivery.detail, result.refused)))
     tried = msgspec.structs.replace(

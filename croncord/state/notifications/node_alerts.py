@@ -11,7 +11,7 @@ from croncord.domain.node_model import Node
 from croncord.domain.notifications.model import Notice, Outage
 from croncord.domain.runs.record import run_id
 from croncord.state.command import LeaderCommand
-from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
 NODE_ALERTS = FeatureTable("node_alerts", Notice)

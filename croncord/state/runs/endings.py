@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.model import Job
+from croncord.domain.model import AUTO_PAUSE_ACTOR, Job
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -41,8 +41,6 @@ from croncord.state.workflows.joins import note_end, rows_of_join
 CASCADE_MAX = 1000
 """Limits the runs that one result finalizes, in case dependencies multiply them. A run group
 counts once."""
-CLUSTER = "cluster"
-"""The actor recorded when a job is paused after too many failures."""
 
 
 def end_run(
@@ -235,7 +233,7 @@ def _count_failures(
     if limit is None or failures < limit or job.spec.paused:
         state.put_job(job)
         return []
-    job = set_paused(job, command, paused=True, by=CLUSTER)
+    job = set_paused(job, command, paused=True, by=AUTO_PAUSE_ACTOR)
     state.put_job(job)
     update_next_due(state, job, command.at)
     return _skipped(state.in_order(_follow_pause(state, job, command)), Reason.PAUSED, command)

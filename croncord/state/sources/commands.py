@@ -18,7 +18,7 @@ from croncord.domain.source_model import (
     SyncWarnings,
 )
 from croncord.state.command import AuditText, Command, Event
-from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.sources.managed_jobs import release_jobs
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, Outcome, refuse

@@ -22,6 +22,8 @@ class FailureTable(PackedTable[OpenFailure]):
         self.counts: Counter[str] = Counter()
         """By job ID."""
         self.acknowledged_counts: Counter[str] = Counter()
+        self.job_stamps: dict[str, object] = {}
+        """By job ID, an object that is replaced with each change of its entries."""
         self._keys: SortedList[str] = SortedList()
         self._acknowledged: SortedList[str] = SortedList()
         self._by_time: SortedList[tuple[datetime, str]] = SortedList()
@@ -34,6 +36,7 @@ class FailureTable(PackedTable[OpenFailure]):
             self._unindex(key)
         super().__setitem__(key, value)
         self.counts[value.job_id] += 1
+        self.job_stamps[value.job_id] = object()
         self._keys.add(key)
         self._by_time.add((value.failed_at, key))
         self._by_run[value.run.id] = key
@@ -85,6 +88,9 @@ class FailureTable(PackedTable[OpenFailure]):
     def _unindex(self, key: str) -> None:
         old = self[key]
         _decrement(self.counts, old.job_id)
+        self.job_stamps[old.job_id] = object()
+        if old.job_id not in self.counts:
+            del self.job_stamps[old.job_id]
         self._keys.remove(key)
         self._by_time.remove((old.failed_at, key))
         del self._by_run[old.run.id]

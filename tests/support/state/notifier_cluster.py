@@ -124,8 +124,10 @@ class NotifierHarness:
             await self.clock.advance(step)
             await self.settle()
 
-    async def channel(self, name, kind="webhook"):
-        channel = Channel(name=name, kind=kind, shown="", updated_at=NOON, updated_by="user:ada")
+    async def channel(self, name, kind="webhook", style="events"):
+        channel = Channel(
+            name=name, kind=kind, style=style, shown="", updated_at=NOON, updated_by="user:ada"
+        )
         await self.do(PutChannel(at=NOON, channel=channel))
 
     async def job(self, name, **fields):

@@ -12,9 +12,8 @@ from croncord.domain.notifications.model import Kind, Notice, Watch
 from croncord.domain.notifications.routing import kinds_of
 from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
-from croncord.state.calendars import ALERT_AFTER_FAILURES
-from croncord.state.notifications.node_alerts import NODE_ALERTS
-from croncord.state.sources.table import SOURCES
+from croncord.state.notifications.incidents import standing_alerts
+from croncord.state.notifications.outbox import is_muted
 from croncord.state.state import ClusterState
 
 _FAILED: Final = ("CronCordJobFailed", "critical")
@@ -84,7 +83,7 @@ def jobs_with_alerts(state: ClusterState) -> set[str]:
 def job_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]:
     """Yield the active alerts that the job has turned on. A deleted job has only its adoption's."""
     adoption = ADOPTIONS.of(state).get(job.id)
-    if adoption is not None and adoption.alert and not job.spec.notify.muted:
+    if adoption is not None and adoption.alert and not is_muted(state, job):
         yield alert_notice(state, adoption, now)
     if job.id in state.jobs:
         yield from _run_alerts(state, job, now)
@@ -95,11 +94,13 @@ def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice
     kinds = set(watch.trouble.values())
     if "missed" in kinds and job.failures:  # a missed run replaces the entry of an earlier failure
         kinds.add("failure")
+    if job.is_auto_paused:
+        kinds.add("failure")
     if watch.is_late:
         kinds.add("late")
     if watch.long_runs or watch.deadlines:
         kinds.add("too_long")
-    for kind in kinds_of(job, state.notify_rule):
+    for kind in () if is_muted(state, job) else kinds_of(job, state.notify_rule):
         if kind in kinds:
             yield Notice(
                 kind="late" if kind == "too_long" else kind,  # its text needs a run or a deadline
@@ -115,16 +116,4 @@ def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice
 
 
 def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
-    """Yield the cluster's active alerts, except for a loss of quorum, which cannot be in the state."""
-    if (alerted_at := state.cluster_delays.alerted_at) is not None:
-        yield Notice(kind="delayed", at=alerted_at)
-    yield from NODE_ALERTS.of(state).values()
-    for name, calendar in state.calendars.items():
-        if calendar.source is not None and calendar.source.failures >= ALERT_AFTER_FAILURES:
-            yield Notice(kind="calendar", at=now, calendar=name, detail=calendar.source.error)
-    for name, source in SOURCES.of(state).items():
-        if source.alert:
-            yield Notice(kind="source_failure", at=now, git_source=name, detail=source.alert)
-    for key, adoption in ADOPTIONS.of(state).items():
-        if adoption.alert and notified_job(state, key) is None:
-            yield alert_notice(state, adoption, now)
+    return (it for it in standing_alerts(state, now) if not it.job_id)

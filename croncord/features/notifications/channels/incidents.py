@@ -6,7 +6,7 @@ An alert opens an incident and its recovery closes it. A job's runs share one in
 from typing import Any, Final
 from urllib.parse import quote
 
-from croncord.domain.notifications.model import RESOLVING_KINDS
+from croncord.domain.notifications.incidents import ends_incident, incident_key
 from croncord.domain.notifications.text import circumstances, headline, output
 from croncord.features.notifications.channels.chats import (
     Address,
@@ -82,23 +82,8 @@ async def opsgenie(to: Address, outbound: OutboundNotification) -> Receipt:
 def incident(outbound: OutboundNotification) -> str:
     """Return the incident's deduplication key, which is the same from alert to recovery."""
     notice = outbound.notice
-    if notice.outage is not None:
-        return f"croncord/{outbound.cluster_id}/nodes/{notice.outage.id}"
-    if notice.adoption:
-        return f"croncord/{outbound.cluster_id}/adoption/{notice.adoption}"
-    about = {
-        "no_quorum": f"quorum/{notice.node}",
-        "quorum": f"quorum/{notice.node}",
-        "delayed": "delay",
-        "on_time": "delay",
-        "clock": f"clock/{notice.node}",
-        "calendar": f"calendar/{notice.calendar}",
-        "source_failure": f"source/{notice.git_source}",
-        "source_recovery": f"source/{notice.git_source}",
-        "approval": f"approval/{notice.run_id}",
-        "test": f"test/{outbound.id}",
-    }
-    return f"croncord/{outbound.cluster_id}/{about.get(notice.kind) or f'job/{notice.job_id}'}"
+    key = f"test/{outbound.id}" if notice.kind == "test" else incident_key(notice)
+    return f"croncord/{outbound.cluster_id}/{key}"
 
 
 def _steps(
@@ -115,10 +100,7 @@ def _steps(
         return []
     if notice.kind == "test":
         return [opened, closed]
-    is_over = (
-        notice.kind in RESOLVING_KINDS and not (notice.still or notice.leaves_alert_open)
-    ) or (notice.kind == "calendar" and not notice.detail)
-    return [closed if is_over else opened]
+    return [closed if ends_incident(notice) else opened]
 
 
 def _details(outbound: OutboundNotification) -> dict[str, str]:

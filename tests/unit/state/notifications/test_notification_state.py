@@ -9,7 +9,7 @@ from croncord.domain.notifications.model import Channel, Notify, NotifySettings
 from croncord.domain.notifications.routing import TRIES_MIN
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.jobs import DeleteJob, PauseJob
-from croncord.state.notifications import alerts
+from croncord.state.notifications import alerts, outbox
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 from croncord.state.notifications.timed_alerts import RaiseAlarms
@@ -215,8 +215,8 @@ def test_after_a_day_it_is_given_up_and_said_so():
 
 
 def test_too_many_push_out_the_oldest_and_it_is_said(monkeypatch):
-    monkeypatch.setattr(alerts, "PENDING_MAX", 3)
-    monkeypatch.setattr(alerts, "FINISHED_KEPT", 2)
+    monkeypatch.setattr(outbox, "PENDING_MAX", 3)
+    monkeypatch.setattr(outbox, "FINISHED_KEPT", 2)
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual")
     runs = [ends(cluster, job, "failed", key=str(number)) for number in range(6)]

@@ -1,0 +1,91 @@
+"""The text of messages that report changes of the open problems."""
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Final
+
+from croncord.domain.notifications.incidents import opens_incident
+from croncord.domain.notifications.model import ChangeStatus, Notice, ProblemChange
+from croncord.domain.runs.explanation import span
+from croncord.text.format import plural
+
+_TITLES: Final[dict[ChangeStatus, str]] = {
+    "new": "new",
+    "unstable": "unstable",
+    "changed": "changed",
+    "ended": "ended",
+    "open": "still open",
+}
+_NAMES_PER_LINE: Final = 10
+"""Chats that limit a message's size drop whole lines."""
+
+
+def is_summary(notice: Notice) -> bool:
+    """Whether `problems` is all that a message says. Otherwise it begins with the first's alert."""
+    return bool(notice.problems) and not opens_incident(notice)
+
+
+def summary_headline(notice: Notice) -> str:
+    """Return the headline. For several jobs it names none, because the delivery history shows it."""
+    first, counts = notice.problems[0], notice.problem_counts
+    if not _has_lead(notice):
+        parts = [f"{counts[it]} {title}" for it, title in _TITLES.items() if it in counts]
+        total = plural(sum(counts.values()), "problem")
+        return f"{notice.detail or total}: {', '.join(parts)}"
+    if first.status == "unstable":
+        return f"{first.name} is unstable: it {first.summary}, soon after it had recovered"
+    prefix = "still open: " if first.status == "open" else ""
+    return f"{prefix}{first.name} {first.summary}"
+
+
+def problem_lines(notice: Notice) -> list[str]:
+    """Return the lines about everything that the headline and the alert leave out."""
+    if not notice.problems:
+        return []
+    lines, rest = [], notice.problems
+    if _has_lead(notice):
+        first, rest = rest[0], rest[1:]
+        if is_summary(notice) and first.detail:
+            lines.append(f"Cause: {first.detail}")
+        if first.ended_at is not None:
+            lines.append(f"The problem ended after {_duration([first], notice.at)}.")
+        elif first.status in ("open", "changed"):
+            lines.append(f"The problem has lasted {_duration([first], notice.at)}.")
+    for status, title in _TITLES.items():
+        lines += _section(title, (it for it in rest if it.status == status), notice.at)
+    if more := sum(notice.problem_counts.values()) - len(notice.problems):
+        lines.append(f"… and {more} more; see `croncord problem list`.")
+    if "unstable" in notice.problem_counts:
+        lines.append("Further relapses are not reported. You get a message when they stop.")
+    if "open" in notice.problem_counts:
+        lines.append("To stop the reminders, acknowledge the problem.")
+    return lines
+
+
+def _has_lead(notice: Notice) -> bool:
+    """Whether the headline is about the first problem."""
+    if notice.job_id or not is_summary(notice):
+        return True
+    return len(notice.problems) == 1 or notice.kind == "node_up"
+
+
+def _section(title: str, changes: Iterable[ProblemChange], now: datetime) -> list[str]:
+    alike: dict[tuple[str, str, bool], list[ProblemChange]] = {}
+    for it in changes:
+        alike.setdefault((it.summary, it.detail, it.ended_at is not None), []).append(it)
+    lines = [f"{title.capitalize()}:"] if alike else []
+    for (summary, detail, has_ended), same in alike.items():
+        for start in range(0, len(same), _NAMES_PER_LINE):
+            part = same[start : start + _NAMES_PER_LINE]
+            line = f"- {', '.join(it.name for it in part)}: {summary}"
+            if has_ended:
+                line += f" (ended after {_duration(part, now)})"
+            elif part[0].status == "open":
+                line += f" (for {_duration(part, now)})"
+            lines.append(f"{line}: {detail}" if detail else line)
+    return lines
+
+
+def _duration(changes: list[ProblemChange], now: datetime) -> str:
+    longest = max((it.ended_at or now) - it.since for it in changes)
+    return ("up to " if len(changes) > 1 else "") + span(max(1, round(longest.total_seconds())))

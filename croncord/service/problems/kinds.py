@@ -1,0 +1,274 @@
+"""The kinds of open problems. To add one, write its function and add a row to `KINDS`."""
+
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime, timedelta
+from types import MappingProxyType
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.health import Verdict, named
+from croncord.domain.jobs.failures import OpenFailure, describe_failures
+from croncord.domain.jobs.result import Acknowledgment
+from croncord.domain.model import Job
+from croncord.domain.notifications.incidents import problem_key
+from croncord.domain.notifications.model import JobKind, Notice, Watch
+from croncord.domain.notifications.routing import deadline_in_alert, is_below_threshold, kinds_of
+from croncord.domain.runs.explanation import span
+from croncord.domain.runs.status import status
+from croncord.state.failures.reading import still_failing
+from croncord.state.notifications.deliveries import CHANNEL_ERRORS
+from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
+from croncord.state.notifications.reports import ProblemAcknowledgment
+from croncord.state.state import ClusterState
+
+CHANNEL_FAILS_AFTER: Final = 3
+"""Consecutive failed attempts, which take about a minute."""
+_NOTHING: Final = Watch()
+
+
+class Problem(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that is wrong now."""
+
+    key: str
+    """The kind, then a slash and the subject if there can be several."""
+    name: str
+    """Of the job, or for example "the calendar holidays"."""
+    summary: str
+    """Completes a sentence that begins with the name. It quotes no input and no output."""
+    detail: str = ""
+    advice: str = ""
+    """The command to try first."""
+    path: str = "/"
+    """The page that leads to the fix."""
+    job_id: str = ""
+    run_id: str = ""
+    since: datetime | None = None
+    worsened_at: datetime | None = None
+    """When it last spread to more work."""
+    cause: str = ""
+    """Changes when the problem needs attention again. That of a failure is in its run record."""
+    is_silent: bool = False
+    """Whether the notification settings exclude it, or its alert is not due yet."""
+    acknowledgment: Acknowledgment | ProblemAcknowledgment | None = None
+
+    @property
+    def kind(self) -> str:
+        return self.key.partition("/")[0]
+
+    @property
+    def occurrence(self) -> str:
+        """An acknowledgment lasts while this stays the same."""
+        return f"{self.since.timestamp() if self.since else ''}/{self.cause}"
+
+
+def _of_job(state: ClusterState, job: Job, kind: str, event: JobKind, summary: str) -> Problem:
+    return Problem(
+        key=f"{kind}/{job.id}",
+        name=job.name,
+        summary=summary,
+        advice=f"croncord job why {shlex.quote(job.name)}",
+        path=f"/jobs/{job.id}",
+        job_id=job.id,
+        is_silent=event not in kinds_of(job, state.notify_rule),
+    )
+
+
+def _failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
+    failures = still_failing(state, job, now)
+    if not failures:
+        return None
+    failures = [it for it in failures if it.acknowledgment is None] or failures
+    alerting = [it for it in failures if _causes_alert(state, job, it)]
+    # A run that went wrong explains more than those that were dropped because of it.
+    shown = max(
+        alerting or failures,
+        key=lambda it: (status(it.run).job == "failure", it.failed_at, it.run.id),
+    )
+    return msgspec.structs.replace(
+        _of_job(state, job, "failure", "failure", describe_failures(failures)),
+        advice=f"croncord failure list --job {shlex.quote(job.name)}",
+        run_id=shown.run.id,
+        since=min(it.since for it in failures),
+        worsened_at=max(it.since for it in alerting or failures),
+        is_silent=not alerting,
+        acknowledgment=shown.acknowledgment,
+    )
+
+
+def _causes_alert(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
+    row = status(failure.run)
+    if row.broke != "no" and is_below_threshold(job, failure.work):
+        return False
+    event = "missed" if row.alert in ("dropped", "stopped") else row.alert
+    return event in kinds_of(job, state.notify_rule)
+
+
+def _auto_pause(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
+    if not job.is_auto_paused:
+        return None
+    summary = "was paused after too many failures, and does not run until it is resumed"
+    return msgspec.structs.replace(
+        _of_job(state, job, "auto_pause", "failure", summary),
+        advice=f"croncord job resume {shlex.quote(job.name)}",
+        since=job.paused_at,
+    )
+
+
+def _late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
+    watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.expect_within_seconds
+    if not watch.is_late or watch.since is None or seconds is None or job.spec.paused:
+        return None
+    since = watch.since + timedelta(seconds=seconds)
+    if since > now:  # the limit was raised
+        return None
+    summary = f"is late: no successful run for more than {span(seconds)}"
+    return msgspec.structs.replace(_of_job(state, job, "late", "late", summary), since=since)
+
+
+def _deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
+    watch = state.watches.get(job.id, _NOTHING)
+    missed = watch.missed_deadline if state.has(Rule.PROBLEM_REPORTS) else deadline_in_alert(watch)
+    if not job.spec.must_end_by or not (missed or watch.deadlines):
+        return None
+    is_missed = bool(missed) or any(watch.deadlines.values())
+    summary = "missed its deadline" if is_missed else "is likely to miss its deadline"
+    problem = _of_job(state, job, "deadline", "too_long", summary)
+    return msgspec.structs.replace(problem, since=missed, cause=summary)
+
+
+def _too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
+    watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds
+    if seconds is None or (not watch.trouble and not watch.long_runs):
+        return None
+    runs = filter(None, map(state.open_runs.get, watch.long_runs))
+    starts = [(it.claimed_at, it.id) for it in runs if it.claimed_at]
+    for address in state.addresses.get(job.id, ()):
+        if external := state.external_runs.get(address.id):
+            starts += [(it.started_at, "") for it in external.active if it.alerted_too_long]
+    started_at, run_id = min(starts, default=(now, ""))
+    since = started_at + timedelta(seconds=seconds)
+    if since > now:
+        return None
+    summary = f"has been running for more than {span(seconds)}"
+    problem = _of_job(state, job, "too_long", "too_long", summary)
+    path = f"/runs/{run_id}" if run_id else problem.path
+    return msgspec.structs.replace(problem, since=since, run_id=run_id, path=path)
+
+
+def _nodes(state: ClusterState, _now: datetime) -> Iterator[Problem]:
+    for name, node in unreported_nodes(state).items():
+        problem = nodes_problem(f"nodes/{name}", [name], node.changed_at)
+        yield msgspec.structs.replace(problem, is_silent=True)
+    for alert in NODE_ALERTS.of(state).values():
+        if alert.outage and (names := [it for it in alert.outage.nodes if is_down(state, it)]):
+            yield nodes_problem(problem_key(alert), names, alert.since)
+
+
+def nodes_problem(key: str, names: list[str], since: datetime | None) -> Problem:
+    return Problem(
+        key=key,
+        name=f"{'node' if len(names) == 1 else 'nodes'} {named(names)}",
+        summary="is down" if len(names) == 1 else "are down",
+        advice="croncord node list",
+        path="/nodes",
+        since=since,
+    )
+
+
+def _channels(state: ClusterState, _now: datetime) -> Iterator[Problem]:
+    for name, errors in CHANNEL_ERRORS.of(state).items():
+        if errors.count >= CHANNEL_FAILS_AFTER:
+            yield Problem(
+                key=f"channel/{name}",
+                name=f"the channel {name}",
+                summary="does not accept notifications",
+                detail=errors.last,
+                advice=f"croncord notification test {name}",
+                path="/settings/notifications",
+                since=errors.since,
+            )
+
+
+def _source(alert: Notice) -> Problem:
+    return Problem(
+        key=problem_key(alert),
+        name=f"the git source {alert.git_source}",
+        summary="cannot be synced",
+        detail=alert.detail,
+        cause=alert.detail,
+        advice=f"croncord source show {shlex.quote(alert.git_source)}",
+        path=f"/sources/{quote(alert.git_source, safe='')}",
+    )
+
+
+def _calendar(alert: Notice) -> Problem:
+    return Problem(
+        key=problem_key(alert),
+        name=f"the calendar {alert.calendar}",
+        summary="cannot be fetched from its URL",
+        detail=alert.detail,
+        advice=f"croncord calendar show {shlex.quote(alert.calendar)}",
+        path=f"/calendar/{quote(alert.calendar, safe='')}",
+    )
+
+
+def _adoption(alert: Notice) -> Problem:
+    is_conflict = alert.reason == "conflict"
+    how = "is in conflict with cron or systemd" if is_conflict else "has an unfinished handover"
+    return Problem(
+        key=problem_key(alert),
+        name=alert.job or "an adopted entry",
+        summary=f"{how} on {alert.node}",
+        detail=alert.detail,
+        cause=alert.reason,
+        advice=f"croncord discover --node {shlex.quote(alert.node)}",
+        path=f"/discover?node={quote(alert.node, safe='')}",
+        job_id=alert.job_id,
+    )
+
+
+def _delay(alert: Notice) -> Problem:
+    return Problem(
+        key=problem_key(alert),
+        name="the cluster",
+        summary="has repeatedly delayed or skipped scheduled runs",
+        advice="croncord doctor",
+        path="/nodes",
+        since=alert.at,
+    )
+
+
+class ProblemKind(NamedTuple):
+    """Each kind has one of the three ways to find its problems."""
+
+    label: str
+    verdict: Verdict
+    ended: str
+    """Replaces the summary when the problem has ended."""
+    of_job: Callable[[ClusterState, Job, datetime], Problem | None] | None = None
+    """Called for the jobs with an open failure, an open alert or an automatic pause."""
+    of_cluster: Callable[[ClusterState, datetime], Iterator[Problem]] | None = None
+    of_alert: Callable[[Notice], Problem] | None = None
+    """Describes one of `standing_alerts`."""
+
+
+KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
+    {
+        "nodes": ProblemKind("Node down", "bad", "came back", of_cluster=_nodes),
+        "delay": ProblemKind("Delays", "bad", "starts runs on time again", of_alert=_delay),
+        "failure": ProblemKind("Failed", "warning", "has no open failure", of_job=_failure),
+        "auto_pause": ProblemKind("Auto-paused", "warning", "was resumed", of_job=_auto_pause),
+        "deadline": ProblemKind("Deadline", "warning", "has no open deadline", of_job=_deadline),
+        "late": ProblemKind("Late", "warning", "is no longer late", of_job=_late),
+        "too_long": ProblemKind("Too long", "warning", "has no overdue run", of_job=_too_long),
+        "channel": ProblemKind("Channel", "warning", "no longer fails", of_cluster=_channels),
+        "source": ProblemKind("Git source", "warning", "no longer fails", of_alert=_source),
+        "calendar": ProblemKind("Calendar", "warning", "no longer fails", of_alert=_calendar),
+        "adoption": ProblemKind("Adoption", "warning", "has no adoption alert", of_alert=_adoption),
+    }
+)
+"""In the order in which a message names them."""

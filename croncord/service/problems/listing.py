@@ -1,0 +1,87 @@
+"""The one list of open problems, which pages, health checks and notifications read."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.model import Job
+from croncord.domain.notifications.incidents import problem_key
+from croncord.service.problems.kinds import KINDS, Problem
+from croncord.state.failures.reading import jobs_with_failures
+from croncord.state.notifications.incidents import standing_alerts
+from croncord.state.notifications.reports import ACKNOWLEDGED
+from croncord.state.state import ClusterState
+
+
+class ProblemList:
+    """Derives the problems from the state, including acknowledged ones, and caches those of jobs."""
+
+    def __init__(self) -> None:
+        self._of_jobs: dict[str, tuple[object, list[Problem]]] = {}
+        self._definitions = object()
+        self._paused: list[str] = []
+
+    def all(self, state: ClusterState, now: datetime) -> list[Problem]:
+        of_jobs = (self.of_job(state, state.jobs[it], now) for it in self.job_ids(state))
+        return [*self.of_cluster(state, now), *(it for found in of_jobs for it in found)]
+
+    def job_ids(self, state: ClusterState) -> list[str]:
+        """Return the jobs for which `of_job` may find something, those with new failures first."""
+        if self._definitions is not state.definitions_stamp:
+            self._definitions = state.definitions_stamp
+            self._paused = [it.id for it in state.jobs.values() if it.is_auto_paused]
+        watched = (
+            job_id
+            for job_id, it in state.watches.items()
+            if it.trouble or it.is_late or it.long_runs or it.deadlines or it.missed_deadline
+        )
+        found = dict.fromkeys((*jobs_with_failures(state), *self._paused, *watched))
+        for job_id in self._of_jobs.keys() - found.keys():
+            del self._of_jobs[job_id]
+        return [it for it in found if it in state.jobs]
+
+    def of_job(self, state: ClusterState, job: Job, now: datetime) -> list[Problem]:
+        """Return the problems with the job's runs. That of its adoption is in `of_cluster`."""
+        stamp, known = _stamp(state, job, now), self._of_jobs.get(job.id)
+        if known is None or known[0] != stamp:
+            found = (it.of_job(state, job, now) for it in KINDS.values() if it.of_job)
+            known = stamp, [_with_acknowledgment(state, it) for it in found if it]
+            if known[1]:
+                self._of_jobs[job.id] = known
+        return known[1]
+
+    def of_cluster(self, state: ClusterState, now: datetime) -> Iterator[Problem]:
+        for kind in KINDS.values():
+            if kind.of_cluster:
+                yield from (_with_acknowledgment(state, it) for it in kind.of_cluster(state, now))
+        for alert in standing_alerts(state, now):
+            if describe := KINDS[problem_key(alert).partition("/")[0]].of_alert:
+                yield _with_acknowledgment(state, describe(alert))
+
+
+def _stamp(state: ClusterState, job: Job, now: datetime) -> object:
+    """Return a value that changes whenever the job's problems may have changed."""
+    if not state.has(Rule.OPEN_FAILURES):
+        return object()
+    spec = job.spec
+    is_timed = spec.expect_within_seconds or spec.notify.too_long_seconds
+    may_expire = job.id in state.failures.acknowledged_counts
+    return (
+        state.jobs.stamp(job.id),
+        state.watches.stamp(job.id),
+        state.failures.job_stamps.get(job.id),
+        state.notify_settings.digest,
+        ACKNOWLEDGED.of(state).digest,
+        spec.notify.too_long_seconds and state.external_runs.digest,
+        may_expire and state.result_of(job.id).succeeded_at,
+        (is_timed or may_expire) and now.timestamp() // 60,
+    )
+
+
+def _with_acknowledgment(state: ClusterState, problem: Problem) -> Problem:
+    known = ACKNOWLEDGED.of(state).get(problem.key)
+    if known is None or known.occurrence != problem.occurrence:
+        return problem
+    return replace(problem, acknowledgment=known)

@@ -1,0 +1,93 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The alerts that channels have received as events, so that each gets its end."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Job
+from croncord.domain.notifications.incidents import ends_incident, incident_key, opens_incident
+from croncord.domain.notifications.model import INCIDENT_TOOLS, Delivery, Notice
+from croncord.domain.notifications.routing import channels_of, deadline_in_alert
+from croncord.state.adoptions.alerts import alert_notice, notified_job
+from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.calendars import ALERT_AFTER_FAILURES
+from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.node_alerts import NODE_ALERTS
+from croncord.state.notifications.outbox import finish, gets_changes
+from croncord.state.sources.table import SOURCES
+from croncord.state.state import ClusterState, FeatureTable
+
+INCIDENTS = FeatureTable("incidents", Notice)
+"""By channel and `incident_key`, the first alert, until the channel has received its end."""
+
+
+def wants_recovery(state: ClusterState, job: Job | None) -> bool:
+    """Whether ends are sent. A program without them could take one for another failure."""
+    return job is None or "recovery" in (job.spec.notify.on or state.notify_rule.on)
+
+
+def note_received(state: ClusterState, delivery: Delivery, at: datetime) -> None:
+    channel, notice = state.channels[delivery.channel], delivery.notice
+    if ends_incident(notice):
+        INCIDENTS.of(state).pop(f"{channel.name}/{incident_key(notice)}", None)
+    elif opens_incident(notice) and not notice.problems and not gets_changes(state, channel.name):
+        _open(state, channel.name, notice)
+        if channel.kind in INCIDENT_TOOLS:
+            _drop_overtaken_ends(state, delivery, at)
+
+
+def _open(state: ClusterState, channel: str, alert: Notice) -> None:
+    if state.channels[channel].kind == "alertmanager":  # it is kept in sync with the state
+        return
+    if alert.adoption or wants_recovery(state, notified_job(state, alert.job_id)):
+        brief = replace(alert, excerpt="", error="")
+        INCIDENTS.of(state).setdefault(f"{channel}/{incident_key(alert)}", brief)
+
+
+def _drop_overtaken_ends(state: ClusterState, alert: Delivery, at: datetime) -> None:
+    """Drop rejected recoveries from before the alert, whose retries would resolve it."""
+    subject, overtaken = incident_key(alert.notice), []
+    for it in state.deliveries.values():
+        if it.id == alert.id:
+            break
+        if it.channel == alert.channel and incident_key(it.notice) == subject:
+            overtaken.append(it)
+    for it in overtaken:
+        if ends_incident(it.notice):
+            finish(state, it, at, dropped="a later alert was delivered first")
+
+
+def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
+    """Yield the open alerts that are not about runs. A loss of quorum cannot be in the state."""
+    if (alerted_at := state.cluster_delays.alerted_at) is not None:
+        yield Notice(kind="delayed", at=alerted_at)
+    yield from NODE_ALERTS.of(state).values()
+    for name, calendar in state.calendars.items():
+        if calendar.source is not None and calendar.source.failures >= ALERT_AFTER_FAILURES:
+            yield Notice(kind="calendar", at=now, calendar=name, detail=calendar.source.error)
+    for name, source in SOURCES.of(state).items():
+        if source.alert:
+            yield Notice(kind="source_failure", at=now, git_source=name, detail=source.alert)
+    for adoption in ADOPTIONS.of(state).values():
+        if adoption.alert:
+            yield alert_notice(state, adoption, now)
+
+
+def start_from_alerts(state: ClusterState, at: datetime) -> None:
+    """Take the open alerts as received, just before the cluster reaches `Rule.PROBLEM_REPORTS`."""
+    rule, alerts = state.notify_rule, [*standing_alerts(state, at)]
+    for job_id, watch in [*state.watches.items()]:
+        store_watch(state, job_id, watch, replace(watch, missed_deadline=deadline_in_alert(watch)))
+        kinds = {*watch.trouble.values(), "late" if watch.is_late else ""}
+        if job := state.jobs.get(job_id):
+            sent = (it for it in job.spec.notify.on or rule.on if it in kinds)
+            alerts += [Notice(kind=it, at=at, job_id=job.id, job=job.name) for it in sent]
+    for alert in alerts:
+        job = notified_job(state, alert.job_id)
+        for name in channels_of(job, rule) if job else rule.channels:
+            channel = state.channels.get(name)
+            # A muted job may have alerted earlier. Only incident tools ignore a needless end.
+            if channel and (channel.kind in INCIDENT_TOOLS or not (job and job.spec.notify.muted)):
+                _open(state, name, alert)

@@ -1,0 +1,146 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Chooses the channels that get an event, and queues its deliveries."""
+
+from collections.abc import Iterable
+from datetime import datetime
+
+import msgspec
+
+from croncord.domain.feature_level import Rule, reworded
+from croncord.domain.model import Instant, Job, Value
+from croncord.domain.notifications.incidents import ENDED_BY, opens_incident, problem_key
+from croncord.domain.notifications.model import Delivery, Notice
+from croncord.domain.notifications.routing import channels_of, kinds_of, style_of
+from croncord.domain.runs.record import run_id
+from croncord.state.state import ClusterState, FeatureTable
+
+PENDING_MAX = 5000
+"""Maximum queued deliveries. Beyond it, the oldest is dropped."""
+FINISHED_KEPT = 500
+
+
+class Mute(Value, frozen=True, kw_only=True):
+    """A request for silence that, unlike `notify.muted`, is not part of the job's definition."""
+
+    by: str
+    at: Instant
+    until: Instant | None = None
+    note: str = ""
+    withheld: Notice | None = None
+    """The job's last alert, which is sent afterward if it still applies."""
+
+
+MUTES = FeatureTable("mutes", Mute)
+"""By job ID."""
+NEW_ALERTS = FeatureTable("new_alerts", Notice)
+"""By `problem_key`, until the leader has seen them. It could otherwise miss a short problem."""
+
+
+def is_muted(state: ClusterState, job: Job) -> bool:
+    return job.spec.notify.muted or job.id in MUTES.of(state)
+
+
+def gets_changes(state: ClusterState, channel: str) -> bool:
+    return state.has(Rule.PROBLEM_REPORTS) and style_of(state.channels[channel]) == "changes"
+
+
+def has_open_alert(state: ClusterState, job: Job) -> bool:
+    watch = state.watches.get(job.id)
+    return job.is_auto_paused or (watch is not None and (bool(watch.trouble) or watch.is_late))
+
+
+def end_mute(state: ClusterState, job_id: str, at: datetime) -> None:
+    mute, job = MUTES.of(state).pop(job_id, None), state.jobs.get(job_id)
+    if mute is None or mute.withheld is None or job is None:
+        return
+    if mute.withheld.kind in kinds_of(job, state.notify_rule) and has_open_alert(state, job):
+        for channel in channels_of(job, state.notify_rule):
+            if channel in state.channels and not gets_changes(state, channel):
+                post(state, run_id(job.id, at, "unmuted", channel), channel, mute.withheld, at)
+
+
+def route_event(
+    state: ClusterState, job: Job, notice: Notice, *, is_listed: bool = True
+) -> list[str]:
+    """Return the channels that get a job's event now, and keep it for those that get it later.
+
+    `is_listed` is false for an alert that the list of open problems does not cover.
+    """
+    mute = MUTES.of(state).get(job.id)
+    if mute is not None and notice.kind != "approval":  # it would expire unseen
+        if opens_incident(notice) and not notice.adoption:
+            MUTES.of(state)[job.id] = msgspec.structs.replace(mute, withheld=notice)
+        return []
+    names = [it for it in channels_of(job, state.notify_rule) if it in state.channels]
+    # A recovery takes the place of the `success` event, of which none may be missing.
+    if notice.kind == "recovery" and "success" in kinds_of(job, state.notify_rule):
+        success = msgspec.structs.replace(notice, kind="success")
+        for name in (it for it in names if gets_changes(state, it)):
+            key = run_id(job.id, notice.at, f"success:{notice.run_id}", name)
+            post(state, key, name, success, notice.at)
+    return _divert_problem(state, names, notice) if is_listed else names
+
+
+def _divert_problem(state: ClusterState, channels: Iterable[str], notice: Notice) -> list[str]:
+    """Return the channels without those for which the leader reports this as a change."""
+    names = [it for it in channels if it in state.channels]
+    if not opens_incident(notice) and notice.kind not in ENDED_BY.values():
+        return names
+    direct = [it for it in names if not gets_changes(state, it)]
+    if direct != names and opens_incident(notice):
+        NEW_ALERTS.of(state)[problem_key(notice)] = notice
+    return direct
+
+
+def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
+    """Queue a notification for each of the job's channels.
+
+    Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
+    """
+    for channel in route_event(state, job, notice):
+        why = ":must_end_by" if notice.must_end_by else ""
+        key = f"{notice.kind}:{notice.run_id}:{notice.attempt}{why}"
+        if notice.kind == "missed":
+            shared = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
+            known = state.deliveries.get(shared)
+            if known is not None and known.tries == 0:
+                grown = msgspec.structs.replace(known.notice, more=known.notice.more + 1)
+                state.deliveries[shared] = msgspec.structs.replace(known, notice=grown)
+                continue
+            if known is None and shared not in state.delivered:
+                post(state, shared, channel, notice, at)
+                continue
+        post(state, run_id(job.id, at, key, channel), channel, notice, at)
+
+
+def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
+    """Queue a notification for the default channels, once per `key` and `happened_at`."""
+    for channel in _divert_problem(state, state.notify_rule.channels, notice):
+        post(state, run_id("cluster", happened_at, key, channel), channel, notice, notice.at)
+
+
+def post(state: ClusterState, key: str, channel: str, notice: Notice, at: datetime) -> Delivery:
+    """Queue a delivery, deduplicated by `key`. Drop the oldest if the queue is full."""
+    known = state.deliveries.get(key) or state.delivered.get(key)
+    if known is not None:
+        return known
+    delivery = Delivery(id=key, channel=channel, notice=notice, created_at=at, next_at=at)
+    state.deliveries[key] = delivery
+    while len(state.deliveries) > PENDING_MAX:
+        oldest = state.deliveries[next(iter(state.deliveries))]
+        queued = reworded(state.level, "notifications were queued", before="notices were waiting")
+        finish(state, oldest, at, dropped=f"more than {PENDING_MAX} {queued}")
+    return delivery
+
+
+def finish(state: ClusterState, delivery: Delivery, at: datetime, *, dropped: str = "") -> None:
+    """Move a delivery from the queue to the bounded delivery history."""
+    state.deliveries.pop(delivery.id, None)
+    state.delivered[delivery.id] = msgspec.structs.replace(
+        delivery,
+        state="dropped" if dropped else "delivered",
+        finished_at=at,
+        detail=dropped or delivery.detail,
+    )
+    while len(state.delivered) > FINISHED_KEPT:
+        del state.delivered[next(iter(state.delivered))]

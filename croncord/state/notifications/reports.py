@@ -1,0 +1,135 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""What channels have heard about the open problems, and which problems users have acknowledged.
+
+The leader decides what to send, so those rules can change without a new feature level.
+"""
+
+from collections.abc import Iterable
+from typing import Literal
+
+from croncord.domain.model import Instant, Value
+from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.state.audit import job_audit
+from croncord.state.command import AuditText, Command, Event, LeaderCommand, Part
+from croncord.state.notifications.incidents import INCIDENTS
+from croncord.state.notifications.outbox import NEW_ALERTS, post
+from croncord.state.state import ClusterState, FeatureTable, Outcome
+
+
+class Reported(Value, frozen=True, kw_only=True):
+    """One problem as one channel knows it. It outlasts the problem, to recognize a relapse."""
+
+    problem: ProblemChange
+    """The last news about it."""
+    waits_since: Instant | None = None
+    """None if that news was sent."""
+    group: str
+    """Problems with the same one share messages."""
+    causes: tuple[str, ...] = ()
+    worsened_at: Instant | None = None
+    heard: Literal["nothing", "open", "unstable", "ended"] = "nothing"
+    is_quiet: bool = False
+    """Acknowledged, muted or no longer routed here: only its end is sent."""
+    wants_end: bool = True
+    announced_at: Instant | None = None
+    """The first message about its group, from which the intervals grow."""
+    sent_at: Instant | None = None
+    was_in_update: bool = False
+    delivery: str = ""
+    """The last message about it."""
+
+
+class ProblemAcknowledgment(Value, frozen=True, kw_only=True):
+    """Like that of a failure, for the other kinds of problems."""
+
+    occurrence: str
+    """See `Problem.occurrence`."""
+    by: str
+    at: Instant
+    note: str = ""
+
+
+REPORTED = FeatureTable("reported", Reported)
+"""By channel and problem key."""
+ACKNOWLEDGED = FeatureTable("acknowledged_problems", ProblemAcknowledgment)
+"""By problem key."""
+
+
+class AcknowledgeProblem(Command[None], frozen=True, kw_only=True, tag="AcknowledgeProblem"):
+    """Acknowledge one occurrence of a problem, or undo that."""
+
+    needs_level = 6
+
+    key: str
+    occurrence: str
+    job_id: str = ""
+    note: str = ""
+    undo: bool = False
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        if self.undo:
+            ACKNOWLEDGED.of(state).pop(self.key, None)
+        else:
+            ACKNOWLEDGED.of(state)[self.key] = ProblemAcknowledgment(
+                occurrence=self.occurrence, by=self.by, at=self.at, note=self.note
+            )
+        return Outcome()
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        action = "problem.unacknowledge" if self.undo else "problem.acknowledge"
+        detail = "; ".join(filter(None, (self.key, self.note)))
+        if self.job_id:
+            return job_audit(state, self.job_id, action, detail)
+        return AuditText(action, "cluster", detail)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        if self.job_id:
+            return [{"kind": "acknowledgment", "id": self.key, "job_id": self.job_id}]
+        return [{"kind": "cluster", "change": "acknowledgment"}]
+
+
+class ProblemMessage(Part, frozen=True, kw_only=True):
+    """A notification that the leader has composed."""
+
+    id: str
+    channel: str
+    notice: Notice
+
+
+class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="ReportProblems"):
+    """Queue messages together with the record of them, so that a leader change loses none."""
+
+    needs_level = 6
+
+    messages: tuple[ProblemMessage, ...] = ()
+    reported: tuple[tuple[str, Reported | None], ...] = ()
+    """Entries of `REPORTED`; None removes one."""
+    taken_over: tuple[str, ...] = ()
+    """The keys of `INCIDENTS` that those entries replace."""
+    seen: tuple[tuple[str, Instant], ...] = ()
+    """Entries of `NEW_ALERTS`, each with its time."""
+    outdated: tuple[tuple[str, Instant], ...] = ()
+    """Entries of `ACKNOWLEDGED`, each with its time."""
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        for it in self.messages:
+            if it.channel in state.channels:
+                post(state, it.id, it.channel, it.notice, self.at)
+        for key, row in self.reported:
+            if row is None:
+                REPORTED.of(state).pop(key, None)
+            elif key.partition("/")[0] in state.channels:
+                REPORTED.of(state)[key] = row
+        self._remove_handled(state)
+        return Outcome()
+
+    def _remove_handled(self, state: ClusterState) -> None:
+        for key in self.taken_over:
+            INCIDENTS.of(state).pop(key, None)
+        alerts, acknowledged = NEW_ALERTS.of(state), ACKNOWLEDGED.of(state)
+        for key, at in self.seen:
+            if key in alerts and alerts[key].at == at:
+                del alerts[key]
+        for key, at in self.outdated:
+            if key in acknowledged and acknowledged[key].at == at:
+                del acknowledged[key]
