@@ -44,8 +44,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "acknowledge",
         ops.ACKNOWLEDGE_FAILURES,
         "acknowledged",
-        "acknowledge the failures of a group or a job; a new failure needs attention again",
+        "acknowledge the failures of a group or a job; a new cause needs attention again",
     )
+    acknowledge.add_argument("--note", metavar="TEXT", help="a note for other users")
     undo = _add_change(
         verbs,
         "unacknowledge",
@@ -85,6 +86,8 @@ async def _change(
     body = {"group": args.group or "", "job": args.job or "", "tags": args.tag or []}
     if args.run:  # release 0.4.0 rejects the field
         body["run"] = args.run
+    if getattr(args, "note", None):
+        body["note"] = args.note
     if "acknowledged" in args:
         body["acknowledged"] = args.acknowledged
     reply = await client.call(operation, operation.input(body=body))

@@ -20,6 +20,8 @@ Json = dict[str, Any]
 """A request body that the service validates itself, such as a job definition or a merge patch."""
 Time = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})]
 """ISO 8601 in UTC, with milliseconds and `Z`."""
+Note = Annotated[str, msgspec.Meta(max_length=200, pattern=r"^[^\x00-\x1f\x7f]*$")]
+"""One line that explains a pause, mute or acknowledgment to other users."""
 NO_CONTENT: Final[type[None]] = type(None)
 
 

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 import msgspec
 
 from croncord.domain.model import Value
-from croncord.operations import Input, Operation, ReadInput, Time, View
+from croncord.operations import Input, Note, Operation, ReadInput, Time, View
 
 FAILURES_IN_GROUP: Final = 20
 CHANGES_MAX: Final = 500
@@ -54,6 +54,8 @@ class FailureView(View, frozen=True, kw_only=True):
     first_failed_at: Time | None = None
     cannot_rerun: str = ""
     """Why only an acknowledgment or a new run can close it."""
+    note: str = ""
+    """The note of its acknowledgment."""
 
 
 class FailurePage(View, frozen=True, kw_only=True):
@@ -97,6 +99,8 @@ class FailureSelection(Value, frozen=True, kw_only=True):
     run: str = ""
     tags: tuple[str, ...] = ()
     until: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
+    note: Note = ""
+    """Stored with an acknowledgment. The other actions reject it."""
 
 
 class FailureRerunBody(FailureSelection, frozen=True, kw_only=True):

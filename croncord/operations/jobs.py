@@ -199,6 +199,15 @@ class ManagedBy(View, frozen=True, kw_only=True):
     """The cause of that state, for a caller who may plan the source."""
 
 
+class MuteView(View, frozen=True, kw_only=True):
+    """A mute of a job's notifications. Without `until`, it lasts until the job is unmuted."""
+
+    by: str
+    at: Time
+    until: Time | None
+    note: str
+
+
 class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """A job's definition and status."""
 
@@ -222,6 +231,12 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Omitted if no source manages the job."""
     warnings: list[str] = msgspec.field(default_factory=list)
     """Only in the response to a save: why the script cannot work. Omitted if there are none."""
+    pause_note: str = ""
+    """Why the job is paused. Omitted without a note."""
+    paused_until: Time | None = None
+    """When the job is resumed. Omitted unless it has a pause with an end time."""
+    mute: MuteView | None = None
+    """Omitted unless the mute action applies. The definition can also set `notify.muted`."""
 
     @property
     def exact_state(self) -> str:

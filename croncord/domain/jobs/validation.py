@@ -67,6 +67,9 @@ READ_ONLY = frozenset(
         "placement",
         "managed_by",
         "warnings",
+        "pause_note",
+        "paused_until",
+        "mute",
     }
 )
 """Fields that the cluster adds to a job. They are ignored in a request body."""

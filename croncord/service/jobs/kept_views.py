@@ -16,6 +16,8 @@ from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.views import job_definition, job_view, run_stamp, with_script
 from croncord.service.plans.managed_views import managed_by
 from croncord.state.failures.reading import unacknowledged_count
+from croncord.state.notifications.outbox import MUTES
+from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
@@ -48,6 +50,7 @@ class KeptViews:
     def _batch(self, state: ClusterState, caller: Caller, jobs: Sequence[Job]) -> list[JobAnswer]:
         """Skip the calls that most jobs do not need: they would be most of a long list's cost."""
         is_limited, managed_jobs = not sees_all(caller), MANAGED_JOBS.of(state)
+        pauses, mutes = PAUSE_DETAILS.of(state), MUTES.of(state)
         views = []
         for job in jobs:
             seen = redact_job(state, caller, job) if is_limited else job
@@ -56,7 +59,8 @@ class KeptViews:
             managed = managed_by(state, caller, job, with_diff=False) if is_managed else None
             failures = unacknowledged_count(state, job)
             key = ("job", job.id)
-            stamp = (seen, next_run, managed, failures, run_stamp(state, job.id))
+            quiet = pauses.get(job.id), mutes.get(job.id)
+            stamp = (seen, quiet, next_run, managed, failures, run_stamp(state, job.id))
             view: JobAnswer | None = self._cache.find(key, stamp)
             if view is None:
                 definition = self.definition(seen)

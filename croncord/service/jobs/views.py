@@ -16,9 +16,11 @@ from croncord.domain.runs.outcome import describe_states, group_outcome
 from croncord.domain.runs.record import Run
 from croncord.operations import Json
 from croncord.operations.job_definition import JobDefinition
-from croncord.operations.jobs import JobAnswer, LastRun, ManagedBy, PlacementView
+from croncord.operations.jobs import JobAnswer, LastRun, ManagedBy, MuteView, PlacementView
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.failures.reading import unacknowledged_count
+from croncord.state.notifications.outbox import MUTES
+from croncord.state.quiet.table import pause_details
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none, iso_utc
 
@@ -124,6 +126,7 @@ def job_view(
 ) -> JobAnswer:
     """Add the job's status to its definition."""
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
+    pause, mute = pause_details(state, job.id), MUTES.of(state).get(job.id)
     return JobAnswer(
         **msgspec.structs.asdict(definition),
         id=job.id,
@@ -141,4 +144,7 @@ def job_view(
         script_bytes=len(job.spec.script.encode()),
         placement=where,
         managed_by=managed_by,
+        pause_note=pause.note,
+        paused_until=iso_or_none(pause.until),
+        mute=MuteView.of(mute) if mute else None,
     )

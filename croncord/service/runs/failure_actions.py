@@ -36,17 +36,19 @@ class FailureActions:
 
     @implements(ops.ACKNOWLEDGE_FAILURES)
     async def acknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
-        action = partial(self._acknowledge, undo=False)
+        action = partial(self._acknowledge, undo=False, note=change.body.note)
         return await self._for_each(caller, change.body, action, acknowledged=False)
 
     @implements(ops.UNACKNOWLEDGE_FAILURES)
     async def unacknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
+        _reject_note(change.body)
         action = partial(self._acknowledge, undo=True)
         return await self._for_each(caller, change.body, action, acknowledged=True)
 
     @implements(ops.RERUN_FAILURES)
     async def rerun(self, caller: Caller, change: ops.FailureRerun) -> ops.FailureReport:
         body = change.body
+        _reject_note(body)
         action = partial(self._rerun_once, continued={})
         return await self._for_each(
             caller, body, action, acknowledged=body.acknowledged, one_per_group=True
@@ -104,11 +106,16 @@ class FailureActions:
         ]
 
     async def _acknowledge(
-        self, caller: Caller, failure: CurrentFailure, *, undo: bool
+        self, caller: Caller, failure: CurrentFailure, *, undo: bool, note: str = ""
     ) -> ops.FailureResult:
         await self._state_client.propose(
             lambda at: AcknowledgeFailure(
-                at=at, by=caller.name, job_id=failure.job.id, run_id=failure.run.id, undo=undo
+                at=at,
+                by=caller.name,
+                job_id=failure.job.id,
+                run_id=failure.run.id,
+                undo=undo,
+                note=note,
             )
         )
         return _result(failure)
@@ -168,6 +175,11 @@ class FailureActions:
             return await self._reruns.resume(caller, last.id)
         except NotFound:  # retention has deleted its killed retry, but keeps failures for longer
             return await self._reruns.rerun(caller, last.id)
+
+
+def _reject_note(wanted: ops.FailureSelection) -> None:
+    if wanted.note:
+        raise Invalid([FieldError("note", "is allowed only when you acknowledge a failure")])
 
 
 def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:

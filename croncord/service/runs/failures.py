@@ -173,6 +173,7 @@ class FailureService:
             business_date=str(entry.business_date) if entry.business_date else None,
             count=entry.count,
             first_failed_at=iso_utc(entry.since),
+            note=acknowledgment.note if acknowledgment else "",
             cannot_rerun=self.cannot_rerun(entry),
         )
 

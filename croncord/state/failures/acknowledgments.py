@@ -2,11 +2,11 @@
 """Acknowledgment of failures. It changes no run, job state or alert."""
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import job_audit
@@ -25,6 +25,7 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
     job_id: str
     run_id: str
     undo: bool = False
+    note: Annotated[str, since(6)] = ""
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         if not state.has(Rule.OPEN_FAILURES):
@@ -32,7 +33,7 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
         failure = state.failures.of_run(self.run_id)
         if failure is None or failure.job_id != self.job_id:
             return refuse("conflict", _NOT_OPEN)
-        new = Acknowledgment(state=failure.run.state, by=self.by, at=self.at)
+        new = Acknowledgment(state=failure.run.state, by=self.by, at=self.at, note=self.note)
         acknowledgment = None if self.undo else failure.acknowledgment or new
         store(state, replace(failure, acknowledgment=acknowledgment))
         return Outcome()
@@ -51,7 +52,8 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "failure.unacknowledge" if self.undo else "failure.acknowledge"
-        return job_audit(state, self.job_id, action, f"run {self.run_id}")
+        detail = "; ".join(filter(None, (f"run {self.run_id}", self.note)))
+        return job_audit(state, self.job_id, action, detail)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
         return [{"kind": "acknowledgment", "id": self.run_id, "job_id": self.job_id}]

@@ -25,25 +25,28 @@ from croncord.web.api.waiting import wait_for_end
 from croncord.web.forms import MULTIPART
 
 _CLI_BEFORE_0_4: Final = re.compile(r"croncord/0\.[123]\.")
+_CLI_BEFORE_0_6: Final = re.compile(r"croncord/0\.[1-5]\.")
 
 
 @handles(ops.LIST_JOBS)
 async def list_jobs(call: Call[ops.JobsQuery]) -> web.Response:
     page = await call.services.jobs.list(call.caller, call.input)
-    if _is_old_cli(call):
+    if _is_old_cli(call, _CLI_BEFORE_0_6):
         page = msgspec.structs.replace(page, items=[_for_client(call, it) for it in page.items])
     return json_response(page)
 
 
 def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
-    """Omit `managed_by` for an old CLI, which would take it for a part of the definition."""
+    """Omit the fields that an old CLI would take for a part of the definition."""
+    if _is_old_cli(call, _CLI_BEFORE_0_6):
+        job = msgspec.structs.replace(job, pause_note="", paused_until=None, mute=None)
     if job.managed_by and _is_old_cli(call):
         return msgspec.structs.replace(job, managed_by=None)
     return job
 
 
-def _is_old_cli(call: Call[Any]) -> bool:
-    return bool(_CLI_BEFORE_0_4.match(call.request.headers.get("User-Agent", "")))
+def _is_old_cli(call: Call[Any], versions: re.Pattern[str] = _CLI_BEFORE_0_4) -> bool:
+    return bool(versions.match(call.request.headers.get("User-Agent", "")))
 
 
 async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
@@ -72,7 +75,7 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
     job = await call.services.jobs.get(call.caller, call.input.job, stale=stale)
     if is_known(call, job):
         return web.Response(status=304, headers={"ETag": etag(call, job)})
-    return _job(call, _for_client(call, job))
+    return _job(call, job)
 
 
 @handles(ops.PUT_JOB)
@@ -192,4 +195,4 @@ def _job(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Respo
     headers = {"ETag": etag(call, job)}
     if status == web.HTTPCreated.status_code:
         headers["Location"] = f"{ops.LIST_JOBS.path}/{quote(job.name, safe='')}"
-    return json_response(job, status=status, headers=headers)
+    return json_response(_for_client(call, job), status=status, headers=headers)

@@ -71,12 +71,13 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         ):
             component["properties"]["definition"] = _schema(JobSpec)
     facts = {k: v for k, v in components["JobAnswer"]["properties"].items() if k not in fields}
+    optional = ("managed_by", "warnings", "pause_note", "paused_until", "mute")
     components["JobAnswer"] = {
         "title": "Job",
         "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",
         "type": "object",
         "properties": fields | facts,
-        "required": ["name", *(it for it in facts if it not in ("managed_by", "warnings"))],
+        "required": ["name", *(it for it in facts if it not in optional)],
     }
     components[CHANGE] = {
         "title": CHANGE,

@@ -104,7 +104,9 @@ class FailurePages:
 
 
 def _selection(form: Form) -> dict[str, Any]:
-    fields = {name: str(form[name]) for name in ("group", "job", "run", "until") if form.get(name)}
+    fields = {
+        name: str(form[name]) for name in ("group", "job", "run", "until", "note") if form.get(name)
+    }
     return {**fields, "tags": [str(it) for it in form.getall("tag", ())]}
 
 
