@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
+from croncord.clock import Clock
+
 
 class Changing(Protocol):
     """The part of `ReplicatedState` that announces changes."""
@@ -11,6 +13,16 @@ class Changing(Protocol):
     def subscribe(self, listener: Callable[..., None], /) -> Callable[[], None]: ...
 
     def on_restored(self, listener: Callable[[], None], /) -> Callable[[], None]: ...
+
+
+async def wait_at_most(clock: Clock, event: asyncio.Event, seconds: float) -> None:
+    """Wait for the event, or until that time has passed on the clock."""
+    waits = {asyncio.create_task(clock.sleep(seconds)), asyncio.create_task(event.wait())}
+    try:
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in waits:
+            task.cancel()
 
 
 async def next_change(replica: Changing) -> None:

@@ -12,6 +12,7 @@ from datetime import datetime
 from itertools import islice
 
 from croncord.clock import Clock
+from croncord.clock.changes import wait_at_most
 from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import Channel, Delivery, Watch
@@ -150,7 +151,7 @@ class Notifier:
                 extra={"action": "notify_failed"},
             )
             wait_seconds = RETRY_SECONDS
-        await self._pause(wait_seconds)
+        await wait_at_most(self._clock, self._wakeup, wait_seconds)
 
     async def _tick(self, status: ReplicaStatus) -> float:
         """Do all work that is due, and return the seconds until the next check."""
@@ -324,18 +325,6 @@ class Notifier:
         seconds = min(max(seconds, _APART_SECONDS), LONGEST_DELAY_SECONDS)
         self._backoff[name] = (times, self._clock.monotonic() + seconds)
         return False
-
-    async def _pause(self, seconds: float) -> None:
-        """Wait for a wakeup, for at most `seconds` on the injected clock."""
-        waits = {
-            asyncio.create_task(self._clock.sleep(seconds)),
-            asyncio.create_task(self._wakeup.wait()),
-        }
-        try:
-            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in waits:
-                task.cancel()
 
     async def _forget(self) -> None:
         """Cancel sends in progress and reset the state. The next leader retries them if needed."""

@@ -12,6 +12,8 @@ from croncord.features.notifications.channels.dispatch import Senders
 from croncord.features.notifications.channels.webhook import Receipt
 from croncord.features.notifications.cluster_heartbeat import Heartbeat
 from croncord.features.notifications.notifier import Notifier
+from croncord.features.notifications.problems.findings import Findings
+from croncord.features.notifications.problems.reporter import ProblemReporter
 from croncord.features.notifications.weekly_report import WeeklyReport
 from croncord.service import Services
 from croncord.service.supervisor import Tasks
@@ -35,6 +37,9 @@ def tasks(services: Services, settings: Settings) -> Tasks:
         return await sinks.send(state, channel, delivery, on_sent)
 
     yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run
+    findings = Findings(services.state_client.problems, ledger.get)
+    reporter = ProblemReporter(name=name, replica=replica, clock=clock, findings=findings)
+    yield "problem-reporter", reporter.run
     yield "alertmanager", alertmanagers.run
     yield "heartbeat", Heartbeat(replica=replica, clock=clock, beat=sinks.beat).run
     report = WeeklyReport(name=name, replica=replica, clock=clock, ledger=ledger)

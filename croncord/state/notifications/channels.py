@@ -9,8 +9,7 @@ from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.state.command import AuditText, Command
 from croncord.state.notifications.alerts import unknown_channel
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
-from croncord.state.notifications.incidents import INCIDENTS
-from croncord.state.notifications.outbox import finish
+from croncord.state.notifications.outbox import INCIDENTS, finish
 from croncord.state.notifications.reports import REPORTED
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY

@@ -15,12 +15,9 @@ from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
 from croncord.state.notifications.alerts import store_watch
 from croncord.state.notifications.node_alerts import NODE_ALERTS
-from croncord.state.notifications.outbox import finish, gets_changes
+from croncord.state.notifications.outbox import INCIDENTS, finish, gets_changes, has_open_alert
 from croncord.state.sources.table import SOURCES
-from croncord.state.state import ClusterState, FeatureTable
-
-INCIDENTS = FeatureTable("incidents", Notice)
-"""By channel and `incident_key`, the first alert, until the channel has received its end."""
+from croncord.state.state import ClusterState
 
 
 def wants_recovery(state: ClusterState, job: Job | None) -> bool:
@@ -57,6 +54,13 @@ def _drop_overtaken_ends(state: ClusterState, alert: Delivery, at: datetime) -> 
     for it in overtaken:
         if ends_incident(it.notice):
             finish(state, it, at, dropped="a later alert was delivered first")
+
+
+def has_ended(state: ClusterState, alert: Notice) -> bool:
+    if alert.job_id and not alert.adoption:
+        job = state.jobs.get(alert.job_id)
+        return job is None or not has_open_alert(state, job)
+    return incident_key(alert) not in map(incident_key, standing_alerts(state, alert.at))
 
 
 def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:

@@ -8,7 +8,12 @@ import msgspec
 
 from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import Instant, Job, Value
-from croncord.domain.notifications.incidents import ENDED_BY, opens_incident, problem_key
+from croncord.domain.notifications.incidents import (
+    ENDED_BY,
+    incident_key,
+    opens_incident,
+    problem_key,
+)
 from croncord.domain.notifications.model import Delivery, Notice
 from croncord.domain.notifications.routing import channels_of, kinds_of, style_of
 from croncord.domain.runs.record import run_id
@@ -32,6 +37,8 @@ class Mute(Value, frozen=True, kw_only=True):
 
 MUTES = FeatureTable("mutes", Mute)
 """By job ID."""
+INCIDENTS = FeatureTable("incidents", Notice)
+"""By channel and `incident_key`, the first alert, until the channel has received its end."""
 NEW_ALERTS = FeatureTable("new_alerts", Notice)
 """By `problem_key`, until the leader has seen them. It could otherwise miss a short problem."""
 
@@ -110,7 +117,16 @@ def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> N
             if known is None and shared not in state.delivered:
                 post(state, shared, channel, notice, at)
                 continue
-        post(state, run_id(job.id, at, key, channel), channel, notice, at)
+        timed = _with_start(state, channel, notice)
+        post(state, run_id(job.id, at, key, channel), channel, timed, at)
+
+
+def _with_start(state: ClusterState, channel: str, notice: Notice) -> Notice:
+    """Let a recovery say how long the problem has lasted."""
+    alert = INCIDENTS.of(state).get(f"{channel}/{incident_key(notice)}")
+    if alert is None or notice.kind != "recovery":
+        return notice
+    return msgspec.structs.replace(notice, since=alert.at)
 
 
 def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:

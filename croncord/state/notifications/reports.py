@@ -11,8 +11,8 @@ from croncord.domain.model import Instant, Value
 from croncord.domain.notifications.model import Notice, ProblemChange
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, Part
-from croncord.state.notifications.incidents import INCIDENTS
-from croncord.state.notifications.outbox import NEW_ALERTS, post
+from croncord.state.notifications.incidents import has_ended
+from croncord.state.notifications.outbox import INCIDENTS, NEW_ALERTS, post
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
 
@@ -94,6 +94,13 @@ class ProblemMessage(Part, frozen=True, kw_only=True):
     id: str
     channel: str
     notice: Notice
+    incident: str = ""
+    """The entry of `INCIDENTS` that it ends."""
+
+    def is_outdated(self, state: ClusterState) -> bool:
+        """Whether it would resolve an incident whose job has failed again in the meantime."""
+        alert = INCIDENTS.of(state).get(self.incident)
+        return bool(self.incident) and (alert is None or not has_ended(state, alert))
 
 
 class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="ReportProblems"):
@@ -113,7 +120,7 @@ class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="Report
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         for it in self.messages:
-            if it.channel in state.channels:
+            if it.channel in state.channels and not it.is_outdated(state):
                 post(state, it.id, it.channel, it.notice, self.at)
         for key, row in self.reported:
             if row is None:

@@ -1,0 +1,1 @@
+"""Reports the changes of the open problems to the channels."""

@@ -1,0 +1,199 @@
+"""Adds to the open problems what notifications need: their channels, and their causes."""
+
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from croncord.clock.pacing import paced
+from croncord.domain.model import Job
+from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.routing import alert_kind, channels_of
+from croncord.domain.runs.failure_cause import Cause, cause_of
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.outcome import state_words
+from croncord.domain.runs.record import Run
+from croncord.service.problems.kinds import KINDS, Problem, nodes_problem
+from croncord.service.problems.listing import ProblemList
+from croncord.state.adoptions.alerts import notified_job
+from croncord.state.notifications.alerts import result_notice
+from croncord.state.notifications.incidents import wants_recovery
+from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down
+from croncord.state.notifications.outbox import is_muted
+from croncord.state.notifications.reports import Reported
+from croncord.state.state import ClusterState
+
+NODES: Final = "nodes"
+OUTAGE: Final = "outage"
+"""The groups of the problems that a down node or the cluster itself has caused."""
+_SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
+    Reason.NODE_DOWN: Cause(NODES, "no node was available"),
+    Reason.NO_QUORUM: Cause(OUTAGE, "the cluster was not running, or had no leader"),
+    Reason.LATE: Cause(OUTAGE, "the cluster did not start the run in time"),
+}
+_ENDED_ALERTS: Final = {
+    "late": "was late",
+    "deadline": "had a deadline alert",
+    "too_long": "ran too long",
+}
+_BEHIND: Final = timedelta(minutes=1)
+_DETAIL_CHARACTERS: Final = 500
+
+
+class Finding(NamedTuple):
+    problem: Problem
+    group: str
+    channels: tuple[str, ...]
+    """Those that should hear of it now."""
+    wants_end: bool
+    failures: int
+    """The job's consecutive failures."""
+    alert: Notice | None
+    """Its event since the last check."""
+    is_over: bool
+    """Whether it has both begun and ended since the last check."""
+
+
+class Findings:
+    """Caches the causes, which are in the run records."""
+
+    def __init__(self, problems: ProblemList, record_of: Callable[[str], Run | None]) -> None:
+        self._problems = problems
+        self._record_of = record_of
+        self._causes: dict[str, tuple[object, Cause]] = {}
+
+    async def find(
+        self, state: ClusterState, alerts: Mapping[str, Notice], now: datetime
+    ) -> dict[str, Finding]:
+        """Return the findings by key. `alerts` is a copy of `NEW_ALERTS` from before the call."""
+        listed = {it.key: it for it in self._problems.of_cluster(state, now)}
+        async for job_id in paced(self._problems.job_ids(state)):
+            if job := state.jobs.get(job_id):
+                listed |= {it.key: it for it in self._problems.of_job(state, job, now)}
+        over = {key: _from_alert(key, it) for key, it in alerts.items() if key not in listed}
+        problems = {
+            key: self._with_cause(state, it) async for key, it in paced((listed | over).items())
+        }
+        self._causes = {key: it for key, it in self._causes.items() if key in listed}
+        found = {}
+        async for key, it in paced(problems.items()):
+            job = notified_job(state, it.job_id)
+            found[key] = Finding(
+                it,
+                group=_group(state, it, problems, now),
+                channels=_channels(state, it, job),
+                wants_end=it.kind == "adoption" or wants_recovery(state, job),
+                failures=job.failures if job else 0,
+                alert=alerts.get(key),
+                is_over=key in over,
+            )
+        return found
+
+    def _with_cause(self, state: ClusterState, problem: Problem) -> Problem:
+        cause = Cause(problem.cause, problem.detail)
+        if problem.kind == "failure":
+            # The summary is in the stamp, because a late result corrects a lost run.
+            stamp, known = (problem.run_id, problem.summary), self._causes.get(problem.key)
+            if known is None or known[0] != stamp:
+                run = state.run(problem.run_id) or self._record_of(problem.run_id)
+                known = self._causes[problem.key] = stamp, _cause(run) if run else cause
+            cause = known[1]
+        elif not cause.id and (alert := _node_alert(state, problem)) and alert.outage:
+            cause = Cause("\n".join(it for it in alert.outage.nodes if is_down(state, it)), "")
+        return replace(problem, cause=cause.id, detail=cause.message[:_DETAIL_CHARACTERS])
+
+    def alert_for(self, state: ClusterState, found: Finding, now: datetime) -> Notice | None:
+        """Return the event that describes a problem in full, if there is one."""
+        problem = found.problem
+        if found.alert or problem.kind != "failure":
+            return found.alert or _node_alert(state, problem)
+        job = state.jobs.get(problem.job_id)
+        run = state.run(problem.run_id) or self._record_of(problem.run_id)
+        if job is None or run is None:
+            return None
+        return result_notice(state, job, run, now, alert_kind(run) or "missed")
+
+    def ending(self, state: ClusterState, row: Reported, now: datetime) -> ProblemChange | None:
+        """Say how a problem has ended. None if it has returned since `find`."""
+        known = replace(row.problem, status="ended", ended_at=row.problem.ended_at or now)
+        kind, job = known.key.partition("/")[0], state.jobs.get(known.job_id)
+        if kind == NODES:
+            return _nodes_ending(state, known, row.causes[0].split("\n"))
+        if KINDS[kind].of_job is None:
+            return replace(known, summary=KINDS[kind].ended)
+        if job is None:
+            return replace(known, summary="was deleted")
+        succeeded_at = state.result_of(job.id).succeeded_at
+        others = self._problems.of_job(state, job, now)
+        if any(it.key == known.key for it in others):
+            return None
+        if others:
+            summary = f"{KINDS[kind].ended}, but {others[0].summary}"
+        elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
+            summary = "recovered"
+        elif kind == "late" and job.spec.paused:
+            summary = "was paused while it was late"
+        else:
+            summary = KINDS[kind].ended
+        return replace(known, name=job.name, summary=summary)
+
+
+def _node_alert(state: ClusterState, problem: Problem) -> Notice | None:
+    return NODE_ALERTS.of(state).get(problem.key.removeprefix(f"{NODES}/"))
+
+
+def _nodes_ending(state: ClusterState, known: ProblemChange, names: list[str]) -> ProblemChange:
+    removed = [it for it in names if it not in state.nodes]
+    summary = KINDS[NODES].ended
+    if removed == names:
+        summary = "left the cluster"
+    elif removed:
+        summary += " or left the cluster"
+    return replace(known, name=nodes_problem(known.key, names, None).name, summary=summary)
+
+
+def _cause(run: Run) -> Cause:
+    cause = _SHARED_CAUSES.get(run.reason) or cause_of(run)
+    ending = f"exit code {run.exit_code}" if run.exit_code else (run.reason or "").replace("_", " ")
+    return Cause(cause.id, cause.message or ending)
+
+
+def _from_alert(key: str, alert: Notice) -> Problem:
+    kind = key.partition("/")[0]
+    if alert.outage is not None:
+        problem = nodes_problem(key, [*alert.outage.nodes], alert.since)
+        return replace(problem, cause="\n".join(alert.outage.nodes))
+    if describe := KINDS[kind].of_alert:
+        return describe(alert)
+    return Problem(
+        key=key,
+        name=alert.job,
+        summary=_ENDED_ALERTS.get(kind) or state_words(alert.state, alert.reason),
+        job_id=alert.job_id,
+        run_id=alert.run_id,
+        since=alert.at,
+    )
+
+
+def _group(
+    state: ClusterState, problem: Problem, problems: Mapping[str, Problem], now: datetime
+) -> str:
+    if problem.kind in (NODES, "auto_pause"):
+        return problem.kind
+    if problem.kind not in ("failure", "late", "deadline"):
+        return problem.key
+    if failure := problems.get(f"failure/{problem.job_id}"):  # it explains the other two
+        return failure.cause or failure.key
+    next_due = state.next_due()
+    return OUTAGE if next_due is not None and now - next_due > _BEHIND else problem.key
+
+
+def _channels(state: ClusterState, problem: Problem, job: Job | None) -> tuple[str, ...]:
+    if problem.is_silent or problem.acknowledgment or (job and is_muted(state, job)):
+        return ()
+    if job is not None:
+        return channels_of(job, state.notify_rule)
+    if problem.job_id:  # it was purged, so its channels are unknown
+        return ()
+    return tuple(it for it in state.notify_rule.channels if problem.key != f"channel/{it}")

@@ -1,0 +1,209 @@
+"""The leader's loop that reports problems. See "Reporting changes" in DESIGN.md."""
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Mapping
+from datetime import datetime
+from itertools import islice
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.clock import Clock, to_milliseconds
+from croncord.clock.changes import wait_at_most
+from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
+from croncord.domain.runs.record import run_id
+from croncord.errors import CronCordError, NoLeader
+from croncord.features.notifications.problems import messages, news, timing
+from croncord.features.notifications.problems.findings import Finding, Findings
+from croncord.state.commands import COMMAND_BYTES_MAX
+from croncord.state.notifications.node_alerts import unreported_nodes
+from croncord.state.notifications.outbox import INCIDENTS, NEW_ALERTS, PENDING_MAX, gets_changes
+from croncord.state.notifications.reports import (
+    ACKNOWLEDGED,
+    REPORTED,
+    ProblemMessage,
+    Reported,
+    ReportProblems,
+)
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 5.0
+_ENDS_PER_CHECK: Final = 200
+
+
+class Report:
+    """One comparison of the open problems with what the channels have heard."""
+
+    def __init__(self, state: ClusterState, findings: Findings, now: datetime) -> None:
+        self._state, self._findings, self._now = state, findings, now
+        self._found: Mapping[str, Finding] = {}
+        self._parts: list[tuple[str, object]] = []
+        """Entries for the fields of `ReportProblems`. If only the first apply, nothing is lost."""
+
+    async def commands(self, *, term: int, by: str) -> list[ReportProblems]:
+        state = self._state
+        alerts = NEW_ALERTS.of(state).copy_entries()
+        acknowledged = ACKNOWLEDGED.of(state).copy_entries()
+        rows: dict[str, dict[str, Reported]] = {
+            name: {} for name in state.channels if gets_changes(state, name)
+        }
+        async for key, row in paced(REPORTED.of(state).copy_entries().items()):
+            rows.setdefault(key.partition("/")[0], {})[row.problem.key] = row
+        if rows or acknowledged:
+            self._found = await self._findings.find(state, alerts, self._now)
+        for channel, known in rows.items():
+            await self._report_to(channel, known)
+        if len(state.deliveries) < PENDING_MAX // 2:  # they can wait, and must not displace alerts
+            ends = islice(messages.missing_ends(state, self._now), _ENDS_PER_CHECK)
+            self._parts += [("messages", it) for it in ends]
+        self._parts += [("seen", (key, it.at)) for key, it in alerts.items()]
+        for key, it in acknowledged.items():
+            if key not in self._found or self._found[key].problem.acknowledgment is None:
+                self._parts.append(("outdated", (key, it.at)))
+        return [ReportProblems(at=self._now, by=by, term=term, **it) for it in await self._split()]
+
+    async def _split(self) -> list[dict[str, Any]]:
+        commands: list[defaultdict[str, list[object]]] = []
+        room = 0
+        async for field, entry in paced(self._parts):
+            if room <= 0:
+                commands.append(defaultdict(list))
+                room = COMMAND_BYTES_MAX // 16
+            commands[-1][field].append(entry)
+            room -= len(msgspec.msgpack.encode(entry))
+        return [{field: tuple(entries) for field, entries in it.items()} for it in commands]
+
+    async def _report_to(self, channel: str, known: Mapping[str, Reported]) -> None:
+        state, rows, taken_over = self._state, {}, []
+        is_listening = channel in state.channels and gets_changes(state, channel)
+        async for key in paced(keys := {**known, **self._found}.keys()):
+            row, found = known.get(key), self._found.get(key)
+            if found and is_listening and (incident := self._incident(channel, found)):
+                row = row or news.after_sending(news.new_row(found, self._now), self._now)
+                taken_over.append(incident)
+            is_wanted = is_listening and found is not None and channel in found.channels
+            if row := self._compare(row, found, is_wanted=is_wanted):
+                rows[key] = row
+        expects = bool(unreported_nodes(state))
+        for batch in timing.due_batches(
+            rows.values(), state.deliveries, self._now, expects_node_alert=expects
+        ):
+            rows |= await self._send(channel, batch)
+        async for key in paced(keys):
+            if rows.get(key) != known.get(key):
+                self._parts.append(("reported", (f"{channel}/{key}", rows.get(key))))
+        self._parts += [("taken_over", it) for it in taken_over]
+
+    def _incident(self, channel: str, found: Finding) -> str:
+        """Return the problem's key in `INCIDENTS`, from before an upgrade or a change of style."""
+        problem = found.problem
+        is_about_runs = problem.kind in ("failure", "late", "deadline", "too_long")
+        key = f"{channel}/job/{problem.job_id}" if is_about_runs else f"{channel}/{problem.key}"
+        alert = INCIDENTS.of(self._state).get(key)
+        if alert is None or (found.alert and problem.since and problem.since > alert.at):
+            return ""
+        return key
+
+    def _compare(
+        self, row: Reported | None, found: Finding | None, *, is_wanted: bool
+    ) -> Reported | None:
+        state, now = self._state, self._now
+        last = state.delivered.get(row.delivery) if row else None
+        # An unconfirmed email has probably arrived, three times.
+        if row and last and last.state == "dropped" and not last.unconfirmed:
+            row = news.after_loss(row, now)
+        if found is not None and is_wanted:
+            row = news.while_open(row, found, now)
+        if row is None:
+            return None
+        if found is not None and not found.is_over:
+            return row if is_wanted else news.while_quiet(row)
+        # An acknowledged failure leaves the list before it has ended.
+        if row.problem.key.removeprefix("failure/") in state.failures.acknowledged_counts:
+            return news.while_quiet(row)
+        ending = self._findings.ending(state, row, now)
+        ended = news.after_end(row, ending, now) if ending else row
+        return row if ended is None and row.delivery in state.deliveries else ended
+
+    async def _send(self, channel: str, batch: timing.Batch) -> dict[str, Reported]:
+        """Add a message, and return its rows as they are afterward."""
+        state, now, rows = self._state, self._now, messages.in_order(batch.rows)
+        first = rows[0].problem
+        found, alert = self._found.get(first.key), None
+        if found is not None and (alert := self._findings.alert_for(state, found, now)):
+            alert = messages.with_routed_jobs(state, channel, alert)
+        message = ProblemMessage(
+            id=run_id(first.key, now, f"{first.status}:{rows[0].delivery}", channel),
+            channel=channel,
+            notice=messages.compose(rows, alert, now),
+        )
+        self._parts.append(("messages", message))
+        return {
+            it.problem.key: replace(
+                news.after_sending(it, now), delivery=message.id, was_in_update=batch.is_update
+            )
+            async for it in paced(rows)
+        }
+
+
+class ProblemReporter:
+    """Runs on every member, and reports on the leader: at once for an alert, else periodically."""
+
+    def __init__(self, *, name: str, replica: Replica, clock: Clock, findings: Findings) -> None:
+        self._by = f"node:{name}"
+        self._replica, self._clock, self._findings = replica, clock, findings
+        self._wakeup = asyncio.Event()
+        self._term = 0
+        self._failures = 0
+
+    async def run(self) -> None:
+        unsubscribe = self._replica.subscribe(self._on_applied)
+        unwatch = self._replica.on_status_change(lambda _: self._wakeup.set())
+        try:
+            while True:
+                self._wakeup.clear()
+                await self._round()
+        finally:
+            unsubscribe()
+            unwatch()
+
+    async def _round(self) -> None:
+        status = self._replica.status()
+        if status.role != "leader":
+            self._term = 0
+            await self._wakeup.wait()
+            return
+        try:
+            await self._report(status.term)
+        except CronCordError as error:
+            self._term = 0  # the command may still apply
+            log.warning("could not report problems: %s", error, extra={"action": "notify_failed"})
+        await wait_at_most(self._clock, self._wakeup, CHECK_SECONDS)
+
+    async def _report(self, term: int) -> None:
+        if not self._replica.state.has(Rule.PROBLEM_REPORTS):
+            return
+        if self._term != term:
+            await self._replica.barrier()
+            self._term = term
+        state, began = self._replica.state, self._clock.monotonic()
+        self._failures = len(state.failures)
+        report = Report(state, self._findings, to_milliseconds(self._clock.now()))
+        commands = await report.commands(term=term, by=self._by)
+        took = self._clock.monotonic() - began
+        for command in commands:
+            if refusal := (await self._replica.propose(command)).refusal:
+                raise NoLeader(refusal.message)
+        await self._clock.sleep(min(4 * took, CHECK_SECONDS))  # leaves most time to the scheduler
+
+    def _on_applied(self, *_: object) -> None:
+        state = self._replica.state
+        if self._term and (NEW_ALERTS.of(state) or len(state.failures) != self._failures):
+            self._wakeup.set()

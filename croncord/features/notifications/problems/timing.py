@@ -1,0 +1,149 @@
+"""Decides which of a channel's news are due, and which of them share a message. Pure."""
+
+from collections import defaultdict
+from collections.abc import Collection, Container, Iterable
+from datetime import datetime, timedelta
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from croncord.features.notifications.problems.findings import NODES, OUTAGE
+from croncord.features.notifications.problems.news import awaits_end, has_passed, is_unannounced
+from croncord.state.notifications.reports import Reported
+
+OUTAGE_WAIT: Final = timedelta(seconds=15)
+"""For the other jobs that have missed runs."""
+NODE_ALERT_WAIT: Final = timedelta(minutes=2)
+"""For the alert about a node that has just gone down."""
+UPDATE_WAIT: Final = timedelta(minutes=1)
+UPDATE_INTERVALS: Final = (timedelta(minutes=10), timedelta(hours=1))
+REMINDER_INTERVALS: Final = (timedelta(hours=2), timedelta(hours=24))
+"""The first and the longest."""
+SEPARATE_MAX: Final = 3
+"""More causes at the same moment share one message."""
+PER_MINUTE_MAX: Final = 10
+_MINUTE: Final = timedelta(minutes=1)
+
+
+class Batch(NamedTuple):
+    """The rows of one message."""
+
+    rows: list[Reported]
+    is_update: bool
+
+
+class _Group:
+    """A channel's problems with one cause."""
+
+    def __init__(self, rows: list[Reported], queued: Container[str]) -> None:
+        self.name = rows[0].group
+        known = [it for it in rows if awaits_end(it) and not (it.is_quiet or is_unannounced(it))]
+        self.is_known = any(it.problem.status != "ended" for it in known)
+        self.announced_at = min(filter(None, (it.announced_at for it in known)), default=None)
+        self.sent_at = max(filter(None, (it.sent_at for it in rows)), default=None)
+        self.has_known_node = any(map(_is_node, known))
+        self.has_open = any(it.problem.ended_at is None for it in known)
+        # A message must not overtake the last one about its problem, which may have been rejected.
+        self.waiting = [
+            self._joined(it) for it in rows if it.waits_since and it.delivery not in queued
+        ]
+        self.unchanged = [
+            it
+            for it in known
+            if not (it.waits_since or it.problem.ended_at or it.delivery in queued)
+        ]
+
+    def _joined(self, row: Reported) -> Reported:
+        if row.announced_at or _is_node(row) or not self.is_known:
+            return row
+        return replace(row, announced_at=self.announced_at)
+
+    def urgent(self, now: datetime, *, expects_node_alert: bool) -> list[Reported]:
+        """Return the rows of a message that should be sent at once."""
+        if any(_is_node(it) and it.problem.status in ("new", "ended") for it in self.waiting):
+            return self.waiting + _as_reminders(self.unchanged)
+        began = [it.waits_since or now for it in self.waiting if is_unannounced(it)]
+        if not began:
+            has_ended = any(it.problem.status == "ended" for it in self.waiting)
+            return self.waiting if has_ended and not self.has_open else []
+        wait = timedelta()
+        if self.name == OUTAGE:
+            wait = OUTAGE_WAIT
+        elif self.name == NODES and expects_node_alert:
+            wait = NODE_ALERT_WAIT
+        return self.waiting if not self.is_known and has_passed(wait, min(began), now) else []
+
+    def needs_update(self, last_update: datetime | None, now: datetime) -> bool:
+        if not any(
+            self._is_worth_update(it) and has_passed(UPDATE_WAIT, it.waits_since or now, now)
+            for it in self.waiting
+        ):
+            return False
+        last = max(filter(None, (last_update, self.sent_at)), default=None)
+        if last is None:
+            return True
+        first, longest = UPDATE_INTERVALS
+        return has_passed(min(first + abs(last - (self.announced_at or last)), longest), last, now)
+
+    def _is_worth_update(self, row: Reported) -> bool:
+        """Whether it is news. What is expected in and after an outage waits for the next message."""
+        if is_unannounced(row) and not self.is_known:  # it will be urgent
+            return False
+        if self.name not in (NODES, OUTAGE) or _is_node(row):
+            return True
+        if row.problem.status == "ended":
+            return False
+        return not self.has_known_node or row.problem.key.startswith("deadline/")
+
+
+def due_batches(
+    rows: Collection[Reported], queued: Container[str], now: datetime, *, expects_node_alert: bool
+) -> list[Batch]:
+    """Return the messages to send now. `queued` has the IDs of the pending deliveries."""
+    recent = {it.delivery for it in rows if it.sent_at and not has_passed(_MINUTE, it.sent_at, now)}
+    if len(recent) >= PER_MINUTE_MAX:
+        return []
+    by_name: defaultdict[str, list[Reported]] = defaultdict(list)
+    for row in rows:
+        by_name[row.group].append(row)
+    urgent, others = [], []
+    for group in (_Group(it, queued) for it in by_name.values()):
+        if found := group.urgent(now, expects_node_alert=expects_node_alert):
+            urgent.append(found)
+        else:
+            others.append(group)
+    batches = [Batch(it, is_update=False) for it in _merged(urgent)]
+    last_update = max((it.sent_at for it in rows if it.was_in_update and it.sent_at), default=None)
+    waiting = [row for it in others for row in it.waiting]
+    unchanged = [row for it in others for row in it.unchanged]
+    if any(_needs_reminder(it, now) for it in (*unchanged, *waiting)):
+        batches.append(Batch(waiting + _as_reminders(unchanged), is_update=True))
+    elif any(it.needs_update(last_update, now) for it in others):
+        batches.append(Batch(waiting, is_update=True))
+    return batches
+
+
+def _merged(messages: list[list[Reported]]) -> list[list[Reported]]:
+    """Join the messages that begin with the same job, or all if there are many."""
+    by_subject: defaultdict[str, list[Reported]] = defaultdict(list)
+    for rows in messages:
+        by_subject[rows[0].problem.job_id or rows[0].problem.key] += rows
+    if len(by_subject) > SEPARATE_MAX:
+        return [[row for rows in messages for row in rows]]
+    return [*by_subject.values()]
+
+
+def _needs_reminder(row: Reported, now: datetime) -> bool:
+    if row.sent_at is None or row.announced_at is None or row.problem.ended_at is not None:
+        return False
+    first, longest = REMINDER_INTERVALS
+    interval = min(max(4 * (row.sent_at - row.announced_at), first), longest)
+    return has_passed(interval, row.sent_at, now)
+
+
+def _as_reminders(rows: Iterable[Reported]) -> list[Reported]:
+    return [replace(it, problem=replace(it.problem, status="open")) for it in rows]
+
+
+def _is_node(row: Reported) -> bool:
+    return row.problem.key.startswith(f"{NODES}/")

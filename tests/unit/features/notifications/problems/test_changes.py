@@ -1,0 +1,243 @@
+"""What email and chat channels hear about the open problems, and when."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from croncord.domain.notifications.model import Notify
+from croncord.domain.runs.lifecycle import Reason
+from croncord.features.notifications.problems.findings import Findings
+from croncord.features.notifications.problems.reporter import ProblemReporter
+from croncord.service.problems.listing import ProblemList
+from croncord.state.cluster.nodes import MarkNodes
+from croncord.state.failures.acknowledgments import AcknowledgeFailure
+from croncord.state.jobs import PauseJob
+from croncord.state.notifications.node_alerts import RaiseNodeAlert
+from croncord.state.notifications.outbox import NEW_ALERTS
+from croncord.state.notifications.reports import ACKNOWLEDGED, REPORTED, AcknowledgeProblem
+from tests.support.state.notifier_cluster import open_harness
+from tests.support.state.problem_cluster import REFUSED
+
+FULL = "ERROR: no space left on device"
+FAILED = "job failed (exit code 1)"
+DAY = 24 * 60
+
+
+async def test_a_failure_and_its_recovery_are_sent_at_once_and_repeats_only_to_programs(cluster):
+    job = cluster.job()
+    cluster.fails(job)
+    assert await cluster.report() == [FAILED]
+    assert REFUSED in cluster.last_text()
+    for _ in range(30):
+        cluster.fails(job)
+        assert await cluster.passes(1) == []
+    cluster.succeeds(job)
+    assert await cluster.report() == ["job recovered"]
+    assert "30 min" in cluster.last_text()
+    assert cluster.events("ops") == cluster.events("pager") == ["failure"] * 31 + ["recovery"]
+    assert await cluster.passes(120, step=30) == []
+    assert not REPORTED.of(cluster.state)
+    assert not NEW_ALERTS.of(cluster.state)
+
+
+async def test_a_known_cause_waits_for_an_update_and_a_new_one_does_not(cluster):
+    first, second, third, other = map(cluster.job, ("a", "b", "c", "job"))
+    cluster.fails(first)
+    await cluster.report()
+    cluster.fails(second)
+    cluster.fails(third)
+    cluster.fails(other, FULL)
+    assert await cluster.report() == [FAILED]
+    cluster.fails(other, "ERROR: permission denied")
+    assert await cluster.passes(60) == [(10, "3 problems: 2 new, 1 changed")]
+    assert f"- b, c: failed: {REFUSED}" in cluster.last_text()
+
+
+async def test_other_work_that_fails_in_the_same_way_is_an_update(cluster):
+    job = cluster.job()
+    cluster.fails(job, environment={"REGION": "eu"})
+    await cluster.report()
+    cluster.fails(job, environment={"REGION": "us"})
+    assert await cluster.passes(20) == [(10, "job failed in 2 runs")]
+
+
+async def test_a_problem_that_ends_before_a_leader_sees_it_is_sent(cluster):
+    job = cluster.job()
+    cluster.fails(job)
+    cluster.succeeds(job)
+    cluster.restart()
+    assert await cluster.report() == [FAILED]
+    assert "The problem ended after" in cluster.last_text()
+    assert await cluster.passes(DAY, step=60) == []
+
+
+async def test_a_flapping_job_is_announced_once_as_unstable(cluster):
+    job, heard = cluster.job(), []
+    for minute in range(60):
+        (cluster.succeeds if minute % 9 else cluster.fails)(job)
+        heard += await cluster.passes(1)
+    unstable = "job is unstable: it failed, soon after it had recovered"
+    assert heard == [(1, FAILED), (2, "job recovered"), (10, unstable)]
+    assert await cluster.passes(100) == [(146, "job recovered")]
+
+
+async def test_an_unstable_job_that_keeps_failing_is_an_ordinary_problem_again(cluster):
+    job = cluster.job()
+    for step in (cluster.fails, cluster.succeeds, *[cluster.fails] * 3):
+        step(job)
+        await cluster.report()
+    assert await cluster.passes(30) == [(16, "still open: job failed")]
+    cluster.succeeds(job)
+    assert await cluster.report() == ["job recovered"]
+
+
+async def test_reminders_grow_to_a_day_and_stop_with_an_acknowledgment(cluster):
+    job = cluster.job()
+    run = cluster.fails(job)
+    await cluster.report()
+    assert [minute // 60 for minute, _ in await cluster.passes(3 * DAY, step=60)] == [2, 10, 34, 58]
+    cluster.do(AcknowledgeFailure(at=cluster.now, job_id=job.id, run_id=run.id))
+    assert await cluster.passes(3 * DAY, step=60) == []
+    cluster.succeeds(job)
+    assert await cluster.report() == ["job recovered"]
+
+
+async def test_an_acknowledgment_of_a_late_job_does_not_cover_the_next_time(cluster):
+    job = cluster.job(expect_within_seconds=3 * 3600)
+    assert len(await cluster.passes(240, step=60)) == 1
+    [late] = ProblemList().all(cluster.state, cluster.now)
+    cluster.do(AcknowledgeProblem(at=cluster.now, key=late.key, occurrence=late.occurrence))
+    assert await cluster.passes(2 * DAY, step=60) == []
+    cluster.succeeds(job)
+    assert await cluster.report() == ["job recovered"]
+    assert not ACKNOWLEDGED.of(cluster.state)
+    await cluster.passes(240, step=60)
+    assert cluster.events("chat") == ["late", "recovery", "late"]
+
+
+async def test_a_missed_deadline_lasts_until_a_success(cluster):
+    job = cluster.job(must_end_by="5m")
+    cluster.start(job)
+    [(_, alert), (_, reminder)] = await cluster.passes(130, step=5)
+    assert alert.startswith("job missed its deadline of")
+    assert reminder == "still open: job missed its deadline"
+    cluster.complete(job)
+    assert await cluster.report() == ["job recovered"]
+
+
+async def test_a_job_that_paused_itself_recovers_only_when_it_is_resumed(cluster):
+    job = cluster.job(pause_after_failures=2)
+    cluster.fails(job)
+    await cluster.report()
+    cluster.fails(job)
+    [paused] = await cluster.report()
+    assert paused.startswith("job was paused after too many failures")
+    cluster.succeeds(job)
+    [repaired] = await cluster.report()
+    assert repaired.startswith("job has no open failure, but was paused")
+    assert await cluster.passes(120, step=60) == [(120, f"still open: {paused}")]
+    assert cluster.events("pager") == ["failure", "failure"]
+    cluster.do(PauseJob(at=cluster.now, job_id=job.id, paused=False))
+    assert await cluster.report() == ["job was resumed"]
+    assert cluster.events("pager") == ["failure", "failure", "recovery"]
+
+
+async def test_a_down_node_stands_for_its_missed_jobs_and_names_only_the_channels_own(cluster):
+    jobs = [cluster.job("a"), cluster.job("b", notify=Notify(channels=("team",)))]
+    cluster.do(MarkNodes(at=cluster.now, term=1, down=("n3",)))
+    for job in jobs:
+        cluster.ends(job, "missed", Reason.NODE_DOWN)
+    assert await cluster.passes(1) == []
+    cluster.do(RaiseNodeAlert(at=cluster.now, term=1, nodes=("n3",), jobs=("a", "b")))
+    assert await cluster.report() == ["node n3 is down"]
+    assert "can run: a and 1 more" in cluster.last_text()
+    assert [it.name for it in cluster.received["chat"][0].problems] == ["node n3", "a"]
+    assert [it.job for it in cluster.received["team"]] == ["b"]
+    jobs.append(cluster.job("c"))
+    cluster.ends(jobs[-1], "missed", Reason.NODE_DOWN)
+    assert [minute for minute, _ in await cluster.passes(480, step=10)] == [121]
+    cluster.do(MarkNodes(at=cluster.now, term=1, up=("n3",)))
+    assert await cluster.report() == ["node n3 came back"]
+    assert "- a, c: missed" in cluster.last_text()
+    for job in jobs:
+        cluster.succeeds(job)
+        await cluster.passes(180, step=10)
+    assert cluster.heard("chat")[3:] == ["2 problems: 2 ended"]
+
+
+async def test_an_outage_is_one_message_and_hides_no_failure_of_its_jobs(cluster):
+    jobs = [cluster.job(name) for name in ("job", "b", "c", "d")]
+    for job in jobs:
+        cluster.ends(job, "missed", Reason.NO_QUORUM)
+        assert await cluster.report() == []
+    assert await cluster.passes(1) == [(1, "jobs missed runs in a cluster outage: 4 new")]
+    cluster.fails(jobs[0])
+    assert await cluster.report() == [FAILED]
+
+
+@pytest.mark.heavy
+async def test_many_causes_at_once_send_at_most_ten_messages_a_minute(cluster):
+    for number in range(30):
+        cluster.fails(cluster.job(f"job{number}"), "")
+        await cluster.report()
+    assert len(cluster.heard("chat")) == 10
+    assert await cluster.passes(1) == [(1, "20 problems: 20 new")]
+
+
+async def test_a_failing_channel_is_reported_to_the_others_and_hears_what_it_missed(cluster):
+    cluster.rejecting = {"team"}
+    job = cluster.job(notify=Notify(channels=("team",)))
+    cluster.fails(job)
+    assert await cluster.passes(5) == [(4, "the channel team does not accept notifications")]
+    cluster.succeeds(job)
+    await cluster.passes(3 * DAY, step=60)
+    cluster.rejecting = set()
+    await cluster.passes(180, step=60)
+    assert cluster.heard("team") == ["job recovered"]
+    assert cluster.heard("chat")[-1] == "the channel team no longer fails"
+
+
+async def test_a_threshold_holds_back_only_failures_that_the_next_run_repairs(cluster):
+    job = cluster.job(notify=Notify(after_failures=3))
+    for step in (cluster.fails, cluster.fails, cluster.succeeds, cluster.fails, cluster.fails):
+        step(job)
+        assert await cluster.report() == []
+    cluster.fails(job)
+    assert await cluster.report() == [f"{FAILED}, 3 times in a row"]
+    cluster.succeeds(job)
+    await cluster.passes(180, step=60)
+    cluster.fails(job, environment={"REGION": "eu"})
+    await cluster.report()
+    assert cluster.events("chat") == cluster.events("ops") == ["failure", "recovery", "failure"]
+
+
+async def test_the_style_can_be_chosen_for_each_channel(cluster):
+    cluster.channel("chat", "slack", style="events")
+    cluster.channel("ops", "webhook", style="changes")
+    job = cluster.job(notify=Notify(on=("failure", "recovery", "success")))
+    for step in (cluster.fails, cluster.fails, cluster.succeeds):
+        step(job)
+        await cluster.report()
+    assert cluster.events("chat") == ["failure", "failure", "recovery"]
+    assert cluster.events("ops") == ["failure", "success", "recovery"]
+
+
+async def test_reminders_continue_after_the_clock_was_set_back(cluster):
+    cluster.now += timedelta(days=400)
+    cluster.fails(cluster.job())
+    await cluster.report()
+    cluster.now -= timedelta(days=400)
+    assert [minute // 60 for minute, _ in await cluster.passes(DAY, step=60)] == [1, 3, 11]
+
+
+async def test_the_leader_reports_a_failure_without_waiting_for_its_next_check():
+    async with open_harness() as harness:
+        await harness.channel("ops", "email", style=None)
+        seat, findings = harness.join("n1", leads=True), Findings(ProblemList(), lambda _: None)
+        reporter = ProblemReporter(name="n1", replica=seat, clock=harness.clock, findings=findings)
+        harness.tasks["reporter"] = asyncio.create_task(reporter.run())
+        await harness.passes(1)
+        await harness.fails()
+        await harness.settle()
+        assert harness.sink.kinds() == ["failure"]

@@ -1,0 +1,116 @@
+"""A channel that has heard of a problem hears of its end, however it ends."""
+
+from datetime import timedelta
+
+import pytest
+
+from croncord.domain.notifications.model import Notify
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.nodes import MarkNodes, PutNode
+from croncord.state.jobs import DeleteJob
+from croncord.state.notifications.node_alerts import NODE_ALERTS, RaiseNodeAlert, RecoverNodes
+from croncord.state.notifications.outbox import INCIDENTS, MUTES, Mute, end_mute
+from tests.support.builders import node
+
+CHANNELS = ("chat", "ops", "pager")
+
+
+@pytest.mark.parametrize(
+    "notify", [Notify(muted=True), Notify(channels=("team",)), Notify(on=("late",))], ids=repr
+)
+async def test_an_end_does_not_depend_on_later_settings(cluster, notify):
+    cluster.fails(cluster.job())
+    await cluster.report()
+    job = cluster.job(notify=notify)
+    await cluster.passes(5)
+    run = cluster.succeeds(job)
+    await cluster.passes(5)
+    assert [cluster.events(it) for it in CHANNELS] == [["failure", "recovery"]] * 3
+    assert cluster.received["ops"][-1].run_id == run.id
+    assert not INCIDENTS.of(cluster.state)
+
+
+async def test_a_deletion_ends_the_problem(cluster):
+    job = cluster.job()
+    cluster.fails(job)
+    await cluster.report()
+    cluster.do(DeleteJob(at=cluster.now, job_id=job.id))
+    assert await cluster.report() == ["job was deleted"]
+    end = cluster.received["pager"][-1]
+    assert (end.kind, end.job_id, end.reason) == ("recovery", job.id, "deleted")
+
+
+async def test_a_job_without_the_event_recovery_sends_none(cluster):
+    job = cluster.job(notify=Notify(on=("failure",)))
+    for step in (cluster.fails, cluster.succeeds):
+        step(job)
+        await cluster.passes(5)
+    assert [cluster.events(it) for it in CHANNELS] == [["failure"]] * 3
+
+
+async def test_a_problem_that_outlasts_a_mute_is_sent_afterward(cluster):
+    broken, repaired = cluster.job("broken"), cluster.job("repaired")
+    for job in (broken, repaired):
+        MUTES.of(cluster.state)[job.id] = Mute(by="", at=cluster.now)
+        cluster.fails(job)
+    cluster.succeeds(repaired)
+    await cluster.passes(5)
+    assert not any(cluster.received.values())
+    for job in (broken, repaired):
+        end_mute(cluster.state, job.id, cluster.now)
+    await cluster.report()
+    assert [cluster.heard(it) for it in CHANNELS] == [["broken failed (exit code 1)"]] * 3
+
+
+async def test_an_end_that_was_planned_before_a_new_failure_is_not_sent(cluster):
+    cluster.fails(cluster.job())
+    await cluster.report()
+    cluster.succeeds(cluster.job(notify=Notify(muted=True)))
+    [command] = await cluster.planned()
+    cluster.fails(cluster.job())
+    cluster.do(command)
+    await cluster.passes(5)
+    assert cluster.events("pager") == ["failure", "failure"]
+
+
+@pytest.mark.parametrize("steps", [("fails", "succeeds"), ("fails", "succeeds", "fails")])
+async def test_a_rejected_event_that_is_overtaken_leaves_the_incident_right(cluster, steps):
+    job = cluster.job()
+    cluster.rejecting = {"pager"}
+    for step in steps[:-1]:
+        getattr(cluster, step)(job)
+    await cluster.passes(20)
+    cluster.rejecting = set()
+    getattr(cluster, steps[-1])(job)
+    await cluster.passes(30)
+    assert cluster.events("pager")[-1] == cluster.events("ops")[-1]
+
+
+async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster):
+    cluster.state.level = 5
+    jobs = [cluster.job(name, expect_within_seconds=3600) for name in "abcde"]
+    for job in jobs[1:]:
+        cluster.fails(job, "")
+    cluster.do(MarkNodes(at=cluster.now, term=1, down=("n3",)))
+    cluster.do(RaiseNodeAlert(at=cluster.now, term=1, nodes=("n3",)))
+    cluster.now += timedelta(days=9)
+    cluster.look()
+    cluster.deliver()
+    assert len(cluster.heard("chat")) == 10
+    cluster.received.clear()
+    for name in cluster.state.nodes:
+        cluster.do(PutNode(at=cluster.now, node=node(name, level=6, version="0.6.0")))
+    cluster.do(MarkNodes(at=cluster.now, term=1, down=("n3",)))
+    assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=6)).value == 6
+    await cluster.passes(60, step=10)
+    assert not any(cluster.received.values())
+
+    cluster.configure(channels=())
+    cluster.do(MarkNodes(at=cluster.now, term=1, up=("n3",)))
+    [outage] = NODE_ALERTS.of(cluster.state)
+    cluster.do(RecoverNodes(at=cluster.now, term=1, outage_id=outage))
+    for job in jobs:
+        cluster.succeeds(job)
+    await cluster.passes(5)
+    assert cluster.heard("chat") == ["10 problems: 10 ended"]
+    assert sorted(cluster.events("pager")) == ["node_up"] + ["recovery"] * 5
