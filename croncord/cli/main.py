@@ -30,7 +30,7 @@ NOUNS: Nouns = {
         "create, edit and run jobs: schedules, retries, timeouts",
         extensions=(
             Extension("croncord.cli.jobs.edit", ("create", "add", "edit", "update")),
-            Extension("croncord.cli.jobs.lifecycle", ("pause", "resume")),
+            Extension("croncord.cli.jobs.lifecycle", ("pause", "resume", "mute", "unmute")),
             Extension("croncord.cli.jobs.run", ("run", "why")),
             Extension("croncord.cli.jobs.trying", ("try",)),
             Extension("croncord.cli.jobs.versions", ("versions",)),

@@ -124,7 +124,7 @@ class AsyncJobs(_Resource):
 
     async def pause(self, job: str) -> job_ops.JobAnswer:
         """Skip the job's scheduled runs until it is resumed."""
-        return await self._call(job_ops.PAUSE_JOB, job_ops.JobRef(job=job))
+        return await self._call(job_ops.PAUSE_JOB, job_ops.JobQuiet(job=job))
 
     async def resume(self, job: str) -> job_ops.JobAnswer:
         """Run a paused job on its schedule again."""

@@ -141,6 +141,8 @@ class Rule(Enum):
     UNIQUE_RERUN_IDS = 6, "A rerun cannot take the ID of a run that the state still holds"
     BACKFILL_JOINS = 6, "A join after a step that was not needed still belongs to its backfill"
     PROBLEM_REPORTS = 6, "Email and chat report changes of problems, and every alert gets its end"
+    TIMED_PAUSES = 6, "Every member reads the end time and the note of a pause request"
+    LASTING_ACKNOWLEDGMENTS = 6, "An acknowledgment lasts while the same work fails in the same way"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -13,7 +13,7 @@ import msgspec
 
 from croncord.domain.auth.credentials import Role
 from croncord.domain.fields import field_types
-from croncord.domain.model import Value
+from croncord.domain.model import SECONDS_MAX, Value
 from croncord.text.timestamps import iso_utc
 
 Json = dict[str, Any]
@@ -37,6 +37,25 @@ class ReadInput(Input, frozen=True, kw_only=True):
     """Input of a read. `stale=allow` permits a response from the node's local state."""
 
     stale: Literal["", "allow"] = ""
+
+
+class QuietBody(Value, frozen=True, kw_only=True):
+    """The end and the note of a pause or mute. Set `for_seconds` or `until`, or neither for no end.
+
+    A further request replaces the end, and keeps the note unless it has one.
+    """
+
+    for_seconds: Annotated[int, msgspec.Meta(ge=1, le=SECONDS_MAX)] | None = None
+    until: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    """For example `2027-01-31T22:00`. Without an offset: the job's time zone, or UTC for the cluster."""
+    note: Note = ""
+
+    @property
+    def has_end(self) -> bool:
+        return self.for_seconds is not None or bool(self.until)
+
+
+INDEFINITELY: Final = QuietBody()
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):

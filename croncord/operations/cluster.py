@@ -2,7 +2,7 @@
 
 from croncord.domain.health import Health, HealthCheck
 from croncord.domain.model import Value
-from croncord.operations import Input, Operation, ReadInput, Time, View
+from croncord.operations import INDEFINITELY, Input, Operation, QuietBody, ReadInput, Time, View
 from croncord.operations.nodes import NodeView
 
 
@@ -148,6 +148,8 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     survives: int
     """How many voters can fail without losing quorum."""
     paused: bool
+    paused_until: Time | None = None
+    pause_note: str = ""
     jobs: int
     open_runs: int
     digest: str
@@ -178,10 +180,15 @@ class ClusterView(ClusterFacts, frozen=True, kw_only=True):
     health: Health
 
 
-class Paused(View, frozen=True, kw_only=True):
+class ClusterPause(Input, frozen=True, kw_only=True):
+    body: QuietBody = INDEFINITELY
+
+
+class Paused(View, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the cluster is paused. A paused cluster skips scheduled runs."""
 
     paused: bool
+    paused_until: Time | None = None
 
 
 class Leader(View, frozen=True, kw_only=True):
@@ -229,7 +236,7 @@ PAUSE_EFFECT = (
 )
 PAUSE_CLUSTER = Operation(
     "POST /api/v1/cluster/pause",
-    Input,
+    ClusterPause,
     Paused,
     f"Pause the cluster. {PAUSE_EFFECT}".removesuffix("."),
     role="admin",

@@ -5,7 +5,17 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from croncord.domain.model import JobSpec, Value
-from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
+from croncord.operations import (
+    INDEFINITELY,
+    NO_CONTENT,
+    Input,
+    Json,
+    Operation,
+    QuietBody,
+    ReadInput,
+    Time,
+    View,
+)
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.runs import RunView, RunWithOutcome, WaitSeconds
 
@@ -94,6 +104,10 @@ class WhyQuery(JobQuery, frozen=True, kw_only=True):
 
 class JobRef(Input, frozen=True, kw_only=True):
     job: JobName
+
+
+class JobQuiet(JobRef, frozen=True, kw_only=True):
+    body: QuietBody = INDEFINITELY
 
 
 class JobFields(Input, frozen=True, kw_only=True):
@@ -514,9 +528,9 @@ PUT_SCRIPT = Operation(
 )
 PAUSE_JOB = Operation(
     "POST /api/v1/jobs/{job}/pause",
-    JobRef,
+    JobQuiet,
     JobAnswer,
-    "Pause a job. Until you resume it, pending runs are held and due times skipped",
+    "Pause a job. Until it is resumed, pending runs are held and due times skipped",
     role="operator",
     is_idempotent=True,
 )
@@ -525,6 +539,22 @@ RESUME_JOB = Operation(
     JobRef,
     JobAnswer,
     "Resume a paused job",
+    role="operator",
+    is_idempotent=True,
+)
+MUTE_JOB = Operation(
+    "POST /api/v1/jobs/{job}/mute",
+    JobQuiet,
+    JobAnswer,
+    "Mute a job's notifications without changing its definition",
+    role="operator",
+    is_idempotent=True,
+)
+UNMUTE_JOB = Operation(
+    "POST /api/v1/jobs/{job}/unmute",
+    JobRef,
+    JobAnswer,
+    "Unmute a job. Returns 409 if its definition sets `notify.muted`",
     role="operator",
     is_idempotent=True,
 )

@@ -21,6 +21,7 @@ from croncord.scheduler.file_watches import unpin_runs
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness
 from croncord.scheduler.node_waits import NodeWaits
+from croncord.scheduler.pause_ends import due_ends
 from croncord.scheduler.pending_runs import PendingRuns
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
@@ -60,6 +61,9 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     """Decide everything that can be decided now."""
     if facts.knows_time and (command := reschedule(state, facts, limits.batch)):
         return Plan(commands=(command,), wake_at=facts.now)
+    ends, next_end = due_ends(state, facts)
+    if ends:
+        return Plan(commands=(ends,), wake_at=facts.now, node_waits=facts.node_waits)
     unreachable = _unreachable(state, facts, limits)
     commands: list[Command] = list(_mark_nodes(state, facts, unreachable))
     if unpin := unpin_runs(state, facts, unreachable, limits.batch):  # before they count as missed
@@ -95,7 +99,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
         waits = decide_waits(state, facts, limits.batch)
         commands += waits.commands
-        wakes += [due.wake_at, waits.wake_at]
+        wakes += [due.wake_at, waits.wake_at, next_end]
         failures = due.failures | waits.failures
     commands += deregistrations(state, facts)
     if BACKLOG.of(state) and facts.knows_time and not commands and _has_time(state, facts.now):

@@ -40,6 +40,7 @@ from croncord.scheduler.misfire import (
     was_caught_up,
 )
 from croncord.scheduler.obstacles import Obstacle
+from croncord.scheduler.pause_ends import decidable_until
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.business_days import calendar_revision
@@ -112,8 +113,9 @@ def decide_due(
             if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
                 continue
             until = now if _depends_on_active_runs(state, job) else now + horizon
+            until = decidable_until(state, job, until)
             if job.next_due > until:
-                wakes.append(job.next_due)
+                wakes += [job.next_due] if job.next_due > now else []
                 continue
             try:
                 due = due_ticks(state, placer, job, lateness, until=until, room=limits.records)

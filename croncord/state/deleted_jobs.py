@@ -12,6 +12,8 @@ from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
 from croncord.state.notifications.alerts import restart_watch
+from croncord.state.notifications.outbox import MUTES
+from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.runs.after_end import start_delay
 from croncord.state.sources.managed_jobs import FORMER_NAMES, MANAGED_JOBS, VERSION_COMMITS
 from croncord.state.state import ClusterState, FeatureTable, Outcome, StepReport
@@ -79,7 +81,7 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
 
 def forget_job(state: ClusterState, job_id: str) -> None:
     """Drop all that is kept of a job that no longer exists. Call `prune_used_files` afterward."""
-    tables = (VERSION_COMMITS, FORMER_NAMES, COUNTED_TRIGGERS, ABSENCES)
+    tables = (VERSION_COMMITS, FORMER_NAMES, COUNTED_TRIGGERS, ABSENCES, MUTES, PAUSE_DETAILS)
     for table in (state.deleted_jobs, state.run_summaries, *(it.of(state) for it in tables)):
         table.pop(job_id, None)
     state.prune_versions(job_id)

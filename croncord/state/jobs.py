@@ -29,6 +29,12 @@ from croncord.state.command import AuditText, Command, Event
 from croncord.state.deleted_jobs import bring_back, forget_job, job_event, keep_deleted
 from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
+from croncord.state.quiet.table import (
+    audit_detail,
+    clear_pause_end,
+    pause_details,
+    set_pause_details,
+)
 from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.endings import (
     apply_job_pause,
@@ -142,7 +148,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         retimed, spec = self.is_retiming(old), _following_own_rename(state, self.spec, old)
         if old is not None and self.keeps_paused:
             spec = msgspec.structs.replace(spec, paused=old.spec.paused)
-        if old is not None and self._changes_nothing(state, old, spec):
+        had_end = self._remove_pause_end(state)
+        if old is not None and not had_end and self._changes_nothing(state, old, spec):
             return Outcome(old, is_unchanged=True)
         moved = self.move.moved if self.move else None
         was_held = runs_to_update(state, old, spec)  # the same change may resume the job
@@ -167,7 +174,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             ),
         )
         if job.spec.paused != (old is not None and old.spec.paused):
-            job = set_paused(job, self, paused=job.spec.paused, by=self.by)
+            job = set_paused(state, job, self, paused=job.spec.paused, by=self.by)
         state.put_job(job)
         state.put_version(job)
         track_edit(state, old, job.spec, self, self.override)
@@ -185,6 +192,14 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             suspend_downstream(state, job, downstream.difference(self.keeps_downstream))
         rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
         return Outcome(job, rows=(*rows, *update_held_runs(state, job, was_held, self)))
+
+    def _remove_pause_end(self, state: ClusterState) -> bool:
+        """Let `paused: true` outlast a timed pause. `write_records` does this for a source."""
+        pauses = self.spec.paused and not self.keeps_paused and not self.by.startswith(SOURCE_ACTOR)
+        if not pauses or pause_details(state, self.job_id).until is None:
+            return False
+        clear_pause_end(state, self.job_id)
+        return True
 
     def _changes_nothing(self, state: ClusterState, old: Job, spec: JobSpec) -> bool:
         """Compare the rights too: a save can lift a restriction or resume a dependency."""
@@ -210,7 +225,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             ),
         )
         if job.spec.paused != earlier.spec.paused:
-            job = set_paused(job, self, paused=job.spec.paused, by=self.by)
+            job = set_paused(state, job, self, paused=job.spec.paused, by=self.by)
         state.put_job(job)
         if is_edited:
             state.put_version(job)
@@ -407,6 +422,9 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
 
     job_id: str
     paused: bool
+    until: Annotated[Instant | None, since(6)] = None
+    """Replaces the end time of an existing pause, also with None."""
+    note: Annotated[str, since(6)] = ""
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
         job = state.jobs.get(self.job_id)
@@ -415,7 +433,7 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
         if not self.paused and (moving := refuse_during_handover(state, job.id)):
             return moving
         if job.spec.paused != self.paused:
-            was, job = job, set_paused(job, self, paused=self.paused, by=self.by)
+            was, job = job, set_paused(state, job, self, paused=self.paused, by=self.by)
             state.put_job(job)
             job = update_next_due(state, job, self.at)
             reset_alerts(state, job, was, self.at)
@@ -423,10 +441,13 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
             # Otherwise the next definition could end a pause that this caller relies on.
             job = msgspec.structs.replace(job, paused_at=self.at, paused_by=self.by)
             state.put_job(job)
+        if self.paused:
+            set_pause_details(state, job.id, self.until, self.note)
         return Outcome(job, rows=tuple(apply_job_pause(state, job, self)))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        return job_audit(state, self.job_id, "job.pause" if self.paused else "job.resume")
+        action = "job.pause" if self.paused else "job.resume"
+        return job_audit(state, self.job_id, action, audit_detail(self.until, self.note))
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
         return [job_event(outcome.value, "saved")]

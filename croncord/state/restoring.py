@@ -28,6 +28,7 @@ from croncord.state.groups.group import GROUPS
 from croncord.state.groups.handover import HANDOVERS
 from croncord.state.groups.results import close_member
 from croncord.state.notifications.alerts import reset_alerts_after_restore
+from croncord.state.quiet.table import CLUSTER, clear_pause_details
 from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
 from croncord.state.state import ClusterState
@@ -265,6 +266,8 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
     reset_alerts_after_restore(state, beginning.at)
     state.fence += FENCE_STEP
     state.paused = state.paused or beginning.paused
+    if beginning.paused:
+        clear_pause_details(state, CLUSTER)
 
 
 def on_disk_of(run: Run, name: str, held: Callable[[str, int], bool]) -> Run:

@@ -8,6 +8,7 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
 from croncord.operations import Input
+from croncord.operations.cluster import ClusterPause
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.jobs import JobQuery
 from croncord.operations.runs import FlowView, RunView
@@ -116,7 +117,9 @@ class ThemeUsers(BatchUsers):
         await self._keep(
             self._history.pauses,
             name,
-            lambda it: it.jobs.pause(USER, name) if name else it.cluster.pause(USER, Input()),
+            lambda it: (
+                it.jobs.pause(USER, name) if name else it.cluster.pause(USER, ClusterPause())
+            ),
             lambda it: it.jobs.resume(USER, name) if name else it.cluster.resume(USER, Input()),
         )
 

@@ -13,6 +13,7 @@ from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Input
+from croncord.operations.cluster import ClusterPause
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import FlowPart, FlowView, RunKill, RunsQuery, RunView
 from croncord.service import Caller, Services
@@ -214,7 +215,7 @@ class Users:
         pause = Pause(name, self._world.time)
         self._history.pauses.append(pause)
         await self._retry(
-            lambda it: it.jobs.pause(USER, name) if name else it.cluster.pause(USER, Input())
+            lambda it: it.jobs.pause(USER, name) if name else it.cluster.pause(USER, ClusterPause())
         )
         await asyncio.sleep(self._rng.uniform(2, 10))
         await self._retry(

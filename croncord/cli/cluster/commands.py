@@ -20,6 +20,7 @@ from croncord.cli.parser import (
     add_verb,
     whole_number,
 )
+from croncord.cli.quiet import add_quiet_options, quiet_body
 from croncord.client.http import Transport
 from croncord.client.typed import T
 from croncord.domain.health import named
@@ -37,6 +38,7 @@ from croncord.operations.cluster import (
     TRANSFER_LEADER,
     CatchUp,
     ClusterFacts,
+    ClusterPause,
     LabelLimits,
     LabelLimitsChange,
     LevelView,
@@ -105,18 +107,23 @@ def _print_held(level: LevelView) -> None:
         )
 
 
+async def _pause(client: Transport, args: argparse.Namespace) -> None:
+    reply = await client.call(PAUSE_CLUSTER, ClusterPause(body=await quiet_body(client, args)))
+    end = reply.value.paused_until
+    until = f" until {fmt.absolute(end, datetime.now(UTC))}" if end else ""
+    print_reply(args, reply, lambda _: echo(f"Cluster paused{until}. {PAUSE_EFFECT}"))
+
+
 def _add_changes(verbs: Verbs[Any]) -> None:
     def add(
         name: str, operation: Operation[Input, T], about: str, show: Callable[[T], None] | str
     ) -> None:
         add_operation(verbs, name, operation, show, about, example=f"croncord cluster {name}")
 
-    add(
-        "pause",
-        PAUSE_CLUSTER,
-        "pause the cluster: skip scheduled runs until you resume it",
-        f"Cluster paused. {PAUSE_EFFECT}",
-    )
+    about = "pause the cluster: skip scheduled runs until it is resumed"
+    example = "croncord cluster pause\ncroncord cluster pause --for 2h --note 'Database upgrade'"
+    pause = add_verb(verbs, "pause", connected(_pause), about, example=example)
+    add_quiet_options(pause, "resume", "UTC")
     add(
         "resume",
         RESUME_CLUSTER,

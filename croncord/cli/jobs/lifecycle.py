@@ -1,65 +1,136 @@
-"""`croncord job pause` and `resume`, for one job or many."""
+"""`croncord job pause`, `resume`, `mute` and `unmute`, for one job or many."""
 
 import argparse
+import shlex
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk
 from croncord.cli.jobs.checks import warnings_of
 from croncord.cli.jobs.printing import print_saved
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs, add_verb
+from croncord.cli.quiet import add_quiet_options, quiet_body
 from croncord.client.http import Transport
 from croncord.errors import Conflict, CronCordError
+from croncord.operations import AnyOperation, QuietBody
 from croncord.operations import jobs as ops
 from croncord.operations.job_plans import RUNS_TWICE
 
 
 def add_verbs(verbs: Verbs[Any]) -> None:
-    for name, about in (
-        ("pause", "pending runs are held and due times skipped until you resume them"),
-        ("resume", "held runs continue, and they run on their schedules again"),
+    for name, call, ending, about in (
+        ("pause", pause, "resume", "pending runs are held and due times skipped"),
+        ("resume", resume, "", "held runs continue, and they run on their schedules again"),
+        ("mute", mute, "unmute", "they keep running, but send no notifications"),
+        ("unmute", unmute, "", "they send notifications again"),
     ):
         example = f"croncord job {name} backup report\ncroncord job {name} --with-tag billing"
-        add_bulk_options(
-            add_verb(
-                verbs, name, connected(pause_or_resume), f"{name} jobs: {about}", example=example
-            )
-        )
+        if ending:
+            example += " --for 2h --note 'Database upgrade'"
+        verb = add_verb(verbs, name, connected(call), f"{name} jobs: {about}", example=example)
+        add_bulk_options(verb)
+        if ending:
+            add_quiet_options(verb, ending, "the job's time zone")
 
 
-async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
-    pauses = args.verb == "pause"
-    operation, done = (ops.PAUSE_JOB, "paused") if pauses else (ops.RESUME_JOB, "resumed")
+async def pause(client: Transport, args: argparse.Namespace) -> int:
+    body = await quiet_body(client, args)
     if not is_bulk(args):
-        if not pauses and not args.yes and (risk := await _double_run(client, args.jobs[0])):
+        reply = await client.call(ops.PAUSE_JOB, ops.JobQuiet(job=args.jobs[0], body=body))
+        await print_saved(client, reply, "Paused", as_json=args.json)
+        return 0
+    items = [_pause_item(job, body) for job in await selected_jobs(client, args)]
+    return await _for_each(client, args, items, ops.PAUSE_JOB, body=body)
+
+
+def _pause_item(job: Job, body: QuietBody) -> Item:
+    if not job["paused"] or job.get("paused_until"):
+        return _item(job, is_needed=True)
+    if body.has_end:  # the end of a maintenance must not resume a job that was off before it
+        return Item(job, "unchanged", "stays paused without an end time")
+    # A source may have paused the job, and would end that pause with its next commit.
+    return _item(job, is_needed=bool(job.get("managed_by") or body.note))
+
+
+def _item(job: Job, *, is_needed: bool) -> Item:
+    detail = f"has {fmt.plural(job['running'], 'running or held run')}" if job["running"] else ""
+    return Item(job, "planned" if is_needed else "unchanged", detail)
+
+
+async def resume(client: Transport, args: argparse.Namespace) -> int:
+    if not is_bulk(args):
+        if not args.yes and (risk := await _double_run(client, args.jobs[0])):
             raise Conflict(risk, hint="To resume the job anyway, add --yes.")
-        reply = await client.call(operation, ops.JobRef(job=args.jobs[0]))
-        await print_saved(client, reply, done.capitalize(), as_json=args.json)
-        if reply.value.running and not pauses and not args.json:
+        reply = await client.call(ops.RESUME_JOB, ops.JobRef(job=args.jobs[0]))
+        await print_saved(client, reply, "Resumed", as_json=args.json)
+        if reply.value.running and not args.json:
             echo(
                 f"It has {fmt.plural(reply.value.running, 'active run')}, including any that the pause held."
             )
         return 0
-
-    async def perform(item: Item) -> str:
-        await client.call(operation, ops.JobRef(job=item.job["id"]))
-        return done
-
-    jobs = await selected_jobs(client, args)
-    items = [
-        Item(job) if _needs_request(job, pauses=pauses) else Item(job, "unchanged") for job in jobs
-    ]
-    resumed = [] if pauses else [it.job["id"] for it in items if it.result == "planned"]
-    risks = await _double_runs(client, resumed)
+    items = [_item(job, is_needed=job["paused"]) for job in await selected_jobs(client, args)]
+    risks = await _double_runs(client, [it.job["id"] for it in items if it.result == "planned"])
     for item in items:
-        if active := item.job["running"]:
-            item.detail = f"has {fmt.plural(active, 'running or held run')}"
         if risk := risks.get(item.job["id"], ""):
             item.result, item.detail = "unchanged", risk
+    return await _for_each(client, args, items, ops.RESUME_JOB)
+
+
+async def mute(client: Transport, args: argparse.Namespace) -> int:
+    body = await quiet_body(client, args)
+    if not is_bulk(args):
+        reply = await client.call(ops.MUTE_JOB, ops.JobQuiet(job=args.jobs[0], body=body))
+        print_reply(args, reply, _print_mute)
+        return 0
+    items = [_mute_item(job, body) for job in await selected_jobs(client, args)]
+    return await _for_each(client, args, items, ops.MUTE_JOB, body=body)
+
+
+async def unmute(client: Transport, args: argparse.Namespace) -> int:
+    if not is_bulk(args):
+        reply = await client.call(ops.UNMUTE_JOB, ops.JobRef(job=args.jobs[0]))
+        print_reply(args, reply, _print_mute)
+        return 0
+    items = [_mute_item(job, None) for job in await selected_jobs(client, args)]
+    return await _for_each(client, args, items, ops.UNMUTE_JOB)
+
+
+def _mute_item(job: Job, body: QuietBody | None) -> Item:
+    """Plan a mute or, without a body, an unmute."""
+    current = job.get("mute")
+    if job["notify"]["muted"]:
+        return Item(job, "unchanged", "stays muted: its definition sets notify.muted")
+    if body and body.has_end and current and not current["until"]:
+        return Item(job, "unchanged", "stays muted without an end time")
+    return Item(job, "planned" if body or current else "unchanged")
+
+
+def _print_mute(job: ops.JobAnswer) -> None:
+    name = fmt.cell(job.name)
+    if job.mute is None:
+        echo(f"Unmuted {name}.")
+    elif job.mute.until:
+        echo(f"Muted {name} until {fmt.absolute(job.mute.until, datetime.now(UTC))}.")
+    else:
+        echo(f"Muted {name} until you run `croncord job unmute {shlex.quote(job.name)}`.")
+
+
+async def _for_each(
+    client: Transport,
+    args: argparse.Namespace,
+    items: Sequence[Item],
+    operation: AnyOperation,
+    **fields: QuietBody,
+) -> int:
+    async def perform(item: Item) -> str:
+        await client.call(operation, operation.input(job=item.job["id"], **fields))
+        return f"{args.verb}d"
+
     return await run_bulk(args, items, perform, confirm="never")
 
 
@@ -82,8 +153,3 @@ async def _double_run(client: Transport, job: str) -> str:
 
 def _double_run_in(warnings: Sequence[str]) -> str:
     return next((it for it in warnings if it.startswith(RUNS_TWICE)), "")
-
-
-def _needs_request(job: Job, *, pauses: bool) -> bool:
-    # A source may have paused the job, and would end that pause with its next commit.
-    return bool(job["paused"] != pauses or (pauses and job.get("managed_by")))

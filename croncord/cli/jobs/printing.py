@@ -23,7 +23,9 @@ async def print_saved(
     if as_json:
         print_with_warnings(reply, warnings)
         return
-    if due := job.next_run:
+    if job.paused_until:
+        then = f"It is paused until {fmt.absolute(job.paused_until, datetime.now(UTC))}."
+    elif due := job.next_run:
         then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
     elif any(it.startswith(RUNS_TWICE) for it in warnings):
         then = "It stays paused."

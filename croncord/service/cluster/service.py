@@ -24,7 +24,7 @@ from croncord.errors import (
     NotFound,
     ScheduleError,
 )
-from croncord.operations import Input, ReadInput
+from croncord.operations import INDEFINITELY, Input, QuietBody, ReadInput
 from croncord.operations.cluster import (
     GET_CLUSTER,
     GET_LABEL_LIMITS,
@@ -35,6 +35,7 @@ from croncord.operations.cluster import (
     CatchUp,
     ClusterDelay,
     ClusterFacts,
+    ClusterPause,
     ClusterView,
     LabelLimits,
     LabelLimitsChange,
@@ -65,12 +66,14 @@ from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import NodeWatch
 from croncord.service.implements import implements
 from croncord.service.jobs.attention import failing_jobs
+from croncord.service.jobs.pauses import end_time
 from croncord.service.lookup import open_runs_of
 from croncord.service.runs.overdue import stranded_runs
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import DrainNode, SetLogLevel
 from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
 from croncord.state.port import ReplicaStatus
+from croncord.state.quiet.table import CLUSTER, pause_details
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
 
@@ -216,6 +219,8 @@ class ClusterService:
             majority=majority,
             survives=voters - majority,
             paused=state.paused,
+            paused_until=iso_or_none(pause_details(state, CLUSTER).until),
+            pause_note=pause_details(state, CLUSTER).note,
             jobs=len(state.jobs if visible_ids is None else visible_ids),
             open_runs=len(open_runs_of(state, visible_ids)),
             digest=hashlib.sha256(state.digest().encode()).hexdigest(),
@@ -293,13 +298,13 @@ class ClusterService:
         return await self.node(name)
 
     @implements(PAUSE_CLUSTER)
-    async def pause(self, caller: Caller, _given: Input) -> Paused:
+    async def pause(self, caller: Caller, given: ClusterPause) -> Paused:
         """Stop starting runs in the whole cluster."""
-        return await self._set_paused(caller, paused=True)
+        return await self._set_paused(caller, given.body, paused=True)
 
     @implements(RESUME_CLUSTER)
     async def resume(self, caller: Caller, _given: Input) -> Paused:
-        return await self._set_paused(caller, paused=False)
+        return await self._set_paused(caller, INDEFINITELY, paused=False)
 
     @implements(GET_LABEL_LIMITS)
     async def label_limits(self, caller: Caller, given: ReadInput) -> LabelLimits:
@@ -450,9 +455,12 @@ class ClusterService:
             lambda at: DrainNode(at=at, by=caller.name, name=name, draining=draining)
         )
 
-    async def _set_paused(self, caller: Caller, *, paused: bool) -> Paused:
+    async def _set_paused(self, caller: Caller, body: QuietBody, *, paused: bool) -> Paused:
         caller.require("admin")
+        until = end_time(body, "UTC", self._state_client.now())
         value = await self._state_client.propose(
-            lambda at: PauseCluster(at=at, by=caller.name, paused=paused)
+            lambda at: PauseCluster(
+                at=at, by=caller.name, paused=paused, until=until, note=body.note
+            )
         )
-        return Paused(paused=value)
+        return Paused(paused=value, paused_until=iso_or_none(until))

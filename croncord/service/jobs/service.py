@@ -1,6 +1,7 @@
 """Job management and manual runs."""
 
 import secrets
+import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
@@ -26,7 +27,7 @@ from croncord.domain.runs.business_date import date_for_command, read_business_d
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
-from croncord.operations import Json
+from croncord.operations import INDEFINITELY, Json, QuietBody
 from croncord.operations import jobs as ops
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
@@ -69,8 +70,10 @@ from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
 from croncord.service.script_checker import ScriptChecker
 from croncord.service.state_client import StateClient, retry_on_leader_change
+from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.auth.accounts import find_account
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.quiet.commands import MuteJob
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from croncord.state.state import ClusterState, Outcome
@@ -379,12 +382,18 @@ class JobService:
         job = find_job(state, caller, ref, "edit")
         await delete_job(self._state_client, caller, job.id, kill=kill, expect_version=if_match)
 
-    async def pause(self, caller: Caller, ref: str) -> JobAnswer:
+    async def pause(self, caller: Caller, ref: str, body: QuietBody = INDEFINITELY) -> JobAnswer:
         """Skip the job's scheduled runs until it is resumed."""
-        return await self._set_paused(caller, ref, paused=True)
+        return await self._set_paused(caller, ref, body, paused=True)
 
     async def resume(self, caller: Caller, ref: str) -> JobAnswer:
-        return await self._set_paused(caller, ref, paused=False)
+        return await self._set_paused(caller, ref, INDEFINITELY, paused=False)
+
+    async def mute(self, caller: Caller, ref: str, body: QuietBody = INDEFINITELY) -> JobAnswer:
+        return await self._set_muted(caller, ref, body, muted=True)
+
+    async def unmute(self, caller: Caller, ref: str) -> JobAnswer:
+        return await self._set_muted(caller, ref, INDEFINITELY, muted=False)
 
     @retry_on_leader_change
     async def run(
@@ -552,10 +561,37 @@ class JobService:
         )
         return self._shown(caller, job, self._state_client.state)
 
-    async def _set_paused(self, caller: Caller, ref: str, *, paused: bool) -> JobAnswer:
+    async def _set_paused(
+        self, caller: Caller, ref: str, body: QuietBody, *, paused: bool
+    ) -> JobAnswer:
         job = find_job(await self._state_client.read(), caller, ref, "run")
+        until = pauses.end_time(body, job.spec.timezone, self._state_client.now())
+        if until and is_left_to_host(self._state_client.state, job.id):
+            raise Conflict(
+                f"job {job.name!r} would run twice after the pause, because its entry is with cron or systemd",
+                hint="Adopt the entry first, or pause the job without an end time.",
+            )
         changed: Job = await self._state_client.propose(
-            lambda at: PauseJob(at=at, by=caller.name, job_id=job.id, paused=paused)
+            lambda at: PauseJob(
+                at=at, by=caller.name, job_id=job.id, paused=paused, until=until, note=body.note
+            )
+        )
+        return self._shown(caller, changed, self._state_client.state)
+
+    async def _set_muted(
+        self, caller: Caller, ref: str, body: QuietBody, *, muted: bool
+    ) -> JobAnswer:
+        job = find_job(await self._state_client.read(), caller, ref, "run")
+        until = pauses.end_time(body, job.spec.timezone, self._state_client.now())
+        if job.spec.notify.muted and (until or not muted):
+            raise Conflict(
+                f"job {job.name!r} would stay muted, because its definition sets notify.muted",
+                hint=f"Change its job file, or run `croncord job edit {shlex.quote(job.name)} --no-notify-muted`. Then try again.",
+            )
+        changed: Job = await self._state_client.propose(
+            lambda at: MuteJob(
+                at=at, by=caller.name, job_id=job.id, muted=muted, until=until, note=body.note
+            )
         )
         return self._shown(caller, changed, self._state_client.state)
 

@@ -3,6 +3,7 @@
 import secrets
 from collections.abc import Container
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Final, Literal
 
 import msgspec
@@ -21,6 +22,7 @@ from croncord.service.auth.visibility import sees
 from croncord.service.jobs import pauses
 from croncord.service.lookup import normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
+from croncord.state.quiet.table import pause_details
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
@@ -99,7 +101,12 @@ class Comparison:
             await self._parse(step, fields, is_validated=is_validated)
             if not self.caller.source_name:
                 self._decide_pause(step, fields, keep_paused=desired.keep_paused)
-            if step.spec and step.old and self.is_unchanged(step.spec, step.old):
+            if (
+                step.spec
+                and step.old
+                and self.is_unchanged(step.spec, step.old)
+                and not self.removed_pause_end(step)
+            ):
                 step.change = "unchanged"
             self._count_errors(step)
         await self._add_deletions(desired)
@@ -116,10 +123,16 @@ class Comparison:
                 )
             except Forbidden as error:
                 step.reject(error, "paused")
-            if self.is_unchanged(step.spec, job):
+            if self.is_unchanged(step.spec, job) and not self.removed_pause_end(step):
                 step.change = "unchanged"
         self._count_errors(step)
         return step
+
+    def removed_pause_end(self, step: Step) -> datetime | None:
+        """Return the end time of the job's pause if the definition pauses it without one."""
+        if not (step.spec and step.spec.paused) or step.keeps_paused or self.caller.source_name:
+            return None
+        return pause_details(self.state, step.job_id).until
 
     def mentions(self, job: Job) -> bool:
         """Whether a definition, even an invalid one, has the job's name or is renamed from it."""

@@ -13,6 +13,7 @@ from croncord.service.lookup import seen_jobs
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.run_changes import RunForecast
 from croncord.text.diff import unified_diff
+from croncord.text.timestamps import iso_utc
 
 _ERRORS_MAX: Final = 10_000
 _DIFF_CHARACTERS_PER_JOB: Final = 64_000
@@ -50,6 +51,9 @@ class PlanReport:
         if spec and step.change in ("create", "update"):
             before = self._comparison.visible_spec(old) if old else None
             differences = [FieldDifference.of(it) for it in spec_differences(before, spec)]
+            if end := self._comparison.removed_pause_end(step):
+                was = f"until {iso_utc(end)}"
+                differences.append(FieldDifference(field="paused", before=was, after=True))
             script_diff = self._script_diff(before, spec) if self._forecast else ""
         if self._forecast and step.change in ("create", "update", "delete"):
             runs = await self._forecast.changes(old, spec)

@@ -2,11 +2,14 @@
 """Cluster settings: identity, pause and label limits."""
 
 from collections.abc import Iterable
+from typing import Annotated
 
-from croncord.domain.feature_level import Rule
+from croncord.domain.feature_level import Rule, since
+from croncord.domain.model import Instant
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.quiet.table import CLUSTER, audit_detail, clear_pause_details, set_pause_details
 from croncord.state.runs.after_end import update_all_next_due
 from croncord.state.runs.endings import skip_pending
 from croncord.state.runs.holds import follow_pauses
@@ -36,9 +39,16 @@ class PauseCluster(Command[bool], frozen=True, kw_only=True, tag="PauseCluster")
     """Pause or resume the cluster. A pause holds pending runs and skips new scheduled ones."""
 
     paused: bool
+    until: Annotated[Instant | None, since(6)] = None
+    """Replaces the end time of an existing pause, also with None."""
+    note: Annotated[str, since(6)] = ""
 
     def apply(self, state: ClusterState) -> Outcome[bool]:
         state.paused = self.paused
+        if self.paused:
+            set_pause_details(state, CLUSTER, self.until, self.note)
+        else:
+            clear_pause_details(state, CLUSTER)
         update_all_next_due(state, self.at)
         runs = [
             run
@@ -51,7 +61,8 @@ class PauseCluster(Command[bool], frozen=True, kw_only=True, tag="PauseCluster")
         return Outcome(self.paused, rows=tuple(rows))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        return AuditText("cluster.pause" if self.paused else "cluster.resume", "cluster")
+        action = "cluster.pause" if self.paused else "cluster.resume"
+        return AuditText(action, "cluster", audit_detail(self.until, self.note))
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
         return [{"kind": "cluster", "change": "paused" if self.paused else "resumed"}]

@@ -34,6 +34,10 @@ def set_pause_details(state: ClusterState, key: str, until: datetime | None, not
         PAUSE_DETAILS.of(state)[key] = details
 
 
+def clear_pause_end(state: ClusterState, key: str) -> None:
+    set_pause_details(state, key, None, "")
+
+
 def clear_pause_details(state: ClusterState, key: str) -> None:
     PAUSE_DETAILS.of(state).pop(key, None)
 

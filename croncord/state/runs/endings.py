@@ -21,6 +21,7 @@ from croncord.state.groups.group import restart_canaries
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
+from croncord.state.quiet.table import clear_pause_details
 from croncord.state.runs.after_end import start_delay, update_next_due
 from croncord.state.runs.holds import (
     CODE,
@@ -204,8 +205,9 @@ def update_held_runs(
     return rows
 
 
-def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
+def set_paused(state: ClusterState, job: Job, command: Command, *, paused: bool, by: str) -> Job:
     """Return the job paused or resumed. Resuming resets the failure count."""
+    clear_pause_details(state, job.id)
     return msgspec.structs.replace(
         # A resume must not start an `@after-end` job on demand if a manual run needs approval.
         job.with_last_end(None) if job.spec.approver == "none" else job,
@@ -233,7 +235,7 @@ def _count_failures(
     if limit is None or failures < limit or job.spec.paused:
         state.put_job(job)
         return []
-    job = set_paused(job, command, paused=True, by=AUTO_PAUSE_ACTOR)
+    job = set_paused(state, job, command, paused=True, by=AUTO_PAUSE_ACTOR)
     state.put_job(job)
     update_next_due(state, job, command.at)
     return _skipped(state.in_order(_follow_pause(state, job, command)), Reason.PAUSED, command)

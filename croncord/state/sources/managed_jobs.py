@@ -18,6 +18,7 @@ from croncord.domain.source_model import (
     managed_message,
 )
 from croncord.state.command import Command, Part
+from croncord.state.quiet.table import clear_pause_end
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 from croncord.state.tables.job_versions import VERSIONS_KEPT
@@ -79,6 +80,9 @@ def write_records(state: ClusterState, commit: str, changes: Iterable[RecordChan
             continue
         if job and record.definition and is_same_definition(job.spec, record.definition):
             record = replace(record, definition=None, override=None)  # through an upstream rename
+        earlier = records.get(change.job_id)
+        if record.paused and not (earlier and earlier.paused):
+            clear_pause_end(state, change.job_id)
         records[change.job_id] = record
         before = change.expect_version or change.restored_version
         if job is not None and job.version > before:

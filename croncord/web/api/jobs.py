@@ -119,13 +119,25 @@ async def delete(call: Call[ops.JobDeletion]) -> web.Response:
 
 
 @handles(ops.PAUSE_JOB)
-async def pause(call: Call[ops.JobRef]) -> web.Response:
-    return _job(call, await call.services.jobs.pause(call.caller, await checked_ref(call)))
+async def pause(call: Call[ops.JobQuiet]) -> web.Response:
+    ref = await checked_ref(call)
+    return _job(call, await call.services.jobs.pause(call.caller, ref, call.input.body))
 
 
 @handles(ops.RESUME_JOB)
 async def resume(call: Call[ops.JobRef]) -> web.Response:
     return _job(call, await call.services.jobs.resume(call.caller, await checked_ref(call)))
+
+
+@handles(ops.MUTE_JOB)
+async def mute(call: Call[ops.JobQuiet]) -> web.Response:
+    ref = await checked_ref(call)
+    return _job(call, await call.services.jobs.mute(call.caller, ref, call.input.body))
+
+
+@handles(ops.UNMUTE_JOB)
+async def unmute(call: Call[ops.JobRef]) -> web.Response:
+    return _job(call, await call.services.jobs.unmute(call.caller, await checked_ref(call)))
 
 
 @handles(ops.RUN_JOB)

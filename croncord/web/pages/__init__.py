@@ -21,6 +21,7 @@ from croncord.web.pages.jobs.detail import JobPage
 from croncord.web.pages.jobs.edit import JobEditor
 from croncord.web.pages.jobs.export import ExportPages
 from croncord.web.pages.jobs.listing import JobList
+from croncord.web.pages.jobs.quiet import QuietPages
 from croncord.web.pages.jobs.versions import VersionPage
 from croncord.web.pages.jobs.why import WhyPage
 from croncord.web.pages.live import ChangeStream
@@ -56,6 +57,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     JobList,
     TagList,
     BulkPages,
+    QuietPages,
     BulkEditPages,
     ExportPages,
     JobEditor,

@@ -6,14 +6,16 @@ from typing import Any
 from aiohttp import web
 
 from croncord.operations import Input, ReadInput
-from croncord.operations.cluster import PAUSE_EFFECT
+from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
 from croncord.service.auth.rbac import Caller
 from croncord.text.timestamps import iso_utc
 from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth
 from croncord.web.charts import Quorum
+from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.jobs.quiet import read_quiet
 from croncord.web.pages.paging import shown, sliced
 
 
@@ -61,7 +63,8 @@ class ClusterPage:
         return await self._frame.page(request, "cluster.html", context)
 
     async def pause(self, request: web.Request) -> web.Response:
-        await self._frame.services.cluster.pause(auth.caller(request), Input())
+        caller, body = auth.caller(request), read_quiet(await form_of(request))
+        await self._frame.services.cluster.pause(caller, ClusterPause(body=body))
         return see_other("/cluster", f"Cluster paused. {PAUSE_EFFECT}")
 
     async def hold_level(self, request: web.Request) -> web.Response:

@@ -93,11 +93,13 @@ ROWS = (
         """,
     ),
     Row(
-        "Start, pause, resume and backfill a job; manage its webhooks; list and revoke its ping URLs; kill, release, rerun, reject and resolve its runs",
+        "Start, pause, resume, mute and backfill a job; manage its webhooks; list and revoke its ping URLs; kill, release, rerun, reject and resolve its runs",
         "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓",
         """
         POST /api/v1/jobs/{job}/pause
         POST /api/v1/jobs/{job}/resume
+        POST /api/v1/jobs/{job}/mute
+        POST /api/v1/jobs/{job}/unmute
         POST /api/v1/jobs/{job}/run
         POST /api/v1/jobs/{job}/backfill
         POST /api/v1/jobs/{job}/backfill-preview

@@ -7,7 +7,8 @@ from typing import Final, NamedTuple
 from aiohttp import web
 
 from croncord.clock.pacing import paced
-from croncord.errors import CronCordError
+from croncord.errors import Conflict, CronCordError
+from croncord.operations import QuietBody
 from croncord.operations.bulk_edit import BulkEditBody, BulkTarget
 from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
@@ -17,6 +18,7 @@ from croncord.web.format import sentence
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.jobs.detail import RESUME_WARNING
+from croncord.web.pages.jobs.quiet import read_quiet
 from croncord.web.pages.jobs.selection import Selection
 from croncord.web.query import spread
 
@@ -32,9 +34,16 @@ class Action(NamedTuple):
     done: str
     """Past participle, as in `3 jobs were paused`."""
     warning: str
-    do: Callable[[JobService, Caller, JobAnswer], Awaitable[object]] | None = None
+    do: Callable[[JobService, Caller, JobAnswer, QuietBody], Awaitable[object]] | None = None
     """For an action that is done job by job."""
     is_edit: bool = False
+    takes_end: bool = False
+
+
+async def _pause(jobs: JobService, caller: Caller, job: JobAnswer, body: QuietBody) -> None:
+    if body.has_end and job.paused and not job.paused_until:
+        raise Conflict("the job was already paused, and stays paused without an end time")
+    await jobs.pause(caller, job.id, body)
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
@@ -42,19 +51,20 @@ ACTIONS: Final[Mapping[str, Action]] = {
         "Run",
         "started",
         "Each job starts one run now.",
-        lambda jobs, caller, job: jobs.run(caller, job.id),
+        lambda jobs, caller, job, _: jobs.run(caller, job.id),
     ),
     "pause": Action(
         "Pause",
         "paused",
         "Until you resume the jobs, pending runs are held and due times skipped. Running scripts continue.",
-        lambda jobs, caller, job: jobs.pause(caller, job.id),
+        _pause,
+        takes_end=True,
     ),
     "resume": Action(
         "Resume",
         "resumed",
         "The jobs will run on their schedules again.",
-        lambda jobs, caller, job: jobs.resume(caller, job.id),
+        lambda jobs, caller, job, _: jobs.resume(caller, job.id),
     ),
     "spread": Action(
         "Spread",
@@ -123,7 +133,7 @@ class BulkPages:
         if name == "spread":
             outcomes, notes = await self._spread(caller, jobs)
         else:
-            outcomes = await self._do(caller, action, jobs)
+            outcomes = await self._do(caller, action, jobs, read_quiet(post))
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused, "notes": notes}
         return await self._frame.page(request, "bulk_done.html", context)
@@ -147,7 +157,9 @@ class BulkPages:
         ]
         return outcomes, report.notes
 
-    async def _do(self, caller: Caller, action: Action, jobs: Sequence[JobAnswer]) -> list[Outcome]:
+    async def _do(
+        self, caller: Caller, action: Action, jobs: Sequence[JobAnswer], body: QuietBody
+    ) -> list[Outcome]:
         outcomes = [Outcome(job.name, job.id, "") for job in jobs]
         remaining = enumerate(jobs)
 
@@ -155,7 +167,7 @@ class BulkPages:
             assert action.do is not None
             async for index, job in paced(remaining):
                 try:
-                    await action.do(self._frame.services.jobs, caller, job)
+                    await action.do(self._frame.services.jobs, caller, job, body)
                 except CronCordError as error:
                     outcomes[index] = Outcome(job.name, job.id, sentence(error.message))
 

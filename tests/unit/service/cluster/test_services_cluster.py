@@ -7,7 +7,7 @@ import pytest
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.operations import Input, ReadInput
-from croncord.operations.cluster import LevelView, Paused
+from croncord.operations.cluster import ClusterPause, LevelView, Paused
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.nodes import LogLevelChange, NodeRef, NodeRemoval, Space, WantedLogLevel
 from croncord.protocol.vitals import NodeReport, Vitals
@@ -70,7 +70,7 @@ async def test_an_admin_drains_and_removes_machines_and_nobody_else_does(backend
                 caller, LogLevelChange(name="n2", body=WantedLogLevel(level="debug"))
             ),
             backend.services.membership.remove(caller, NodeRemoval(name="n2")),
-            backend.services.cluster.pause(caller, Input()),
+            backend.services.cluster.pause(caller, ClusterPause()),
             backend.services.cluster.resume(caller, Input()),
             backend.services.cluster.transfer_leader(caller, Input()),
         ):
@@ -122,7 +122,7 @@ async def test_a_busy_machine_is_not_removed(backend):
 
 
 async def test_pausing_the_cluster_shows(backend):
-    assert await backend.services.cluster.pause(ADMIN, Input()) == Paused(paused=True)
+    assert await backend.services.cluster.pause(ADMIN, ClusterPause()) == Paused(paused=True)
     assert (await backend.services.cluster.show(ADMIN, ReadInput())).paused
     assert await backend.services.cluster.resume(ADMIN, Input()) == Paused(paused=False)
 

@@ -9,7 +9,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.features.backfills.service import BackfillService
 from croncord.features.webhooks.service import WebhookService
-from croncord.operations import Input
+from croncord.operations.cluster import ClusterPause
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests import ROOT
 from tests.support.backend.planner import planner_backend
@@ -220,7 +220,7 @@ async def job_paused(backend, kind):
 
 
 async def cluster_paused(backend, kind):
-    run = await trigger(backend, kind, lambda it: it.services.cluster.pause(ADMIN, Input()))
+    run = await trigger(backend, kind, lambda it: it.services.cluster.pause(ADMIN, ClusterPause()))
     return fate(run, Reason.CLUSTER_PAUSED)
 
 

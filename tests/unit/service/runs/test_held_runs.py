@@ -3,6 +3,7 @@
 import pytest
 
 from croncord.operations import Input, ReadInput
+from croncord.operations.cluster import ClusterPause
 from croncord.operations.jobs import JobQuery
 from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.jobs.check import JobCheck
@@ -30,7 +31,7 @@ def explained(backend):
 
 
 async def test_a_wait_that_is_met_during_a_pause_starts_on_resume(backend):
-    await backend.services.cluster.pause(ADMIN, Input())
+    await backend.services.cluster.pause(ADMIN, ClusterPause())
     assert explained(backend).endswith(", and is held until the cluster is resumed.")
     await backend.start("load")
     await backend.end("load")

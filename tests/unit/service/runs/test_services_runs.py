@@ -8,7 +8,7 @@ import pytest
 from croncord.domain.node_model import Node
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
-from croncord.operations import Input
+from croncord.operations.cluster import ClusterPause
 from croncord.operations.nodes import NodeRef
 from croncord.operations.runs import KillBody, ResolveBody, RunKill, RunResolution, RunsQuery
 from croncord.protocol.ports import LogStatus
@@ -234,7 +234,7 @@ async def test_events_tell_what_changed_in_order(backend):
     await backend.job()
     run_id = await backend.ran()
     await backend.services.cluster.drain(ADMIN, NodeRef(name="n2"))
-    await backend.services.cluster.pause(ADMIN, Input())
+    await backend.services.cluster.pause(ADMIN, ClusterPause())
     await backend.services.jobs.delete(ADMIN, "backup")
     stop()
     await backend.job("unseen")

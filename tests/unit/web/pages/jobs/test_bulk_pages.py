@@ -77,7 +77,7 @@ async def test_each_refusal_is_told_with_its_reason_and_the_others_are_done(
     jobs = page_client.backend.services.jobs
     first = jobs.pause
 
-    async def pause(caller, ref):
+    async def pause(caller, ref, _body):
         if ref == refused:
             await jobs.delete(caller, ref)  # somebody else was faster
         return await first(caller, ref)

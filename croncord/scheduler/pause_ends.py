@@ -1,0 +1,61 @@
+"""The end times of pauses and mutes. Pure.
+
+A pause skips exactly the ticks before its end time, also after an outage: the pause ends once those
+are decided, and later ticks are decided once it has ended.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Final
+
+from croncord.domain.model import Job
+from croncord.scheduler.planner_input import PlannerInput
+from croncord.state.adoptions.table import refuse_during_handover
+from croncord.state.notifications.outbox import MUTES, Mute
+from croncord.state.quiet.commands import EndQuiet
+from croncord.state.quiet.table import CLUSTER, PAUSE_DETAILS, PauseDetails, pause_details
+from croncord.state.state import ClusterState
+
+_BATCH: Final = 100
+_WAIT_MAX: Final = timedelta(minutes=1)
+"""A tick that cannot be decided must not prolong a pause."""
+
+
+def decidable_until(state: ClusterState, job: Job, until: datetime) -> datetime:
+    """Limit `until` to just before the time at which the job's last pause ends."""
+    if not (job.spec.paused or state.paused):
+        return until
+    pauses = (job.id, job.spec.paused), (CLUSTER, state.paused)
+    ends = [pause_details(state, key).until for key, applies in pauses if applies]
+    return until if None in ends else min(until, max(filter(None, ends)) - timedelta.resolution)
+
+
+def due_ends(state: ClusterState, facts: PlannerInput) -> tuple[EndQuiet | None, datetime | None]:
+    """Return the command for the end times that have passed, and the next end time."""
+    pauses, mutes = _end_times(state, PAUSE_DETAILS.of(state)), _end_times(state, MUTES.of(state))
+    resumed = tuple(key for key, end in pauses if _may_resume(state, facts, key, end))[:_BATCH]
+    unmuted = tuple(key for key, end in mutes if end <= facts.now)[:_BATCH]
+    if facts.knows_time and (resumed or unmuted):
+        command = EndQuiet(
+            at=facts.now, by=facts.by, term=facts.term, pauses=resumed, mutes=unmuted
+        )
+        return command, None
+    return None, min((end for _, end in pauses + mutes if end > facts.now), default=None)
+
+
+def _end_times(
+    state: ClusterState, table: Mapping[str, PauseDetails | Mute]
+) -> list[tuple[str, datetime]]:
+    """Skip deleted jobs, which keep their entries in case they are restored."""
+    return [
+        (key, it.until)
+        for key, it in table.items()
+        if it.until and (key in state.jobs or key == CLUSTER)
+    ]
+
+
+def _may_resume(state: ClusterState, facts: PlannerInput, key: str, end: datetime) -> bool:
+    if end > facts.now or refuse_during_handover(state, key):
+        return False
+    due = state.next_due() if key == CLUSTER else state.jobs[key].next_due
+    return due is None or due >= end or facts.now - max(end, facts.led_since or end) > _WAIT_MAX

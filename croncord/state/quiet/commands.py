@@ -1,0 +1,84 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Muting jobs, and ending pauses and mutes at their end times."""
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Instant, Job
+from croncord.domain.runs.record import Run
+from croncord.state.audit import job_audit
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.command import AuditText, Command, Event, LeaderCommand
+from croncord.state.deleted_jobs import job_event
+from croncord.state.jobs import PauseJob
+from croncord.state.notifications.outbox import MUTES, Mute, end_mute
+from croncord.state.quiet.table import CLUSTER, PAUSE_DETAILS, PauseDetails, audit_detail
+from croncord.state.state import ClusterState, Outcome, StepReport, refuse
+
+
+class MuteJob(Command[Job], frozen=True, kw_only=True, tag="MuteJob"):
+    """Mute or unmute a job. Muting again replaces the end time, and the note if it has one."""
+
+    needs_level = 6
+
+    job_id: str
+    muted: bool
+    until: Instant | None = None
+    note: str = ""
+
+    def apply(self, state: ClusterState) -> Outcome[Job]:
+        job = state.jobs.get(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        if not self.muted:
+            end_mute(state, job.id, self.at)
+            return Outcome(job)
+        old = MUTES.of(state).get(job.id) or Mute(by=self.by, at=self.at)
+        MUTES.of(state)[job.id] = replace(
+            old, by=self.by, at=self.at, until=self.until, note=self.note or old.note
+        )
+        return Outcome(job)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        action = "job.mute" if self.muted else "job.unmute"
+        return job_audit(state, self.job_id, action, audit_detail(self.until, self.note))
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [job_event(outcome.value, "saved")]
+
+
+class EndQuiet(LeaderCommand[None], frozen=True, kw_only=True, tag="EndQuiet"):
+    """Resume or unmute as a user would, but only if the stored end time has passed."""
+
+    needs_level = 6
+
+    pauses: tuple[str, ...] = ()
+    """Job IDs, or `CLUSTER`."""
+    mutes: tuple[str, ...] = ()
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        rows: list[Run] = []
+        steps = []
+        for action in self._actions(state):
+            outcome = action.apply(state)
+            if outcome.refusal is None:
+                rows += outcome.rows
+                audit = replace(action.audit(state, outcome), detail="its end time was reached")
+                steps.append(StepReport(audit, tuple(action.events(outcome))))
+        return Outcome(rows=tuple(rows), steps=tuple(steps))
+
+    def _actions(self, state: ClusterState) -> Iterator[MuteJob | PauseCluster | PauseJob]:
+        for key in self.pauses:
+            if not self._is_over(PAUSE_DETAILS.of(state).get(key)):
+                continue
+            if key == CLUSTER:
+                yield PauseCluster(at=self.at, by=self.by, paused=False)
+            else:
+                yield PauseJob(at=self.at, by=self.by, job_id=key, paused=False)
+        for key in self.mutes:
+            if self._is_over(MUTES.of(state).get(key)):
+                yield MuteJob(at=self.at, by=self.by, job_id=key, muted=False)
+
+    def _is_over(self, entry: PauseDetails | Mute | None) -> bool:
+        return entry is not None and entry.until is not None and entry.until <= self.at

@@ -1,0 +1,53 @@
+"""The forms that pause or mute a job with an end time and a note."""
+
+from aiohttp import web
+
+from croncord.domain.fields import read_fields
+from croncord.errors import FieldError, Invalid
+from croncord.operations import Json, QuietBody
+from croncord.schedule import instant_in
+from croncord.text.parsing import parse_seconds
+from croncord.web import auth
+from croncord.web.forms import Form, form_of
+from croncord.web.pages.frame import Frame, see_other
+from croncord.web.query import job_path
+
+
+def read_quiet(form: Form) -> QuietBody:
+    """Read the fields of `quiet_fields.html`. Raises Invalid."""
+    fields: Json = {"note": str(form.get("note", "")).strip()}
+    if duration := str(form.get("duration", "")).strip():
+        try:
+            fields["for_seconds"] = parse_seconds(duration)
+        except ValueError as error:
+            raise Invalid([FieldError("duration", str(error))]) from None
+    if until := str(form.get("until", "")):
+        fields["until"] = instant_in(until, str(form.get("zone", "UTC")), field="until").isoformat()
+    return read_fields(QuietBody, fields)
+
+
+class QuietPages:
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.post("/jobs/{job}/pause-until", self.pause),
+            web.post("/jobs/{job}/mute", self.mute),
+            web.post("/jobs/{job}/unmute", self.unmute),
+        ]
+
+    async def pause(self, request: web.Request) -> web.Response:
+        caller, body = auth.caller(request), read_quiet(await form_of(request))
+        job = await self._frame.services.jobs.pause(caller, request.match_info["job"], body)
+        return see_other(job_path(job.name, job.id), f"Job {job.name} paused.")
+
+    async def mute(self, request: web.Request) -> web.Response:
+        caller, body = auth.caller(request), read_quiet(await form_of(request))
+        job = await self._frame.services.jobs.mute(caller, request.match_info["job"], body)
+        return see_other(job_path(job.name, job.id), f"Job {job.name} muted.")
+
+    async def unmute(self, request: web.Request) -> web.Response:
+        caller = auth.caller(request)
+        job = await self._frame.services.jobs.unmute(caller, request.match_info["job"])
+        return see_other(job_path(job.name, job.id), f"Job {job.name} unmuted.")
