@@ -1,5 +1,6 @@
 """Where job notifications go, according to a node's copy of the state."""
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from croncord.domain.model import Job
@@ -20,11 +21,16 @@ def recipients(state: ClusterState, job: Job) -> Recipients:
 
 def reports_failures(state: ClusterState) -> bool:
     """Whether any channel receives job failures."""
+    return bool(state.channels) and any(failure_channels(state))
+
+
+def failure_channels(state: ClusterState) -> Iterator[str]:
+    """Yield the channels that receive job failures, with duplicates."""
     rule = state.notify_rule
-    if "failure" in rule.on and (rule.channels or rule.routes):
-        return True
-    return bool(state.channels) and any(
-        "failure" in kinds_of(job, rule) and channels_of(job, rule)
-        for job in state.jobs.values()
-        if job.spec.notify.channels or job.spec.notify.on
-    )
+    if "failure" in rule.on:
+        yield from rule.channels
+        for route in rule.routes:
+            yield from route.channels
+    for job in state.jobs.values():
+        if (job.spec.notify.channels or job.spec.notify.on) and "failure" in kinds_of(job, rule):
+            yield from channels_of(job, rule)

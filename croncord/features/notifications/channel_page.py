@@ -6,6 +6,7 @@ from aiohttp import web
 
 from croncord.domain.notifications.body_template import NAMES
 from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import INCIDENT_TOOLS
 from croncord.errors import Conflict, Invalid
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.service import NotificationService
@@ -20,7 +21,7 @@ from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, text_of
 
 _LIST: Final = "/settings/notifications"
 HERE: Final = f"{_LIST}/channels"
-_NOT_SECRET: Final = ("name", "chat", "to", "command", "body", "make_default")
+_NOT_SECRET: Final = ("name", "chat", "to", "command", "body", "style", "make_default")
 
 
 class ChannelPage:
@@ -49,11 +50,13 @@ class ChannelPage:
             if stored:
                 to = ", ".join(quoted(it, ",") for it in stored.to)
                 typed.update(chat=stored.chat, to=to, command=stored.command, body=stored.body)
+                typed["style"] = stored.style if stored.kind == kind else ""
         context = {
             "form": form,
             "typed": typed,
             "stored": stored,
             "kind": kind,
+            "has_style": kind not in INCIDENT_TOOLS,
             "channel_kinds": KINDS,
             "body_names": tuple(NAMES),
             "has_smtp": bool((await self._notifications.settings(caller)).smtp.host),
@@ -114,7 +117,7 @@ def _fields(post: Form) -> dict[str, Any]:
         fields["url"] = url
     if receivers := parse_list(text_of(post, "to")):
         fields["to"] = receivers
-    for field in ("key", "chat", "command", "body"):
+    for field in ("key", "chat", "command", "body", "style"):
         if typed := text_of(post, field):
             fields[field] = typed
     return fields

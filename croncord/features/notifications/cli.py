@@ -11,7 +11,7 @@ from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, a
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Transport
 from croncord.domain.notifications.channel_kinds import KINDS
-from croncord.domain.notifications.model import ChannelKind
+from croncord.domain.notifications.model import ChannelKind, Style
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.cli_settings import add_settings
@@ -80,6 +80,12 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         "--default",
         action="store_true",
         help="also make it a default channel, which receives the alerts of all jobs without their own channels or a routing rule",
+    )
+    put.add_argument(
+        "--style",
+        choices=get_args(Style),
+        help="send combined changes of the open problems, or every event; default: the channel's current style, "
+        "and for a new channel changes for email and chat, otherwise events",
     )
     put.add_argument("--file", metavar="FILE|-", help="read the URL from this file")
     put.add_argument(
@@ -171,6 +177,7 @@ async def list_channels(client: Transport, args: argparse.Namespace) -> None:
         Column("TYPE", lambda c: c.kind),
         Column("DESTINATION", lambda c: fmt.cell(c.shown)),
         Column("DEFAULT", lambda c: "yes" if c.is_default else "-", priority="high"),
+        Column("STYLE", lambda c: c.style, priority="low"),
         Column("USED BY", lambda c: fmt.cell(", ".join(c.jobs)) or "-"),
         Column(
             "READABLE",
@@ -179,6 +186,10 @@ async def list_channels(client: Transport, args: argparse.Namespace) -> None:
             wraps=True,
         ),
     ]
+    if any(it.error for it in reply.value.items):
+        columns.append(
+            Column("ERROR", lambda c: fmt.cell(c.error) or "-", priority="essential", wraps=True)
+        )
     print_table(columns, reply.value.items, "There are no channels.")
     warn_of_unreported_failures(reply)
 
@@ -200,6 +211,7 @@ async def set_channel(client: Transport, args: argparse.Namespace) -> None:
         "to": args.to,
         "command": args.command,
         "body": read_value(args.body_file) if args.body_file else "",
+        "style": args.style,
         "make_default": args.default,
     }
     given = {name: value for name, value in body.items() if value}
@@ -214,7 +226,10 @@ async def set_channel(client: Transport, args: argparse.Namespace) -> None:
         echo(f"Hint: {fmt.cell(channel.hint)}.")
     if args.default:
         echo("It is a default channel.")
-    warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
+    if channel.error:
+        echo(f"Its last delivery failed. Try it with `croncord notification test {channel.name}`.")
+    else:
+        warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
 
 
 async def test_channel(client: Transport, args: argparse.Namespace) -> None:

@@ -15,6 +15,10 @@ def _failures_check(channels: Reply[ops.ChannelList]) -> HealthCheck | None:
     """Return the check for a channel list, or None if an earlier release sent the list."""
     if "reports_failures" not in channels.json:
         return None
+    if channels.value.reports_failures and not channels.value.failure_channels_work:
+        message = "every notification channel for job failures is failing"
+        advice = "See the errors with `croncord notification channels`."
+        return HealthCheck("alerts", "warning", message, advice)
     if channels.value.reports_failures:
         return HealthCheck("alerts", "ok", "a notification channel receives job failures")
     advice = (

@@ -15,6 +15,7 @@ from croncord.domain.notifications.model import (
     ReportPlan,
     Route,
     SmtpOAuth,
+    Style,
 )
 from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
 
@@ -30,6 +31,8 @@ class ChannelBody(Value, frozen=True, kw_only=True):
 
     The required fields depend on `kind`. `url` and `key` are write-only and are set together. Omit
     both to keep the stored values. Set `make_default` to also add the channel to the default channels.
+    `style` is `changes` for combined messages about problems, or `events` for one notification per
+    event. Omit it to keep the stored style.
     """
 
     kind: ChannelKind
@@ -46,6 +49,8 @@ class ChannelBody(Value, frozen=True, kw_only=True):
     """For `command`: a name from the nodes' `--notify-command` list."""
     body: Annotated[str, msgspec.Meta(max_length=10_000)] = ""
     """For `webhook`: a custom JSON body, with placeholders such as `{headline}`."""
+    style: Style | None = None
+    """Null keeps the channel's style."""
     make_default: bool = False
     """Also add the channel to the default channels. False leaves the default channels as they are."""
 
@@ -70,6 +75,11 @@ class ChannelView(View, frozen=True, kw_only=True):
     """Names of the jobs that use it."""
     is_readable: bool
     """Whether this node can decrypt its URL. If not, the URL must be set again."""
+    style: str = "events"
+    """`changes` or `events`."""
+    error: str = ""
+    """Why the last delivery attempt failed; empty if it succeeded. Only admins get the cause."""
+    failing_since: Time | None = None
     updated_at: Time
     updated_by: str
 
@@ -232,10 +242,12 @@ class ChannelList(View, frozen=True, kw_only=True):
     """All notification channels, sorted by name.
 
     `reports_failures` is false while no channel receives the failures of any job.
+    `failure_channels_work` is false while the last attempt of every such channel has failed.
     """
 
     items: list[ChannelView]
     reports_failures: bool
+    failure_channels_work: bool = True
 
 
 class NotificationQuery(ReadInput, frozen=True, kw_only=True):

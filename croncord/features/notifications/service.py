@@ -2,6 +2,7 @@
 
 import json
 import secrets
+from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 from urllib.parse import urlsplit
@@ -16,14 +17,17 @@ from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     CHANNELS_LISTED_MAX,
     HEARTBEAT_SEAL,
+    INCIDENT_TOOLS,
     Channel,
     ChannelName,
     Delivery,
     Heartbeat,
+    Notice,
     NotifySettings,
     ReportPlan,
     Route,
 )
+from croncord.domain.notifications.routing import style_of
 from croncord.domain.notifications.text import headline
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import Conflict, FieldError, Invalid, NotReady, ScheduleError
@@ -38,7 +42,7 @@ from croncord.net.http_client import mail_address_error, redacted_url, url_error
 from croncord.operations import Json, ReadInput
 from croncord.schedule.zones import zone_info
 from croncord.service import Services
-from croncord.service.alert_routing import reports_failures
+from croncord.service.alert_routing import failure_channels, reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.filters import values_of
@@ -47,11 +51,13 @@ from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import find_job
 from croncord.service.paging import page
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
-from croncord.state.notifications.deliveries import SendTest
+from croncord.state.notifications.deliveries import CHANNEL_ERRORS, SendTest
+from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
 
 ANSWER_SECONDS = 15.0
 """How long a test notification waits for the channel's response."""
+_HIDDEN_ERROR = "delivery failed; admins can see the cause"
 _INCOMPLETE_ROUTE = (
     "a routing rule needs at least one channel, plus a tag or a job name prefix to select jobs"
 )
@@ -77,12 +83,12 @@ class NotificationService:
         job_id = find_job(state, caller, query.job).id if query.job else ""
         states = values_of(query.state)
         found = [
-            delivery
+            visible
             for table in (state.deliveries, state.delivered)
             for delivery in table.values()
-            if (not job_id or delivery.notice.job_id == job_id)
+            if (not job_id or _names_job(delivery.notice, job_id))
             and (not states or delivery.state in states)
-            and sees_job_id(state, caller, delivery.notice.job_id)
+            and (visible := _visible_part(state, caller, delivery))
         ]
         shown, next_cursor = page(
             ((milliseconds(it.created_at), it.id, it) for it in found),
@@ -106,7 +112,10 @@ class NotificationService:
         caller.require_some_job("edit")
         state = await self._state_client.read(stale=bool(query.stale))
         items = await self._views(caller, *(it for _, it in sorted(state.channels.items())))
-        return ops.ChannelList(items=items, reports_failures=reports_failures(state))
+        works = any(it not in CHANNEL_ERRORS.of(state) for it in failure_channels(state))
+        return ops.ChannelList(
+            items=items, reports_failures=reports_failures(state), failure_channels_work=works
+        )
 
     @implements(ops.PUT_CHANNEL)
     async def put_channel(self, caller: Caller, request: ops.ChannelDefinition) -> ops.ChannelView:
@@ -151,6 +160,9 @@ class NotificationService:
                 updated_at=at,
                 updated_by=caller.name,
             )
+            style = body.style or (old.style if old and old.kind == body.kind else None)
+            if style != style_of(channel):  # the default needs no feature level
+                channel = msgspec.structs.replace(channel, style=style)
             return PutChannel(at=at, by=caller.name, channel=channel)
 
         channel = await self._state_client.propose(command)
@@ -290,6 +302,10 @@ class NotificationService:
             return []
         state, vault = self._state_client.state, self._vault
         jobs = await job_names_by(state, caller, lambda spec: spec.notify.channels)
+        failing = CHANNEL_ERRORS.of(state)
+        errors = {
+            name: it.last if caller.may("admin") else _HIDDEN_ERROR for name, it in failing.items()
+        }
         return [
             ops.ChannelView.of(
                 it,
@@ -297,6 +313,9 @@ class NotificationService:
                 jobs=[*jobs.get(it.name, ())],
                 is_readable=not it.sealed or (vault is not None and vault.opens(it.key_id)),
                 hint=_hint(it),
+                style=style_of(it),
+                error=errors.get(it.name, ""),
+                failing_since=iso_utc(failing[it.name].since) if it.name in failing else None,
                 body=it.body if caller.may("admin") else "",
             )
             for it in channels
@@ -329,12 +348,28 @@ def _hint(channel: Channel) -> str:
     )
 
 
+def _names_job(notice: Notice, job_id: str) -> bool:
+    return notice.job_id == job_id or any(it.job_id == job_id for it in notice.problems)
+
+
+def _visible_part(state: ClusterState, caller: Caller, delivery: Delivery) -> Delivery | None:
+    """Return the delivery, reduced to the caller's jobs if its headline is about something else."""
+    notice = delivery.notice
+    if sees_job_id(state, caller, notice.job_id):
+        return delivery
+    own = tuple(it for it in notice.problems if sees_job_id(state, caller, it.job_id))
+    if not own:
+        return None
+    counts = Counter(it.status for it in own)
+    part = Notice(kind="problems", at=notice.at, problems=own, problem_counts=counts)
+    return msgspec.structs.replace(delivery, notice=part)
+
+
 def _without_responses(delivery: Delivery) -> Delivery:
     """Return a delivery without what the channel's host responded: it may be an internal service."""
     replace = msgspec.structs.replace
     attempts = tuple(
-        replace(it, error=it.error and "delivery failed; admins can see the cause", answer="")
-        for it in delivery.attempts
+        replace(it, error=it.error and _HIDDEN_ERROR, answer="") for it in delivery.attempts
     )
     rejected = delivery.detail and "the mail server rejected some recipients"
     detail = delivery.detail if delivery.state == "dropped" else rejected
@@ -413,6 +448,10 @@ def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
             )
         )
     errors += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
+    if body.style == "changes" and body.kind in INCIDENT_TOOLS:
+        errors.append(
+            FieldError("style", f"must be events, because {kind.title} groups alerts itself")
+        )
     if body.body and (message := body_template_error(body.body)):
         errors.append(FieldError("body", message))
     return errors

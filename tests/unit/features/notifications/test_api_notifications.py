@@ -29,6 +29,9 @@ async def test_a_channel_is_made_listed_used_and_deleted(api):
     made = await webhook(api)
     assert made.pop("updated_at")
     assert made == {
+        "style": "events",
+        "error": "",
+        "failing_since": None,
         "name": "ops",
         "kind": "webhook",
         "shown": "https://hooks.example.com:8443/…",
