@@ -36,6 +36,7 @@ NOTICES = MappingProxyType(
         "too_long": "Long runs",
         "warning": "Warnings",
         "success": "Every successful run",
+        "output": "Output of every run",
     }
 )
 

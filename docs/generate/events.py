@@ -9,16 +9,20 @@ JOBS: Final = """
 [Choose the events](../jobs/alerts.md) for the cluster, or with `notify.on` for one job. A job with `rollout` or
 `for_each` sends one notification for [each group](../workflows/rollouts.md#the-result-of-a-group), not for each run.
 A notification names the business date, file and parameters that set its run apart from the job's other runs.
+Channels with the [style](../jobs/channels.md#changes-or-events) `changes` combine alerts and recoveries.
 """
 CLUSTER: Final = """
 The [default channels](../jobs/alerts.md#routing) also receive notifications about the cluster itself. To turn off quorum
 alerts, run `croncord notification settings --no-quorum-alarm`.
 """
 _OF_JOBS: Final[dict[Kind, str]] = {
-    "failure": "A run failed or timed out and has no retries left. Sent for every such run.",
-    "recovery": "A run succeeded after an alert, and the job has no [open failures](../jobs/failures.md) left.",
+    "failure": "A run failed or timed out and has no retries left.",
+    "recovery": "A run succeeded after an alert, and the job has no [open failures](../jobs/failures.md) left. "
+    "It is sent without a run if the alert ends in another way, for example because the job was deleted.",
     "warning": "A run succeeded with a [warning](../jobs/exit-codes.md#warnings). It is sent instead of `success`.",
     "success": "A run succeeded. If the run also sends a `recovery`, only the `recovery` is sent.",
+    "output": "A run wrote to standard output or standard error, whatever its result. Like cron's `MAILTO`, it is sent "
+    "for every such run, also within a group, and [contains the output](../jobs/channels.md#output-of-runs).",
     "missed": "A run could not be started, or was [dropped](notification-details.md#dropped-runs). Runs with the same "
     "cause within one minute are combined into one notification.",
     "lost": "A run was [lost](states.md), for example because its node became unreachable.",
@@ -54,6 +58,8 @@ _OF_CLUSTER: Final[dict[Kind, str]] = {
     "downloaded again.",
 }
 _OTHERS: Final[dict[Kind, str]] = {
+    "problems": "A channel with the [style](../jobs/channels.md#changes-or-events) `changes` gets a combined update or "
+    "a reminder.",
     "report": "The [weekly report](../jobs/alerts.md#weekly-report) is due.",
     "test": "A user tests a channel.",
 }

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from croncord.domain.notifications.model import Notice
-from croncord.domain.notifications.text import headline, output, text
+from croncord.domain.notifications.text import JobFacts, headline, output, text
 from croncord.text.timestamps import iso_utc
 
 _NAME: Final = re.compile(r"\{([a-z_]+)\}")
@@ -35,10 +35,11 @@ NAMES: Final[Mapping[str, Callable[[Notice], str]]] = MappingProxyType(
 """The placeholders. `id` and `link` are filled in at delivery."""
 
 
-def filled(body: str, notice: Notice, *, delivery_id: str, link: str) -> Any:
+def filled(body: str, notice: Notice, *, delivery_id: str, link: str, facts: JobFacts) -> Any:
     """Parse the template and replace the placeholders in its string values."""
     known = {name: value(notice) for name, value in NAMES.items()}
-    known |= {"id": delivery_id, "link": link, "text": text(notice, link)}
+    known |= {"id": delivery_id, "link": link, "text": text(notice, link, facts)}
+    known["headline"] = headline(notice, facts)
 
     def fill(part: Any) -> Any:
         match part:

@@ -23,7 +23,9 @@ ChannelName = Annotated[str, msgspec.Meta(min_length=1, max_length=64, pattern=C
 MailAddress = Annotated[str, msgspec.Meta(max_length=254, pattern=ADDRESS_PATTERN)]
 _Moment = Annotated[datetime, msgspec.Meta(tz=True)]
 
-JobKind = Literal["failure", "recovery", "missed", "lost", "late", "too_long", "success", "warning"]
+JobKind = Literal[
+    "failure", "recovery", "missed", "lost", "late", "too_long", "success", "warning", "output"
+]
 Kind = Literal[
     "failure",
     "recovery",
@@ -34,6 +36,7 @@ Kind = Literal[
     "unusual",
     "success",
     "warning",
+    "output",
     "approval",
     "no_quorum",
     "quorum",
@@ -54,7 +57,7 @@ Kind = Literal[
 ]
 DEFAULT_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "late", "too_long")
 """The job events that send notifications by default."""
-JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "warning", "success")
+JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "warning", "success", "output")
 RESOLVING_KINDS: frozenset[Kind] = frozenset(
     {
         "recovery",
@@ -103,7 +106,11 @@ class _Value(
 
 
 Kinds = Annotated[
-    tuple[JobKind, ...], msgspec.Meta(max_length=12), since(2, "success"), since(4, "warning")
+    tuple[JobKind, ...],
+    msgspec.Meta(max_length=12),
+    since(2, "success"),
+    since(4, "warning"),
+    since(6, "output"),
 ]
 CHANNELS_LISTED_MAX = 20
 Channels = Annotated[tuple[ChannelName, ...], msgspec.Meta(max_length=CHANNELS_LISTED_MAX)]
@@ -287,7 +294,7 @@ class Notice(_Value, frozen=True, kw_only=True):
         feature_level.since(
             5, "node_down", "node_up", "source_warning", "adoption_problem", "adoption_recovery"
         ),
-        feature_level.since(6, "problems"),
+        feature_level.since(6, "problems", "output"),
     ]
     at: _Moment
     job_id: str = ""
@@ -313,7 +320,8 @@ class Notice(_Value, frozen=True, kw_only=True):
     must_end_by: Annotated[_Moment | None, feature_level.since(2)] = None
     """For `too_long`: the run's deadline, if the notification is about it."""
     since: _Moment | None = None
-    """For `late`: start of the period without a success. For `delayed`: start of the delays."""
+    """For `late`: start of the period without a success. For `delayed` and `recovery`: start of
+    the problem."""
     more: int = 0
     """How many more runs (`missed`) or deadlines (`too_long`) this notification covers."""
     source: Annotated[str, feature_level.since(4)] = ""

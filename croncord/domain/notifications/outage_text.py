@@ -34,6 +34,10 @@ def outage_lines(notice: Notice, outage: Outage) -> list[str]:
     if outage.jobs:
         more = f" and {outage.more_jobs} more" if outage.more_jobs else ""
         lines.append(f"Jobs that no other node can run: {', '.join(outage.jobs)}{more}.")
+    elif outage.more_jobs:
+        lines.append(
+            f"Jobs that no other node can run: {outage.more_jobs}, routed to other channels."
+        )
     for title, names in (("Nodes", outage.nodes), ("Removed", outage.removed)):
         if len(names) > _IN_HEADLINE:
             more = f" and {len(names) - _IN_BODY} more" if len(names) > _IN_BODY else ""

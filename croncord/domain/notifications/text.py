@@ -1,15 +1,17 @@
 """Rendering of notifications as text, and as the JSON payload for webhooks and commands."""
 
 import re
-from datetime import datetime, timedelta
-from typing import Any
+import shlex
+from datetime import UTC, datetime, tzinfo
+from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
 from croncord.domain.notifications.alert_rules import alerts_once
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import RESOLVING_KINDS, Notice, ProblemChange
 from croncord.domain.notifications.outage_text import outage_headline, outage_lines
 from croncord.domain.notifications.problem_text import is_summary, problem_lines, summary_headline
+from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
@@ -17,6 +19,14 @@ from croncord.text.ansi import readable
 from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
 
+CUT_MARK = "[earlier output is omitted; see the run's logs]\n"
+_DESCRIPTION_CHARACTERS = 300
+_ENDED = {
+    "deleted": "was deleted",
+    "resumed": "was resumed",
+    "closed": "no longer has an open alert",
+}
+"""By `Notice.reason`: how an alert ended without a success."""
 _HOW = {"failed": "failed", "timed_out": "timed out"}
 _RUN_OF = {
     "manual": "manual run",
@@ -50,7 +60,18 @@ _BROADCAST_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNO
 """Mentions that notify a whole channel in chats that do not require `<!channel>`."""
 
 
-def headline(notice: Notice) -> str:
+class JobFacts(NamedTuple):
+    """What a message takes from the job's definition at the time of sending."""
+
+    owner: str = ""
+    description: str = ""
+    zone: tzinfo = UTC
+
+
+_NO_FACTS = JobFacts()
+
+
+def headline(notice: Notice, facts: JobFacts = _NO_FACTS) -> str:
     """Return one sentence without a final period, suitable as an email subject."""
     if is_summary(notice):
         return " ".join(summary_headline(notice).split())
@@ -58,71 +79,100 @@ def headline(notice: Notice) -> str:
         return outage_headline(notice, notice.outage)
     if notice.adoption:
         return _adoption_headline(notice)
-    job = notice.job or "a job"
+    job, zone, ended = notice.job or "a job", facts.zone, _ENDED.get(notice.reason)
     sentences = {
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_streak(notice)}",
-        "recovery": f"{job} recovered{_still(notice)}",
+        "recovery": f"{job} {ended or 'recovered'}{_still(notice)}",
+        "output": f"output of {job}" + (f" on {notice.node}" if notice.node else ""),
         "success": f"{job} {state_words('succeeded', notice.reason)}{_still(notice)}",
         "warning": f"{job} succeeded with a warning{_ending(notice) if notice.exit_code else ''}",
         "missed": _missed(job, notice) + (f", and {notice.more} more" if notice.more else ""),
         "lost": f"{job} lost a run: its result is unknown{_because(notice)}",
-        "late": f"{job} is late: no successful run{_since(notice)}",
-        "too_long": _deadline(job, notice)
-        or f"{job} is taking too long: it has been running{_for(notice)}",
+        "late": f"{job} is late: no successful run{_since(notice, zone)}",
+        "too_long": _deadline(job, notice, zone)
+        or f"{job} is taking too long: it has been running{_for(notice, zone)}",
         "approval": f"a run of {job} is waiting for approval",
         "unusual": f"unusual run of {job}: {notice.detail}",
         "no_quorum": f"{notice.node} has lost quorum and cannot start runs",
         "quorum": f"{notice.node} has regained quorum",
-        "delayed": f"the cluster has repeatedly delayed or skipped scheduled runs{_since(notice)}",
+        "delayed": f"the cluster has repeatedly delayed or skipped scheduled runs{_since(notice, zone)}",
         "on_time": "the cluster starts scheduled runs on time again",
         "clock": f"the clock of {notice.node} was set back: upcoming runs were rescheduled",
         "calendar": f"the calendar {notice.calendar} "
         + (
             "cannot be fetched from its URL"
             if notice.detail
-            else "can be fetched from its URL again"
+            else ended or "can be fetched from its URL again"
         ),
         "source_failure": f"the git source {notice.git_source} cannot be synced",
-        "source_recovery": f"the git source {notice.git_source} "
-        + ("was deleted" if notice.reason == "deleted" else "recovered"),
+        "source_recovery": f"the git source {notice.git_source} {ended or 'recovered'}",
         "source_warning": f"the git source {notice.git_source} undid a manual change",
         "report": notice.detail.partition("\n")[0],
         "test": "this is a test notification",
     }
     work = f": {notice.work}" if notice.work else ""
-    return " ".join(f"{sentences[notice.kind]}{work}".split())
+    paused = (
+        ", and is now paused" if notice.is_paused and notice.kind in ("failure", "lost") else ""
+    )
+    return " ".join(f"{sentences[notice.kind]}{paused}{work}".split())
 
 
-def text(notice: Notice, link: str = "") -> str:
+def text(notice: Notice, link: str = "", facts: JobFacts = _NO_FACTS) -> str:
     """Return the whole notification as plain text."""
-    lines = [f"CronCord: {headline(notice)}.", *circumstances(notice)]
+    lines = [f"CronCord: {headline(notice, facts)}.", *circumstances(notice, facts)]
     if link:
         lines.append(link)
     if excerpt_text := output(notice):
-        lines += ["", "Last lines of the logs:", excerpt_text]
+        lines += [
+            "",
+            "Output:" if notice.kind == "output" else "Last lines of the logs:",
+            excerpt_text,
+        ]
     return readable("\n".join(lines))
 
 
-def circumstances(notice: Notice) -> list[str]:
+def circumstances(notice: Notice, facts: JobFacts = _NO_FACTS) -> list[str]:
     """Return the lines other than the headline, the link and the log excerpt."""
-    lines = [] if is_summary(notice) else _event_lines(notice)
-    return lines + [readable(line) for line in problem_lines(notice)]
+    lines = [] if is_summary(notice) else _event_lines(notice, facts.zone)
+    return lines + [readable(line) for line in (*_job_lines(notice, facts), *problem_lines(notice))]
 
 
-def _event_lines(notice: Notice) -> list[str]:
+def needs_action(notice: Notice) -> bool:
+    if notice.problems:
+        return any(status != "ended" for status in notice.problem_counts)
+    return notice.kind not in (*RESOLVING_KINDS, "output")
+
+
+def _job_lines(notice: Notice, facts: JobFacts) -> list[str]:
+    lines = []
+    if notice.is_paused and notice.kind != "output":
+        lines.append(f"To resume it, run: croncord job resume {shlex.quote(notice.job)}")
+    if needs_action(notice) and notice.kind != "approval":  # it lists only what is approved
+        named = {"Owner": _brief(facts.owner), "Description": _brief(facts.description)}
+        lines += [f"{title}: {words}" for title, words in named.items() if words]
+    return lines
+
+
+def _brief(words: str) -> str:
+    """Return one line, cut between words so that it has no broken URL."""
+    line = " ".join(words.split())
+    if len(line) <= _DESCRIPTION_CHARACTERS:
+        return line
+    return line[:_DESCRIPTION_CHARACTERS].rsplit(" ", 1)[0] + " …"
+
+
+def _event_lines(notice: Notice, zone: tzinfo) -> list[str]:
     if notice.kind == "report":
         return readable(notice.detail).split("\n")[1:]
     if notice.outage is not None:
         return [readable(line) for line in outage_lines(notice, notice.outage)]
     if notice.adoption:
         return [readable(f"{notice.detail[:1].upper()}{notice.detail[1:]}.")]
-    lines = []
-    if (error := error_of(notice)) and error not in notice.detail:
-        lines.append(f"Cause: {error}")
+    lines = _result_lines(notice)
     if notice.nominal_time is not None:
         where = f" on {notice.node}" if notice.node else ""
         attempt = f", attempt {max(1, notice.attempt)}" if notice.run_id else ""
-        lines.append(f"Scheduled for {_clock(notice.nominal_time)}{where}{attempt}.")
+        lines.append(f"Scheduled for {_clock(notice.nominal_time, zone)}{where}{attempt}.")
     if _is_repeating_skip(notice):
         lines.append("Further skips like this one are not reported until the job succeeds again.")
     if notice.kind == "delayed":
@@ -134,30 +184,46 @@ def _event_lines(notice: Notice) -> list[str]:
     return [readable(line) for line in lines]
 
 
+def _result_lines(notice: Notice) -> list[str]:
+    if notice.kind == "output":
+        return [f"Result: {notice.state.replace('_', ' ')}{_ending(notice)}."]
+    if notice.kind == "recovery" and notice.since is not None:
+        return [f"The problem ended after {_passed(notice.since, notice)}."]
+    error = error_of(notice)
+    return [f"Cause: {error}"] if error and error not in notice.detail else []
+
+
 def output(notice: Notice) -> str:
-    """Return the log excerpt of a failure, lost run or warning, without control sequences."""
-    if notice.kind not in ("failure", "lost", "warning"):
+    """Return the log excerpt if the event shows it, without control sequences."""
+    if notice.kind not in ("failure", "lost", "warning", "output"):
         return ""
     return readable(notice.excerpt.rstrip())
 
 
 def link_to(url: str, notice: Notice) -> str:
-    """Return the URL of the run's page, or else that of the subject; empty if there is none."""
-    if not url:
-        return ""
+    """Return the URL of the run's page, that of the subject, or the overview."""
+    path = _path(notice)
+    return url.rstrip("/") + path if url and path and notice.reason != "deleted" else ""
+
+
+def _path(notice: Notice) -> str:
     if notice.outage is not None:
-        return f"{url.rstrip('/')}/nodes"
-    if notice.git_source and notice.reason != "deleted":
-        return f"{url.rstrip('/')}/sources/{notice.git_source}"
+        return "/nodes"
+    if notice.git_source:
+        return f"/sources/{notice.git_source}"
     if notice.adoption and not notice.job_id:
-        return f"{url.rstrip('/')}/discover?node={notice.node}"
+        return f"/discover?node={notice.node}"
     has_no_record_yet = notice.state == "running" and not notice.node  # an external run
     if notice.run_id and not has_no_record_yet:
-        return f"{url.rstrip('/')}/runs/{notice.run_id}"
-    return f"{url.rstrip('/')}/jobs/{notice.job_id}" if notice.job_id else ""
+        return f"/runs/{notice.run_id}"
+    if notice.job_id:
+        return f"/jobs/{notice.job_id}"
+    return "/" if notice.problems else ""
 
 
-def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> dict[str, Any]:
+def payload(
+    delivery_id: str, notice: Notice, *, cluster_id: str, url: str, facts: JobFacts = _NO_FACTS
+) -> dict[str, Any]:
     """Return the default webhook payload.
 
     `text` is for Slack-compatible incoming webhooks. It is escaped for Slack, and mentions such as
@@ -167,7 +233,14 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
     link = link_to(url, notice)
     job, run = None, None
     if notice.job_id:
-        job = {"id": notice.job_id, "name": notice.job, "failures_in_a_row": notice.failures}
+        job = {
+            "id": notice.job_id,
+            "name": notice.job,
+            "failures_in_a_row": notice.failures,
+            "owner": facts.owner,
+            "description": _brief(facts.description),
+            "is_auto_paused": notice.is_paused,
+        }
     if notice.run_id:
         run = {
             "id": notice.run_id,
@@ -184,7 +257,7 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
             "excerpt": notice.excerpt,
         }
     body: dict[str, Any] = {
-        "text": slack_escaped(text(notice, link)),
+        "text": slack_escaped(text(notice, link, facts)),
         "id": delivery_id,
         "event": notice.kind,
         "at": iso_utc(notice.at),
@@ -192,13 +265,21 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
         "node": notice.node or None,
         "job": job,
         "run": run,
-        "since": _iso(notice.since),
+        "since": None if notice.kind == "recovery" else _iso(notice.since),
+        "problem_since": _iso(notice.since),
+        "end_reason": notice.reason if notice.reason in _ENDED else None,
+        "problems": [_problem_json(it) for it in notice.problems],
+        "problem_counts": notice.problem_counts,
         "more": notice.more,
         "link": link or None,
     }
     if notice.outage is not None:
         body["outage"] = asdict(notice.outage) | {"still_down": notice.still}
     return body
+
+
+def _problem_json(change: ProblemChange) -> dict[str, Any]:
+    return asdict(change) | {"since": _iso(change.since), "ended_at": _iso(change.ended_at)}
 
 
 def disable_mentions(words: str) -> str:
@@ -215,8 +296,12 @@ def _iso(instant: datetime | None) -> str | None:
     return None if instant is None else iso_utc(instant)
 
 
-def _clock(instant: datetime) -> str:
-    return f"{instant:%Y-%m-%d %H:%M:%S} UTC"
+def _clock(instant: datetime, zone: tzinfo) -> str:
+    return f"{instant.astimezone(zone):%Y-%m-%d %H:%M:%S %Z}"
+
+
+def _passed(start: datetime, notice: Notice) -> str:
+    return span(max(0, int((notice.at - start).total_seconds())))
 
 
 def _adoption_headline(notice: Notice) -> str:
@@ -261,6 +346,8 @@ def _is_repeating_skip(notice: Notice) -> bool:
 
 
 def _still(notice: Notice) -> str:
+    if notice.is_paused:
+        return ", but is still paused"
     if notice.open_failures:
         return f", but still has {plural(notice.open_failures, 'open failure')}"
     if notice.leaves_alert_open and notice.reason == "nothing_to_do":
@@ -273,21 +360,20 @@ def _still(notice: Notice) -> str:
     return f" on {notice.node}, but still has an open alert on {others}"
 
 
-def _since(notice: Notice) -> str:
-    return f" since {_clock(notice.since)}" if notice.since else ""
+def _since(notice: Notice, zone: tzinfo) -> str:
+    return f" since {_clock(notice.since, zone)}" if notice.since else ""
 
 
-def _deadline(job: str, notice: Notice) -> str:
+def _deadline(job: str, notice: Notice, zone: tzinfo) -> str:
     if notice.must_end_by is None:
         return ""
     how = "missed" if notice.at >= notice.must_end_by else "is likely to miss"
     more = f", and {notice.more} more before it" if notice.more else ""
-    return f"{job} {how} its deadline of {_clock(notice.must_end_by)}{more}"
+    return f"{job} {how} its deadline of {_clock(notice.must_end_by, zone)}{more}"
 
 
-def _for(notice: Notice) -> str:
+def _for(notice: Notice, zone: tzinfo) -> str:
     """Describe the time since the scheduled time; a notification has no claim time."""
     if notice.nominal_time is None:
         return ""
-    passed = max(notice.at - notice.nominal_time, timedelta())
-    return f" since {_clock(notice.nominal_time)} ({int(passed.total_seconds())} s)"
+    return f" since {_clock(notice.nominal_time, zone)} ({_passed(notice.nominal_time, notice)})"

@@ -186,6 +186,9 @@ class AdoptionPlan:
         )
         channels, events = recipients(self._state, job)
         mail = it.draft.mail_to and f"cron emails any output to {it.draft.mail_to}; from now on, "
+        if mail and channels and "output" in events:
+            it.item.notes.append(f"{mail}it is sent to {', '.join(channels)}")
+            mail = ""
         if channels and "failure" in events:
             it.item.notes.append(f"{mail}failures are reported to {', '.join(channels)}")
         else:

@@ -8,6 +8,7 @@ from croncord.features.notifications.alerts.anomalies import UnusualRuns
 from croncord.features.notifications.alerts.node_outages import NodeOutages
 from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.channels.alertmanager import Alertmanagers
+from croncord.features.notifications.channels.context import with_output
 from croncord.features.notifications.channels.dispatch import Senders
 from croncord.features.notifications.channels.webhook import Receipt
 from croncord.features.notifications.cluster_heartbeat import Heartbeat
@@ -34,6 +35,7 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     ) -> Receipt:
         if channel.kind == "alertmanager":
             return await alertmanagers.send(state, channel, delivery)
+        delivery = await with_output(delivery, channel, ledger, services.logs)
         return await sinks.send(state, channel, delivery, on_sent)
 
     yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run

@@ -21,6 +21,7 @@ from croncord.state.groups.group import restart_canaries
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
+from croncord.state.notifications.output import notify_output
 from croncord.state.quiet.table import clear_pause_details
 from croncord.state.runs.after_end import start_delay, update_next_due
 from croncord.state.runs.holds import (
@@ -87,6 +88,7 @@ def end_run(
                     state.put_run(next_row)
                 else:
                     todo.append(next_row)
+    notify_output(state, rows, command.at)
     return rows
 
 

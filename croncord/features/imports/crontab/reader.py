@@ -173,7 +173,7 @@ def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]
     if name in _MAIL:
         settings.mail[name] = value
         return [
-            f"CronCord does not use {name} for email: it sends email through notification channels, and it stores the logs of each run"
+            f"CronCord does not use {name} for email: to get each run's output, create an email channel and turn on the notification event `output`"
         ]
     if name in {"LOGNAME", "USER"}:
         return [f"ignored: cron does not let a crontab override {name}"]

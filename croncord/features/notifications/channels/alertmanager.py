@@ -26,6 +26,7 @@ from croncord.features.notifications.alerts.active import (
     labels_of,
 )
 from croncord.features.notifications.channels.chats import Address
+from croncord.features.notifications.channels.context import base_url, job_facts
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt, post_json
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.port import Replica
@@ -244,9 +245,10 @@ class Alertmanagers:
 
     def _encode(self, labels: Labels, alert: _Alert, lifetime: timedelta) -> _Json:
         notice, now = alert.notice, self._clock.now()
+        facts = job_facts(self._replica.state, notice)
         annotations = {
-            "summary": headline(notice),
-            "description": "\n".join(circumstances(notice)),
+            "summary": headline(notice, facts),
+            "description": "\n".join(circumstances(notice, facts)),
             "logs": output(notice),
         }
         encoded = {
@@ -255,7 +257,7 @@ class Alertmanagers:
             "startsAt": min(alert.starts_at, alert.resolved_at or now).isoformat(),
             "endsAt": (alert.resolved_at or now + lifetime).isoformat(),
         }
-        link = link_to(self._replica.state.notify_rule.reached_at, notice)
+        link = link_to(base_url(self._replica.state, self._replica.status().leader or ""), notice)
         return encoded | {"generatorURL": link} if link else encoded
 
     async def _post(self, channel: Channel, alerts: list[_Json]) -> Receipt:

@@ -10,11 +10,14 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode, urlsplit, urlunsplit
 
-from croncord.domain.notifications.model import RESOLVING_KINDS, Notice
+from croncord.domain.notifications.model import Notice
 from croncord.domain.notifications.text import (
+    CUT_MARK,
+    JobFacts,
     circumstances,
     disable_mentions,
     headline,
+    needs_action,
     output,
     slack_escaped,
 )
@@ -44,6 +47,15 @@ class OutboundNotification(NamedTuple):
     link: str
     """URL of the run or job page, or empty."""
     cluster_id: str
+    facts: JobFacts
+
+    @property
+    def headline(self) -> str:
+        return headline(self.notice, self.facts)
+
+    @property
+    def lines(self) -> list[str]:
+        return circumstances(self.notice, self.facts)
 
 
 async def slack(to: Address, outbound: OutboundNotification) -> Receipt:
@@ -127,9 +139,9 @@ async def teams(to: Address, outbound: OutboundNotification) -> Receipt:
         output(outbound.notice), 14_000, lambda part: len(json.dumps(part))
     ).splitlines()[-30:]
     text: list[tuple[str, dict[str, str]]] = [
-        (f"CronCord: {headline(outbound.notice)}", {"weight": "Bolder"})
+        (f"CronCord: {outbound.headline}", {"weight": "Bolder"})
     ]
-    text += [(line, {}) for line in circumstances(outbound.notice)]
+    text += [(line, {}) for line in outbound.lines]
     text += [(line, {"fontType": "Monospace", "size": "Small"}) for line in said if line.strip()]
     card: dict[str, Any] = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
@@ -163,13 +175,13 @@ def _ran_or_will_run(answer: Answer) -> str | None:
 async def ntfy(to: Address, outbound: OutboundNotification) -> Receipt:
     """Publish as JSON, which is posted to the server root with the topic in the body."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
-    is_good = outbound.notice.kind in RESOLVING_KINDS
-    lines = _first_lines(circumstances(outbound.notice), 3900, _utf8)
+    is_good = not needs_action(outbound.notice)
+    lines = _first_lines(outbound.lines, 3900, _utf8)
     said = _longest_suffix(output(outbound.notice), 3900 - _utf8(lines), _utf8)
     body: dict[str, Any] = {
         "topic": topic,
-        "title": f"CronCord: {headline(outbound.notice)}"[:250],
-        "message": "\n\n".join(filter(None, (lines, said))) or headline(outbound.notice),
+        "title": f"CronCord: {outbound.headline}"[:250],
+        "message": "\n\n".join(filter(None, (lines, said))) or outbound.headline,
         "priority": 3 if is_good else 4,
         "tags": ["white_check_mark" if is_good else "warning"],
     }
@@ -186,7 +198,7 @@ async def ntfy(to: Address, outbound: OutboundNotification) -> Receipt:
 
 
 def _head(outbound: OutboundNotification) -> str:
-    lines = [f"CronCord: {headline(outbound.notice)}.", *circumstances(outbound.notice)]
+    lines = [f"CronCord: {outbound.headline}.", *outbound.lines]
     words = _first_lines([*map(_no_mentions, lines)], 4095 - _utf16(outbound.link), _utf16)
     return "\n".join(filter(None, (words, outbound.link)))
 
@@ -208,7 +220,7 @@ def _message(
             return escaped(words.replace(_FENCE, f"``{_BREAK}`"))
         return marks.sub(r"\\\1", escaped(words))
 
-    lines = [f"CronCord: {headline(outbound.notice)}.", *circumstances(outbound.notice)]
+    lines = [f"CronCord: {outbound.headline}.", *outbound.lines]
     link = escaped(outbound.link)
     words = _first_lines(lines, limit - _utf16(link) - 1, lambda part: _utf16(plain(part)))
     head = "\n".join(filter(None, (plain(words), link)))
@@ -231,7 +243,10 @@ def _first_lines(lines: list[str], room: int, size: Callable[[str], int]) -> str
 
 
 def _longest_suffix(said: str, room: int, size: Callable[[str], int]) -> str:
-    """Return the longest suffix of the text that fits."""
+    """Return the longest suffix of the text that fits, marked if it is not the whole text."""
+    if size(said) <= room:
+        return said
+    room -= size(CUT_MARK)
     low, high = 0, len(said)  # characters to drop; dropping `high` is always enough
     while low < high:
         middle = (low + high) // 2
@@ -239,7 +254,7 @@ def _longest_suffix(said: str, room: int, size: Callable[[str], int]) -> str:
             high = middle
         else:
             low = middle + 1
-    return said[high:]
+    return CUT_MARK + said[high:] if said[high:] else ""
 
 
 def _utf16(text: str) -> int:

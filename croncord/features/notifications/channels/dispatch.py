@@ -23,6 +23,7 @@ from croncord.errors import StoreError
 from croncord.features.notifications.channels import chats, incidents, webhook
 from croncord.features.notifications.channels.chats import Address, OutboundNotification
 from croncord.features.notifications.channels.command import run_command
+from croncord.features.notifications.channels.context import base_url, job_facts
 from croncord.features.notifications.channels.mail import Mailer, compose
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.protocol.ports import Vault
@@ -78,13 +79,14 @@ class Senders:
             case "webhook":
                 return await self._post(state, channel, delivery)
             case "command":
-                body = _payload(state, delivery)
+                body = self._payload(state, delivery)
                 await run_command(self._commands, channel.command, body, node=self._node)
                 return Receipt("exit code 0")
             case "email":
                 return await self._mail(state, channel, delivery, on_sent)
-        link = link_to(state.notify_rule.reached_at, delivery.notice)
-        outbound = OutboundNotification(delivery.id, delivery.notice, link, state.cluster_id)
+        link = link_to(base_url(state, self._node), delivery.notice)
+        facts = job_facts(state, delivery.notice)
+        outbound = OutboundNotification(delivery.id, delivery.notice, link, state.cluster_id, facts)
         return await SERVICES[channel.kind](self.address_of(channel), outbound)
 
     def address_of(self, channel: Channel) -> Address:
@@ -95,16 +97,19 @@ class Senders:
 
     async def _post(self, state: ClusterState, channel: Channel, delivery: Delivery) -> Receipt:
         address = self._allowed(self._open(f"{CHANNEL_SEAL}{channel.name}", channel.sealed))
-        body = _payload(state, delivery)
+        body = self._payload(state, delivery)
         if channel.body:
-            link = link_to(state.notify_rule.reached_at, delivery.notice)
-            body = filled(channel.body, delivery.notice, delivery_id=delivery.id, link=link)
+            link = link_to(base_url(state, self._node), delivery.notice)
+            facts = job_facts(state, delivery.notice)
+            body = filled(
+                channel.body, delivery.notice, delivery_id=delivery.id, link=link, facts=facts
+            )
         return await webhook.post_json(address, body, headers={"Idempotency-Key": delivery.id})
 
     async def _mail(
         self, state: ClusterState, channel: Channel, delivery: Delivery, on_sent: Callable[[], None]
     ) -> Receipt:
-        url, cluster_id = state.notify_rule.reached_at, state.cluster_id
+        url, cluster_id = base_url(state, self._node), state.cluster_id
         smtp = state.notify_rule.smtp
         if not smtp.host:
             raise DeliveryError("no SMTP server is set in the notification settings", reached=False)
@@ -116,8 +121,9 @@ class Senders:
         if not receivers:
             return Receipt()  # the remaining recipients were removed from the channel
         secret = self._smtp_secret(smtp)
+        facts = job_facts(state, delivery.notice)
         message = compose(
-            delivery, sender=smtp.sender, to=channel.to, cluster_id=cluster_id, url=url
+            delivery, sender=smtp.sender, to=channel.to, cluster_id=cluster_id, url=url, facts=facts
         )
         return await self._mailer.send(
             smtp, secret, message, receivers, delivery=delivery, on_sent=on_sent
@@ -154,8 +160,7 @@ class Senders:
             message = "the channel's URL cannot be decrypted because the cluster secret changed; save the channel again with its URL"
             raise DeliveryError(message, reached=False) from None
 
-
-def _payload(state: ClusterState, delivery: Delivery) -> dict[str, object]:
-    return payload(
-        delivery.id, delivery.notice, cluster_id=state.cluster_id, url=state.notify_rule.reached_at
-    )
+    def _payload(self, state: ClusterState, delivery: Delivery) -> dict[str, object]:
+        notice, url = delivery.notice, base_url(state, self._node)
+        facts = job_facts(state, notice)
+        return payload(delivery.id, notice, cluster_id=state.cluster_id, url=url, facts=facts)

@@ -7,7 +7,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from croncord.domain.notifications.incidents import ends_incident, incident_key
-from croncord.domain.notifications.text import circumstances, headline, output
+from croncord.domain.notifications.text import output
 from croncord.features.notifications.channels.chats import (
     Address,
     OutboundNotification,
@@ -28,7 +28,7 @@ async def pagerduty(to: Address, outbound: OutboundNotification) -> Receipt:
         "event_action": "trigger",
         "client": "CronCord",
         "payload": {
-            "summary": f"CronCord: {headline(outbound.notice)}"[:1024],
+            "summary": f"CronCord: {outbound.headline}"[:1024],
             "source": outbound.notice.node or outbound.cluster_id or "CronCord",
             "severity": "error" if outbound.notice.kind in _URGENT else "warning",
             "timestamp": outbound.notice.at.isoformat(),
@@ -56,17 +56,17 @@ async def opsgenie(to: Address, outbound: OutboundNotification) -> Receipt:
     alias = incident(outbound)
     close = f"{alerts}/{quote(alias, safe='')}/close?identifierType=alias"
     description = "\n\n".join(
-        filter(None, (*circumstances(outbound.notice), outbound.link, output(outbound.notice)))
+        filter(None, (*outbound.lines, outbound.link, output(outbound.notice)))
     )
     opened: dict[str, Any] = {
-        "message": f"CronCord: {headline(outbound.notice)}"[:130],
+        "message": f"CronCord: {outbound.headline}"[:130],
         "alias": alias,
-        "description": without_tags(f"{headline(outbound.notice)}\n\n{description}")[:15_000],
+        "description": without_tags(f"{outbound.headline}\n\n{description}")[:15_000],
         "source": "CronCord",
         "entity": outbound.notice.job,
         "priority": "P2" if outbound.notice.kind in _URGENT else "P3",
     }
-    closed = {"source": "CronCord", "note": headline(outbound.notice)}
+    closed = {"source": "CronCord", "note": outbound.headline}
     receipt = Receipt(_NOT_SENT)
     for body in _steps(outbound, opened, closed):
         receipt = await post_json(
@@ -91,10 +91,10 @@ def _steps(
 ) -> list[dict[str, Any]]:
     """Return the request bodies to send. A test opens an incident and then closes it.
 
-    A warning or an unusual run opens no incident, because nothing would close it.
+    A warning, an unusual run or output opens no incident, because nothing would close it.
     """
     notice = outbound.notice
-    if notice.kind in ("unusual", "warning", "source_warning"):
+    if notice.kind in ("unusual", "warning", "source_warning", "output", "problems"):
         return []
     if notice.kind == "node_up" and notice.still:  # the incident is open for the other nodes
         return []
@@ -109,7 +109,7 @@ def _details(outbound: OutboundNotification) -> dict[str, str]:
         "job": notice.job,
         "run": notice.run_id,
         "node": notice.node,
-        "circumstances": "\n".join(circumstances(notice)),
+        "circumstances": "\n".join(outbound.lines),
         "output": output(notice),
     }
     return {name: value for name, value in details.items() if value}

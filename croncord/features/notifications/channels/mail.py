@@ -11,7 +11,7 @@ import idna
 
 from croncord.domain.notifications.model import Delivery, Smtp
 from croncord.domain.notifications.routing import UNCONFIRMED_MAX
-from croncord.domain.notifications.text import headline, link_to, text
+from croncord.domain.notifications.text import JobFacts, headline, link_to, text
 from croncord.features.notifications.channels.mail_oauth import AccessTokens
 from croncord.features.notifications.channels.smtp import Rejection, Session, SmtpError
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
@@ -124,7 +124,13 @@ def _listed(rejected: _Rejections) -> str:
 
 
 def compose(
-    delivery: Delivery, *, sender: str, to: Sequence[str], cluster_id: str, url: str
+    delivery: Delivery,
+    *,
+    sender: str,
+    to: Sequence[str],
+    cluster_id: str,
+    url: str,
+    facts: JobFacts,
 ) -> EmailMessage:
     """Build the email for a delivery. Retries have the same Message-ID."""
     notice = delivery.notice
@@ -132,14 +138,14 @@ def compose(
         if problem := mail_address_error(address):
             raise DeliveryError(f"the email address {address} {problem}", reached=False)
     message = EmailMessage(default.clone(refold_source="none"))
-    _set_subject(message, readable(f"CronCord: {headline(notice)}")[:200])
+    _set_subject(message, readable(f"CronCord: {headline(notice, facts)}")[:200])
     message["From"] = _on_the_wire(sender)
     message["To"] = ", ".join(map(_on_the_wire, to))
     message["Date"] = format_datetime(notice.at)
     message["Message-ID"] = f"<{delivery.id}@{cluster_id or 'cluster'}.croncord.invalid>"
     message["Auto-Submitted"] = "auto-generated"
     message["X-CronCord-Event"] = notice.kind
-    message.set_content(text(notice, link_to(url, notice)) + "\n")
+    message.set_content(text(notice, link_to(url, notice), facts) + "\n")
     return message
 
 

@@ -91,7 +91,7 @@ def test_mail_settings_are_said_to_be_without_effect_and_kept_for_commands_that_
         "MAILTO=ops@example.org\n0 1 * * * a\n0 2 * * * report | mail $MAILTO\n", system=False
     )
     assert setting.notes == (
-        "CronCord does not use MAILTO for email: it sends email through notification channels, and it stores the logs of each run",
+        "CronCord does not use MAILTO for email: to get each run's output, create an email channel and turn on the notification event `output`",
     )
     assert plain.environment == {}
     assert using.environment == {"MAILTO": "ops@example.org"}

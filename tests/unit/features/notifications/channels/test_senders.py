@@ -98,7 +98,14 @@ async def test_a_webhook_gets_each_kind_as_slack_and_programs_read_it(sinks):
         "CronCord: &lt;!channel&gt; backup failed (exit code 3), 2 times in a row."
     )
     assert first["run"]["exit_code"] == 3
-    assert first["job"] == {"id": "j1", "name": "<!channel> backup", "failures_in_a_row": 2}
+    assert first["job"] == {
+        "id": "j1",
+        "name": "<!channel> backup",
+        "failures_in_a_row": 2,
+        "owner": "",
+        "description": "",
+        "is_auto_paused": False,
+    }
     assert first["link"] == "https://cron.example/runs/r1"
     method, path, headers, _ = sink.requests[0]
     assert (method, path) == ("POST", "/hook/very-secret-path")

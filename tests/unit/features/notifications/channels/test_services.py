@@ -122,6 +122,7 @@ async def test_one_incident_of_a_job_is_opened_and_closed(senders, kind):
         assert await tell("recovery", still=2) == 1
         assert await tell("unusual", job_id="j3") == 1  # nothing would close it
         assert await tell("source_warning", git_source="shop") == 1
+        assert await tell("output", job_id="j3") == 1
         assert await tell("failure", job_id="j2", job="other") == 2
         assert await tell("recovery", job="renamed") == 1
         assert there.open == {"croncord/c1/job/j2"}

@@ -1,0 +1,25 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The event `output`, which takes the place of cron's `MAILTO`."""
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.runs.gates import Source, source_of
+from croncord.domain.runs.record import Run
+from croncord.state.notifications.alerts import result_notice
+from croncord.state.notifications.outbox import notify_job
+from croncord.state.state import ClusterState
+
+
+def notify_output(state: ClusterState, rows: Iterable[Run], at: datetime) -> None:
+    """Queue the event for the finished runs that printed something."""
+    for row in rows:
+        job = state.jobs.get(row.job_id)
+        if job and "output" in kinds_of(job, state.notify_rule) and _has_printed(row):
+            notify_job(state, job, result_notice(state, job, row, at, "output"), at)
+
+
+def _has_printed(row: Run) -> bool:
+    # An excerpt may hold only CronCord's own notes. A ping's log is attached after its result.
+    return bool(row.excerpt if source_of(row) is Source.PING else row.log.bytes)
