@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from datetime import datetime
 
 from croncord.domain.notifications.routing import kinds_of
-from croncord.domain.runs.gates import Source, source_of
+from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.notifications.alerts import result_notice
 from croncord.state.notifications.outbox import notify_job
@@ -22,4 +22,4 @@ def notify_output(state: ClusterState, rows: Iterable[Run], at: datetime) -> Non
 
 def _has_printed(row: Run) -> bool:
     # An excerpt may hold only CronCord's own notes. A ping's log is attached after its result.
-    return bool(row.excerpt if source_of(row) is Source.PING else row.log.bytes)
+    return bool(row.excerpt if row.trigger is Trigger.ELSEWHERE else row.log.bytes)
