@@ -76,6 +76,15 @@ class TroubledJob(View, frozen=True, kw_only=True):
     nominal_time: Time
 
 
+class ProblemCount(View, frozen=True, kw_only=True):
+    """The open problems of one kind."""
+
+    kind: str
+    total: int
+    acknowledged: int
+    check: HealthCheck
+
+
 class StrandedRun(View, frozen=True, kw_only=True):
     """An overdue run: no node can run it, or its assigned node has not started it."""
 
@@ -172,6 +181,10 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     superseded_by: str
     """If the responding node has stopped its own single-node cluster because it is a member of
     another one, the leader of that cluster; otherwise empty."""
+    problems: tuple[ProblemCount, ...] = ()
+    """The kinds that have open problems. `GET /api/v1/problems` lists those."""
+    problems_title: str = ""
+    """A text such as "2 jobs need attention"; empty without open problems."""
 
 
 class ClusterView(ClusterFacts, frozen=True, kw_only=True):

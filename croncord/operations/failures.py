@@ -77,6 +77,8 @@ class FailureGroup(View, frozen=True, kw_only=True):
     may_change: bool
     """Whether you may rerun and acknowledge at least one of the failures."""
     failures: list[FailureView]
+    since: Time | None = None
+    """The earliest `first_failed_at` in the group."""
 
 
 class FailureGroupPage(View, frozen=True, kw_only=True):

@@ -28,6 +28,8 @@ DISK_LIMIT_PERCENT = 95
 LAG_ENTRIES = 1000
 LAG_WARNING_SECONDS = 10
 LAG_LIMIT_SECONDS = 60
+_DETAILED_CHECKS = frozenset({"nodes", "delay", "jobs"})
+"""These report their kinds of open problems from other fields, which older releases also send."""
 
 
 def health_of(cluster: ClusterView) -> Health:
@@ -89,11 +91,13 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
         return title, f"{leads}, {tolerates}"
     problems = [it for it in checks if it.verdict != "ok" and it.check != "spare"]
     if not problems:
-        return "Healthy", f"{leads}, {tolerates}"
+        return cluster.problems_title or "Healthy", f"{leads}, {tolerates}"
     worst, *others = sorted(problems, key=lambda check: check.verdict != "bad")
     more = f" (and {len(others)} more)" if others else ""
     jobs = len(cluster.troubled_jobs)
-    if worst.check == "jobs":
+    if worst.verdict != "bad" and any(worst.check == it.check.check for it in cluster.problems):
+        title = cluster.problems_title
+    elif worst.check == "jobs":  # from an older release
         title = f"{plural(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
     else:
         title = "Needs attention"
@@ -144,6 +148,7 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     yield from _stranded(cluster)
     yield from _delay(cluster)
     yield from _jobs(cluster)
+    yield from (it.check for it in cluster.problems if it.check.check not in _DETAILED_CHECKS)
     yield from _own_checks(present)
 
 
@@ -410,6 +415,7 @@ def _jobs(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     if not jobs:
         return
     summaries = (job.summary or job.state.replace("_", " ") for job in jobs)
-    summary = named([f"{job.job} ({text})" for job, text in zip(jobs, summaries, strict=True)])
+    names = [f"{job.job} ({text})" for job, text in zip(jobs, summaries, strict=True)]
+    summary = named(names, sum(it.total for it in cluster.problems if it.kind == "failure"))
     summary += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
     yield HealthCheck("jobs", "warning", summary, "croncord failure list")

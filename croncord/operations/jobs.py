@@ -68,7 +68,7 @@ class JobsQuery(ReadInput, frozen=True, kw_only=True):
     owner: tuple[str, ...] = ()
     """Jobs with any of these owners, ignoring case."""
     state: tuple[str, ...] = ()
-    """Jobs in any of these states."""
+    """Jobs in any of these states, or with any of these kinds in `problems`."""
     node: tuple[str, ...] = ()
     """Jobs that may run on each of these nodes."""
     source: tuple[str, ...] = ()
@@ -222,6 +222,13 @@ class MuteView(View, frozen=True, kw_only=True):
     note: str
 
 
+class JobProblem(View, frozen=True, kw_only=True):
+    """An open problem of a job, such as `late`, with the text that stands for it in lists."""
+
+    kind: str
+    label: str
+
+
 class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """A job's definition and status."""
 
@@ -251,6 +258,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """When the job is resumed. Omitted unless it has a pause with an end time."""
     mute: MuteView | None = None
     """Omitted unless the mute action applies. The definition can also set `notify.muted`."""
+    problems: list[JobProblem] = msgspec.field(default_factory=list)
+    """The job's open problems besides its failures. Omitted if there are none."""
 
     @property
     def exact_state(self) -> str:
@@ -273,6 +282,8 @@ class JobPage(View, frozen=True, kw_only=True):
     total: int
     states: dict[str, int]
     """Job counts by state, ignoring the `state` filter."""
+    problems: dict[str, int] = msgspec.field(default_factory=dict)
+    """Job counts by the kinds in their `problems`, likewise."""
 
 
 class TagView(View, frozen=True, kw_only=True):

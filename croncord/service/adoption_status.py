@@ -1,15 +1,11 @@
-"""What the replicated state says about adopted entries, for the overview, `doctor` and `job why`.
-
-Only an alert's own text names a file, and only admins get it.
-"""
+"""What the replicated state says about adopted entries, for metrics and `job why`."""
 
 import shlex
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
-from typing import Final, NamedTuple, get_args
+from typing import get_args
 
-from croncord.clock.pacing import paced
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import when
 from croncord.metrics import Family, gauges
@@ -20,63 +16,8 @@ from croncord.state.adoptions.table import ADOPTIONS, Adoption, Phase, scheduler
 from croncord.state.state import ClusterState
 
 
-class ProblemKind(NamedTuple):
-    title: str
-    text: str
-    advice: str
-
-
-_CONFLICT: Final = ProblemKind(
-    "Conflict",
-    "the job is in conflict with its entry in cron or systemd, so it may run twice or not at all",
-    "An admin can see the cause with `croncord discover list --state conflict`.",
-)
-_UNFINISHED: Final = ProblemKind(
-    "Handover not finished",
-    "the handover between cron or systemd and the job has not finished",
-    "An admin can see what it waits for with `croncord discover list`.",
-)
-_JOB_DELETED: Final = ProblemKind(
-    "Job deleted",
-    "the job was deleted, but its adopted entry is still disabled, so nothing runs it",
-    "Restore the job, or release the entry with `croncord discover release --job NAME`. If you "
-    "need neither, purge the job.",
-)
-_NODE_REMOVED: Final = ProblemKind(
-    "Node removed",
-    "the node is no longer in the cluster, and its entry may still be disabled, so that nothing "
-    "runs it",
-    "Join the node again, or run `croncord discover release --local` as root on that host and "
-    "delete the job.",
-)
-
-
-class AdoptionProblem(NamedTuple):
-    kind: ProblemKind
-    job: Job | None
-    """None if only the entry's marker is known."""
-    is_deleted: bool
-    node: str
-    alert: str
-    """Empty unless the caller is an admin."""
-
-
-async def adoption_problems(state: ClusterState, caller: Caller) -> list[AdoptionProblem]:
-    """Return the entries that may not have exactly one owner."""
-    is_admin = caller.may("admin")
-    return [
-        AdoptionProblem(
-            kind, job, it.key in state.deleted_jobs, it.node, it.alert if is_admin else ""
-        )
-        async for it, job in paced(list(_visible(state, caller)))
-        if (kind := _problem(state, it, job))
-    ]
-
-
 def adoption_metrics(state: ClusterState, caller: Caller) -> Family:
-    counts = Counter(
-        "conflict" if it.has_conflict else it.phase for it, _ in _visible(state, caller)
-    )
+    counts = Counter("conflict" if it.has_conflict else it.phase for it in _visible(state, caller))
     return gauges(
         "croncord_adoptions",
         "Number of crontab lines and timers that jobs have adopted or released, by state",
@@ -84,26 +25,12 @@ def adoption_metrics(state: ClusterState, caller: Caller) -> Family:
     )
 
 
-def _visible(state: ClusterState, caller: Caller) -> Iterator[tuple[Adoption, Job | None]]:
+def _visible(state: ClusterState, caller: Caller) -> Iterator[Adoption]:
     is_admin = caller.may("admin")
     for key, adoption in ADOPTIONS.of(state).items():
         job = notified_job(state, key)
         if is_admin or (job is not None and sees(caller, job)):
-            yield adoption, job
-
-
-def _problem(state: ClusterState, adoption: Adoption, job: Job | None) -> ProblemKind | None:
-    if adoption.alert:
-        return _CONFLICT if adoption.has_conflict else _UNFINISHED
-    if job is None:
-        return None
-    has_node = adoption.node in state.nodes
-    if job.id not in state.jobs:
-        return _JOB_DELETED if has_node and adoption.phase == "adopted" else None
-    is_pinned = job.spec.target.nodes == (adoption.node,)
-    is_expected_to_run = adoption.phase == "adopted" and is_pinned and not job.spec.paused
-    is_stranded = is_expected_to_run or adoption.is_unconfirmed
-    return _NODE_REMOVED if is_stranded and not has_node else None
+            yield adoption
 
 
 def deletion_warnings(state: ClusterState, job: Job) -> Iterator[str]:

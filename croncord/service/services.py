@@ -41,6 +41,7 @@ from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
 from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.service.plans.service import PlanService
+from croncord.service.problems.service import ProblemService
 from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.runs.failures import FailureService
@@ -94,8 +95,7 @@ class Services:
         self.policy = policy = policy or SecurityPolicy()
         self.name, self.replica, self.cache = name, replica, state_client.cache
         self.clock, self.ages = clock, ages or clock
-        self.ledger = ledger
-        self.logs = logs
+        self.ledger, self.logs = ledger, logs
         self.audit = audit
         self.peers = peers
         self.vault = vault
@@ -148,6 +148,7 @@ class Services:
         )
         self.failures = FailureService(state_client, ledger)
         self.failure_actions = FailureActions(state_client, self.failures, self.reruns)
+        self.problems = ProblemService(state_client, self.failure_actions)
         self.jobs = JobService(
             state_client,
             self.runs,

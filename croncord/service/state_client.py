@@ -37,6 +37,7 @@ from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.cache import Cache
 from croncord.service.idempotency import RepeatableRequest, canonical, key_reused, repeatable
+from croncord.service.problems.index import ProblemIndex
 from croncord.service.problems.listing import ProblemList
 from croncord.state.command import Command
 from croncord.state.commands import COMMAND_BYTES_MAX, encode_command
@@ -140,6 +141,7 @@ class StateClient:
         self.clock = clock
         self.cache = Cache()
         self.problems = ProblemList()
+        self.problem_index = ProblemIndex(self.problems, replica, self.now)
 
     @property
     def state(self) -> ClusterState:

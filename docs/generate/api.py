@@ -28,6 +28,7 @@ _RESOURCES: Final = (
     _Resource(
         "runs", "Runs", "Inspect and control runs; read logs, artifacts and live events", "runs|logs|events"
     ),
+    _Resource("problems", "Problems", "List and acknowledge open problems", "problems"),
     _Resource("failures", "Failures", "List, rerun and acknowledge open failures", "failures"),
     _Resource(
         "bulk", "Bulk changes", "Plan, apply, import and edit many jobs at once", "jobs:(plan|apply|import|edit)"

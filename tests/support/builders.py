@@ -15,7 +15,7 @@ from croncord.protocol.vitals import RunningScripts, Vitals
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
-from croncord.service.jobs.attention import failing_jobs
+from croncord.service.problems.summary import failing_jobs
 from croncord.state.apply import apply
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.cluster.nodes import PutNode

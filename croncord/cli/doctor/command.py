@@ -69,12 +69,14 @@ async def _checks(
     client = Transport(connection)
     try:
         cluster = (await client.call(GET_CLUSTER, ReadInput())).value
+        of_features = [it for check in feature_checks for it in await check(client)]
+        replaced = {(it.check, it.advice) for it in of_features}
         return [
             *found,
-            *health_of(cluster).checks,
+            *(it for it in health_of(cluster).checks if (it.check, it.advice) not in replaced),
             *_limit_checks(cluster.nodes),
             *await _consistency_checks(client),
-            *[it for check in feature_checks for it in await check(client)],
+            *of_features,
             *await _job_checks(client),
             *await grant_checks(client),
             *await worker_checks(client, cluster),

@@ -63,7 +63,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         action="append",
         help="only jobs in this state: paused, running or waiting (which means queued or not run yet); "
         "you can also pass a run state, such as failed, to list jobs whose last run has that state; "
-        "repeat to list several states",
+        "or a kind of problem, such as late or auto_pause; repeat to list several states",
     )
     listing.add_argument(
         "--node",
@@ -129,10 +129,31 @@ async def list_jobs(client: Transport, args: argparse.Namespace) -> None:
             "OPEN FAILURES", lambda j: str(j.open_failures or "-"), priority="high"
         )
         columns.insert(4, failures)
+    if any(_quiet(job, now) for job in reply.value):
+        columns.append(Column("NOTE", lambda j: _quiet(j, now) or "-", priority="high", wraps=True))
     print_reply(args, reply, lambda jobs: print_table(columns, jobs, empty))
 
 
+def _quiet(job: ops.JobAnswer, now: datetime) -> str:
+    """Describe the job's mute, and the note and end of its pause; empty if it has none."""
+
+    def text(word: str, until: str | None, why: str) -> str:
+        end = f", ends {fmt.relative(until, now)}" if until else ""
+        return f"{word}{end}: {fmt.cell(why)}" if why else word + end
+
+    parts = []
+    if job.paused_until or job.pause_note:
+        parts.append(text("paused", job.paused_until, job.pause_note))
+    if job.notify.muted:
+        parts.append("muted")
+    elif job.mute:
+        parts.append(text("muted", job.mute.until, job.mute.note))
+    return "; ".join(parts)
+
+
 def _state(job: ops.JobAnswer) -> str:
+    if job.problems:
+        return fmt.cell([it.label.lower() for it in job.problems])
     if job.exact_state == job.state:
         return fmt.cell(job.state)
     return look(job.exact_state).word.lower()
@@ -166,6 +187,11 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
         print_with_warnings(reply, remarks.warnings)
     else:
         echo(_summary(job, datetime.now(UTC)))
+        if quiet := _quiet(job, datetime.now(UTC)):
+            echo(f"It is {quiet}")
+        if job.problems:
+            command = f"croncord problem list --job {shlex.quote(job.name)}"
+            echo(f"It needs attention ({_state(job)}): {fmt.cell(command)}")
         if job.open_failures:
             command = f"croncord failure show --job {shlex.quote(job.name)}"
             echo(f"It has {fmt.plural(job.open_failures, 'open failure')}: {fmt.cell(command)}")

@@ -70,6 +70,7 @@ READ_ONLY = frozenset(
         "pause_note",
         "paused_until",
         "mute",
+        "problems",
     }
 )
 """Fields that the cluster adds to a job. They are ignored in a request body."""

@@ -27,6 +27,7 @@ from croncord.operations.failures import FailuresQuery
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.operations.jobs import JobQuery, JobsQuery, WhyQuery
+from croncord.operations.problems import ProblemsQuery
 from croncord.operations.runs import KillBody, RunKill, RunsQuery, RunView
 from croncord.operations.timeline import PreviewQuery
 from croncord.service.runs.views import with_outcome
@@ -45,7 +46,7 @@ _REPEATED: Final = {
     "repeated": "This call started nothing. The result is the run that you started earlier with "
     "this key. To start another run, use a new key."
 }
-_JOB_ROW: Final = "name state paused schedule timezone tags next_run last_run"
+_JOB_ROW: Final = "name state problems paused schedule timezone tags next_run last_run"
 _RUN_ROW: Final = "id job state reason trigger nominal_time node attempt exit_code duration_ms"
 
 
@@ -104,6 +105,19 @@ async def cluster_status(call: Call[Input]) -> Json:
         "node_states": Counter(node.state for node in nodes),
         "nodes": [pick(node, "name state role problem labels") for node in nodes],
     }
+
+
+@_tool("read", args.ListFailures, "List all that is wrong now, such as failing or late jobs.")
+async def list_problems(call: Call[args.ListFailures]) -> Json:
+    page = await call.services.problems.list(call.caller, ProblemsQuery(**asdict(call.input)))
+    if not page.items:
+        await _require_jobs(call, call.input.job, call.input.tag)
+    problems = [
+        pick(it, "kind name summary since run_id muted acknowledged_by note")
+        | {"untrusted_detail": it.detail}
+        for it in page.items
+    ]
+    return {"problems": Page(problems), **pick(page, "total next_cursor")}
 
 
 @_tool("read", args.ListFailures, "List the open failures: work that failed and is still owed.")

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import describe_failures, worst_failure
 from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
 from croncord.domain.runs.explanation import span
@@ -20,6 +21,7 @@ from croncord.domain.runs.status import FAILURE_STATES
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.schedule.zones import zone_info
+from croncord.service.problems.listing import ProblemList
 from croncord.state.failures.reading import jobs_with_failures, still_failing
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.deliveries import SendReport
@@ -77,15 +79,24 @@ def last_due(report: ReportPlan, now: datetime) -> datetime:
     return (due if due <= now else due - WEEK).astimezone(UTC)
 
 
-def report_text(week: Week, before: Week, until: datetime, failing: Sequence[str] = ()) -> str:
+def report_text(
+    week: Week,
+    before: Week,
+    until: datetime,
+    failing: Sequence[str] = (),
+    problems: Sequence[str] = (),
+) -> str:
     """Return the report: a summary line, then details by job. `failing` is from `not_recovered`."""
     runs = sum(tally.runs for tally in week.values())
     failed = sum(tally.failed for tally in week.values())
     counted = f"{count(runs, 'run')} of {count(len(week), 'job')}, {failed or 'none'} failed"
     if failing:
         counted += f", {count(len(failing), 'job')} not recovered"
+    if problems:
+        counted += f", {count(len(problems), 'other problem' if failing else 'open problem')}"
     lines = [f"weekly report up to {_time(until)}: {counted}"]
     lines += _section("Not recovered", failing)
+    lines += _section("Other problems" if failing else "Open problems", problems)
     lines += _section("Failed", _failures(week))
     lines += _section("Took longer than the week before", _longer(week, before))
     lines += _section("Ran", (f"{name}: {_ran(week[name])}" for name in sorted(week)))
@@ -100,6 +111,21 @@ def not_recovered(state: ClusterState, now: datetime) -> list[str]:
             due = worst_failure(failures).run.nominal_time
             lines.append(f"{job.name}: {describe_failures(failures)}, {_time(due)}")
     return sorted(lines)
+
+
+async def other_problems(state: ClusterState, now: datetime) -> list[str]:
+    """Return a line for each open problem that `not_recovered` does not cover."""
+    problems = ProblemList()
+    found = [*problems.of_cluster(state, now)]
+    async for job in paced([state.jobs[it] for it in problems.job_ids(state)]):
+        found += problems.of_job(state, job, now)
+    return [
+        f"{it.name} {it.summary}"
+        + (f", since {_time(it.since)}" if it.since else "")
+        + (" (acknowledged)" if it.acknowledgment else "")
+        for it in found
+        if it.kind != "failure"
+    ]
 
 
 def _failures(week: Week) -> Iterator[str]:
@@ -157,7 +183,8 @@ class WeeklyReport(LeaderTask):
         if due <= rule.reported_at:
             return
         week, before = await self._week(due), await self._week(due - WEEK)
-        text = report_text(week, before, due, not_recovered(self._replica.state, due))
+        problems = await other_problems(self._replica.state, self._clock.now())
+        text = report_text(week, before, due, not_recovered(self._replica.state, due), problems)
         now = self._clock.now()
         await self._replica.propose(
             SendReport(at=now, by=self._by, term=status.term, due=due, text=text)

@@ -1,4 +1,7 @@
-"""The check of `croncord doctor` that git sources are syncing."""
+"""The check of `croncord doctor` that git sources are syncing.
+
+The cluster's health only warns about a source, but `doctor` fails and prints the cause.
+"""
 
 import argparse
 
@@ -20,7 +23,7 @@ async def _sources(client: Transport) -> list[HealthCheck]:
             "sources",
             "warning" if it.state == "held" else "bad",
             f"source {it.name} is not synced: {it.message}",
-            f"See `croncord source show {it.name}`.",
+            f"croncord source show {it.name}",
         )
         for it in sources
         if it.state in FAILING_STATES

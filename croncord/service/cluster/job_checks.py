@@ -13,7 +13,6 @@ from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import obstacle_for
-from croncord.service.adoption_status import AdoptionProblem, adoption_problems
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
@@ -43,7 +42,7 @@ _OWN_CONTAINER: Final = _Cause(
 
 
 class JobChecksService:
-    """Finds problems with the nodes, users, rollouts, containers and adopted entries of jobs."""
+    """Finds problems with the nodes, users, rollouts and containers of jobs."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -65,16 +64,7 @@ class JobChecksService:
                 cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
                 names.setdefault(cause, []).append(job.name)
         commonest = sorted(names, key=lambda cause: -len(names[cause]))[:_CAUSES_SHOWN]
-        items = [_warning(cause, names[cause]) for cause in commonest]
-        return JobChecksView(items=_adoption_checks(await adoption_problems(state, caller)) + items)
-
-
-def _adoption_checks(problems: list[AdoptionProblem]) -> list[HealthCheck]:
-    names: dict[_Cause, list[str]] = {}
-    for it in problems:
-        name = f"{it.job.name if it.job else 'an entry'} on {it.node}"
-        names.setdefault(_Cause("adoptions", it.kind.text, it.kind.advice), []).append(name)
-    return [_warning(cause, jobs) for cause, jobs in names.items()]
+        return JobChecksView(items=[_warning(cause, names[cause]) for cause in commonest])
 
 
 def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:

@@ -65,9 +65,9 @@ from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import NodeWatch
 from croncord.service.implements import implements
-from croncord.service.jobs.attention import failing_jobs
 from croncord.service.jobs.pauses import end_time
 from croncord.service.lookup import open_runs_of
+from croncord.service.problems.summary import counts_by_kind, failing_jobs, title
 from croncord.service.runs.overdue import stranded_runs
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import DrainNode, SetLogLevel
@@ -194,6 +194,7 @@ class ClusterService:
         """Return the cluster status, with all nodes and the health checks."""
         caller.require("viewer")
         await self._state_client.read(stale=bool(given.stale))
+        await self._state_client.problem_index.refresh()
         facts = self._facts(caller)
         return ClusterView(**msgspec.structs.asdict(facts), health=judge(facts))
 
@@ -207,6 +208,7 @@ class ClusterService:
         voters = len(status.members) or 1
         majority = voters // 2 + 1
         visible_ids = None if caller is None else visible_job_ids(state, caller)
+        problems = self._state_client.problem_index.visible(caller)
         return ClusterFacts(
             cluster_id=state.cluster_id,
             node=self._name,
@@ -230,6 +232,8 @@ class ClusterService:
                 if caller is None or sees_job_id(state, caller, job.job_id)
             ],
             troubled_jobs=failing_jobs(state, caller, self._state_client.now()),
+            problems=counts_by_kind(problems),
+            problems_title=title(problems),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
             delay=cluster_delay(state, self._state_client.now()),
             nodes=self._watch.views(),

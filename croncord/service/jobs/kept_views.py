@@ -15,6 +15,7 @@ from croncord.service.cache import Cache, size_of
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.views import job_definition, job_view, run_stamp, with_script
 from croncord.service.plans.managed_views import managed_by
+from croncord.service.problems.index import ProblemIndex
 from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
@@ -27,7 +28,8 @@ _VIEW_BYTES: Final = 1500
 
 
 class KeptViews:
-    def __init__(self, cache: Cache, open_ticks: OpenTicks) -> None:
+    def __init__(self, cache: Cache, open_ticks: OpenTicks, problems: ProblemIndex) -> None:
+        self._problems = problems
         self._cache = cache
         self._open_ticks = open_ticks
 
@@ -39,6 +41,7 @@ class KeptViews:
     async def listed(
         self, state: ClusterState, caller: Caller, jobs: Sequence[Job], *, scripts: bool
     ) -> list[JobAnswer]:
+        await self._problems.refresh()
         views: list[JobAnswer] = []
         for start in range(0, len(jobs), _BATCH):
             await checkpoint()
@@ -60,11 +63,14 @@ class KeptViews:
             failures = unacknowledged_count(state, job)
             key = ("job", job.id)
             quiet = pauses.get(job.id), mutes.get(job.id)
-            stamp = (seen, quiet, next_run, managed, failures, run_stamp(state, job.id))
+            problems = self._problems.of_job(job.id)
+            stamp = (seen, quiet, problems, next_run, managed, failures, run_stamp(state, job.id))
             view: JobAnswer | None = self._cache.find(key, stamp)
             if view is None:
                 definition = self.definition(seen)
-                view = job_view(job, definition, state, next_run=next_run, managed_by=managed)
+                view = job_view(
+                    job, definition, state, next_run=next_run, managed_by=managed, problems=problems
+                )
                 self._cache.put(key, stamp, view, _VIEW_BYTES)
             views.append(view)
         return views

@@ -114,7 +114,7 @@ def _rules(
         by = f" by {actor(job.paused_by)}" if job.paused_by else ""
         text = f"The job has been paused{by}"
         if job.is_auto_paused:
-            text = f"The job failed {job.failures} times in a row and has been paused automatically"
+            text = "The job failed too many times in a row and has been paused automatically"
         since = f" since {when(job.paused_at)}" if job.paused_at else ""
         yield Step(at=job.paused_at, text=f"{text}{since}.", rule="paused")
     failures = user_warnings(

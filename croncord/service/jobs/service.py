@@ -64,6 +64,7 @@ from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
 from croncord.service.plans.managed_views import job_ids_of_sources, managed_by
+from croncord.service.problems.kinds import JOB_STATE_KINDS
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
@@ -153,19 +154,20 @@ class JobService:
         self.checks = JobCheck(state_client, scripts, node_reports, patterns)
         self._repeats = RepeatedRuns(state_client, runs, given_files, vault)
         self._open_ticks = OpenTicks()
-        self._views = KeptViews(state_client.cache, self._open_ticks)
+        self._views = KeptViews(state_client.cache, self._open_ticks, state_client.problem_index)
 
     # Reading
 
     async def list(self, caller: Caller, query: ops.JobsQuery) -> ops.JobPage:
         caller.require("viewer")
         sort, cursor, wanted_states = query.sort, query.cursor, values_of(query.state)
-        if unknown := [it for it in wanted_states if it not in JOB_STATES]:
-            raise _not_one_of("state", unknown[0], JOB_STATES)
+        if unknown := [it for it in wanted_states if it not in JOB_STATES + JOB_STATE_KINDS]:
+            raise _not_one_of("state", unknown[0], JOB_STATES + JOB_STATE_KINDS)
         key = sort.removeprefix("-")
         if key not in SORTS:
             raise _not_one_of("sort", sort, (*SORTS, *(f"-{name}" for name in SORTS)))
         cluster_state = await self._state_client.read(stale=bool(query.stale))
+        by_kind = await self._state_client.problem_index.jobs_by_kind()
         if unknown := [it for it in values_of(query.node) if it not in cluster_state.nodes]:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
         nodes = [cluster_state.nodes[name] for name in values_of(query.node)]
@@ -185,6 +187,10 @@ class JobService:
             )
             total = len(cluster_state.jobs if job_ids is None else job_ids)
             by_state = count_states(cluster_state, job_ids)
+            by_state |= {
+                kind: len(ids if job_ids is None else ids & job_ids)
+                for kind, ids in by_kind.items()
+            }
         else:
             entries, by_state = await self._search(
                 cluster_state, job_ids, wanted, wanted_states, key
@@ -195,7 +201,10 @@ class JobService:
         if query.scripts and (fitting := _within_script_limit(shown)) < len(shown):
             shown, next_cursor = paging(limit=fitting)
         items = await self._views.listed(cluster_state, caller, shown, scripts=query.scripts)
-        return ops.JobPage(items=items, next_cursor=next_cursor, total=total, states=by_state)
+        problems = {kind: count for kind in by_kind if (count := by_state.pop(kind, 0))}
+        return ops.JobPage(
+            items=items, next_cursor=next_cursor, total=total, states=by_state, problems=problems
+        )
 
     async def _search(
         self,
@@ -205,7 +214,7 @@ class JobService:
         wanted_states: Collection[str],
         sort: str,
     ) -> tuple[Sequence[Entry], dict[str, int]]:
-        """Return the jobs that match, and by state the number of those that match `wanted`."""
+        """Return the jobs that match, and how many match `wanted` by state and kind of problem."""
         jobs = jobs_of(state, job_ids)
         entries: list[Entry] = []
         by_state: Counter[str] = Counter()
@@ -213,7 +222,12 @@ class JobService:
             for job in wanted.matching(state, jobs[start : start + _BATCH]):
                 its_state = job_state(state, job)
                 by_state[its_state] += 1
-                if not wanted_states or its_state in wanted_states:
+                is_wanted = not wanted_states or its_state in wanted_states
+                for it in self._state_client.problem_index.of_job(job.id):
+                    if it.kind in JOB_STATE_KINDS:
+                        by_state[it.kind] += 1
+                        is_wanted |= it.kind in wanted_states
+                if is_wanted:
                     entries.append((sort_key(job, sort, state, self._open_ticks), job.id, job))
             await checkpoint()
         return entries, dict(by_state)
@@ -600,7 +614,16 @@ class JobService:
         where = placement(state, self._state_client.node_reports(), job.spec, job)
         definition = with_script(self._views.definition(redact_job(state, caller, job)), job.spec)
         managed = managed_by(state, caller, job, with_diff=True)
-        return job_view(job, definition, state, next_run=next_run, managed_by=managed, where=where)
+        problems = self._state_client.problems.of_job(state, job, self._state_client.now())
+        return job_view(
+            job,
+            definition,
+            state,
+            next_run=next_run,
+            managed_by=managed,
+            problems=problems,
+            where=where,
+        )
 
 
 def _base_version(job: Job, if_match: int | None) -> int:

@@ -16,8 +16,16 @@ from croncord.domain.runs.outcome import describe_states, group_outcome
 from croncord.domain.runs.record import Run
 from croncord.operations import Json
 from croncord.operations.job_definition import JobDefinition
-from croncord.operations.jobs import JobAnswer, LastRun, ManagedBy, MuteView, PlacementView
+from croncord.operations.jobs import (
+    JobAnswer,
+    JobProblem,
+    LastRun,
+    ManagedBy,
+    MuteView,
+    PlacementView,
+)
 from croncord.service.jobs.next_allowed_time import next_manual_run
+from croncord.service.problems.kinds import JOB_STATE_KINDS, Problem, label_of
 from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import pause_details
@@ -122,6 +130,7 @@ def job_view(
     *,
     next_run: datetime | None,
     managed_by: ManagedBy | None,
+    problems: Iterable[Problem],
     where: PlacementView | None = None,
 ) -> JobAnswer:
     """Add the job's status to its definition."""
@@ -144,6 +153,11 @@ def job_view(
         script_bytes=len(job.spec.script.encode()),
         placement=where,
         managed_by=managed_by,
+        problems=[
+            JobProblem(kind=it.kind, label=label_of(it))
+            for it in problems
+            if it.kind in JOB_STATE_KINDS
+        ],
         pause_note=pause.note,
         paused_until=iso_or_none(pause.until),
         mute=MuteView.of(mute) if mute else None,

@@ -30,6 +30,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.implements import implements
 from croncord.service.jobs.next_run import explain_job_status, next_view, node_obstacle
 from croncord.service.lookup import find_job
+from croncord.service.problems.kinds import Problem
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.deleted_jobs import ABSENCES
@@ -154,11 +155,16 @@ class WhyService:
             node_reports=self._node_reports(),
             caller=caller,
         )
+        problems = self._state_client.problems.of_job(state, state.jobs[job.id], now)
+        steps += (_problem_step(it) for it in problems if it.kind not in ("failure", "auto_pause"))
         visible_steps = [
             msgspec.structs.replace(step, text=redact_text(state, self._ledger, caller, step.text))
             for step in steps
         ]
         summary = _summary(explanation.steps, explanation.runs)
+        if not at:
+            shown = (_problem_step(it).text for it in problems if it.kind != "failure")
+            summary = next(shown, summary)
         if not at and (obstacle := self._obstacle(state, job)):
             summary = obstacle.sentence
         if not at and (handover := handover_text(state, job)):
@@ -184,6 +190,10 @@ class WhyService:
         if leader is None or state.paused or job.spec.paused:
             return None
         return node_obstacle(state, job, leader, self._node_reports())
+
+
+def _problem_step(problem: Problem) -> Step:
+    return Step(at=problem.since, text=f"The job {problem.summary}.")
 
 
 class _Explanation(NamedTuple):

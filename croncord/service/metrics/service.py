@@ -19,6 +19,7 @@ from croncord.service.cluster.service import ClusterService
 from croncord.service.lookup import open_runs_of
 from croncord.service.metrics.jobs import JobMetrics
 from croncord.service.metrics.runs import RunTally
+from croncord.service.problems.summary import problem_metrics
 from croncord.service.source_status import source_metrics, source_statuses
 from croncord.service.state_client import StateClient
 
@@ -46,6 +47,8 @@ class MetricsService:
         await checkpoint()
         found += _node_metrics(self._cluster.node_views())
         await checkpoint()
+        await self._state_client.problem_index.refresh()
+        found.append(problem_metrics(self._state_client.problem_index.visible(caller)))
         found += _health(self._cluster.health(caller))
         found += source_metrics(await source_statuses(self._state_client.state, caller))
         found.append(adoption_metrics(self._state_client.state, caller))

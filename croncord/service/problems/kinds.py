@@ -19,10 +19,16 @@ from croncord.domain.notifications.model import JobKind, Notice, Watch
 from croncord.domain.notifications.routing import deadline_in_alert, is_below_threshold, kinds_of
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.status import status
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_all, sees_job_id
+from croncord.service.source_status import without_user_name
+from croncord.state.adoptions.alerts import notified_job
+from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
 from croncord.state.notifications.reports import ProblemAcknowledgment
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
 CHANNEL_FAILS_AFTER: Final = 3
@@ -39,6 +45,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """Of the job, or for example "the calendar holidays"."""
     summary: str
     """Completes a sentence that begins with the name. It quotes no input and no output."""
+    label: str = ""
+    """Replaces that of its kind."""
     detail: str = ""
     advice: str = ""
     """The command to try first."""
@@ -137,7 +145,8 @@ def _deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
     is_missed = bool(missed) or any(watch.deadlines.values())
     summary = "missed its deadline" if is_missed else "is likely to miss its deadline"
     problem = _of_job(state, job, "deadline", "too_long", summary)
-    return msgspec.structs.replace(problem, since=missed, cause=summary)
+    label = "Missed deadline" if is_missed else "Deadline at risk"
+    return msgspec.structs.replace(problem, label=label, since=missed, cause=summary)
 
 
 def _too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
@@ -193,6 +202,12 @@ def _channels(state: ClusterState, _now: datetime) -> Iterator[Problem]:
             )
 
 
+def _redact_channel(_state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
+    if caller.may("admin"):
+        return problem
+    return msgspec.structs.replace(problem, detail="", advice="") if sees_all(caller) else None
+
+
 def _source(alert: Notice) -> Problem:
     return Problem(
         key=problem_key(alert),
@@ -203,6 +218,24 @@ def _source(alert: Notice) -> Problem:
         advice=f"croncord source show {shlex.quote(alert.git_source)}",
         path=f"/sources/{quote(alert.git_source, safe='')}",
     )
+
+
+def _sources_before_alert(state: ClusterState, now: datetime) -> Iterator[Problem]:
+    for name, it in SOURCES.of(state).items():
+        if it.fetch_error and not it.alert:
+            alert = Notice(kind="source_failure", at=now, git_source=name, detail=it.fetch_error)
+            yield msgspec.structs.replace(_source(alert), is_silent=True)
+
+
+def _redact_source(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
+    if caller.may_plan_source(SOURCES.of(state)[problem.key.partition("/")[2]].spec.tags):
+        return msgspec.structs.replace(problem, detail=without_user_name(problem.detail, caller))
+    return _without_cause(problem, "") if sees_all(caller) else None
+
+
+def _without_cause(problem: Problem, path: str) -> Problem:
+    detail = problem.detail and "An admin can see the cause."
+    return msgspec.structs.replace(problem, detail=detail, advice="", path=path)
 
 
 def _calendar(alert: Notice) -> Problem:
@@ -225,10 +258,61 @@ def _adoption(alert: Notice) -> Problem:
         summary=f"{how} on {alert.node}",
         detail=alert.detail,
         cause=alert.reason,
-        advice=f"croncord discover --node {shlex.quote(alert.node)}",
+        advice=f"croncord discover list --node {shlex.quote(alert.node)}",
         path=f"/discover?node={quote(alert.node, safe='')}",
         job_id=alert.job_id,
     )
+
+
+def _unowned_entries(state: ClusterState, _now: datetime) -> Iterator[Problem]:
+    """Yield the adopted entries that nothing may run. A user caused that, so it sends no alert."""
+    for key, it in ADOPTIONS.of(state).items():
+        if it.alert or (key in state.jobs and it.node in state.nodes):
+            continue
+        if (job := notified_job(state, key)) and (problem := _unowned_entry(state, it, job)):
+            yield problem
+
+
+def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem | None:
+    node, is_adopted = adoption.node, adoption.phase == "adopted"
+    if job.id in state.jobs:
+        is_pinned = job.spec.target.nodes == (node,)
+        applies = adoption.is_unconfirmed or (is_adopted and is_pinned and not job.spec.paused)
+        summary = f"may have a disabled entry on {node}, which is no longer in the cluster"
+        detail = "Join the node again, or release the entry there as root and delete the job."
+        options = "--local"
+    else:
+        applies = is_adopted and node in state.nodes
+        summary = f"was deleted, but its entry on {node} is still disabled, so nothing runs it"
+        detail = "Restore the job, or release the entry. If you need neither, purge the job."
+        options = f"--job {shlex.quote(job.name)}"
+    if not applies:
+        return None
+    return Problem(
+        key=f"adoption/{job.id}/unowned",
+        name=job.name,
+        summary=summary,
+        detail=detail,
+        cause=summary,
+        advice=f"croncord discover release {options}",
+        path=_job_path(state, job.id),
+        job_id=job.id,
+        is_silent=True,
+    )
+
+
+def _job_path(state: ClusterState, job_id: str) -> str:
+    return f"/{'jobs' if job_id in state.jobs else 'deleted-jobs'}/{job_id}"
+
+
+def _redact_adoption(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
+    """Only admins get the text of an alert, because it names a file."""
+    if caller.may("admin"):
+        return problem
+    if not problem.job_id or not sees_job_id(state, caller, problem.job_id):
+        return None
+    path = _job_path(state, problem.job_id)
+    return problem if problem.is_silent else _without_cause(problem, path)
 
 
 def _delay(alert: Notice) -> Problem:
@@ -243,32 +327,91 @@ def _delay(alert: Notice) -> Problem:
 
 
 class ProblemKind(NamedTuple):
-    """Each kind has one of the three ways to find its problems."""
+    """Each kind has at least one of the three ways to find its problems."""
 
     label: str
     verdict: Verdict
     ended: str
     """Replaces the summary when the problem has ended."""
+    check: str
+    """Its health check, which needs a row in docs/reference/doctor.md."""
+    noun: str = "job"
+    """What a heading counts."""
     of_job: Callable[[ClusterState, Job, datetime], Problem | None] | None = None
     """Called for the jobs with an open failure, an open alert or an automatic pause."""
     of_cluster: Callable[[ClusterState, datetime], Iterator[Problem]] | None = None
     of_alert: Callable[[Notice], Problem] | None = None
     """Describes one of `standing_alerts`."""
+    redact: Callable[[ClusterState, Caller, Problem], Problem | None] | None = None
+    """Returns what a caller may know. The problems from `of_job` are visible with their jobs."""
+    action: str = ""
+    """The last segment of the job's form that ends the problem."""
 
 
 KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
     {
-        "nodes": ProblemKind("Node down", "bad", "came back", of_cluster=_nodes),
-        "delay": ProblemKind("Delays", "bad", "starts runs on time again", of_alert=_delay),
-        "failure": ProblemKind("Failed", "warning", "has no open failure", of_job=_failure),
-        "auto_pause": ProblemKind("Auto-paused", "warning", "was resumed", of_job=_auto_pause),
-        "deadline": ProblemKind("Deadline", "warning", "has no open deadline", of_job=_deadline),
-        "late": ProblemKind("Late", "warning", "is no longer late", of_job=_late),
-        "too_long": ProblemKind("Too long", "warning", "has no overdue run", of_job=_too_long),
-        "channel": ProblemKind("Channel", "warning", "no longer fails", of_cluster=_channels),
-        "source": ProblemKind("Git source", "warning", "no longer fails", of_alert=_source),
-        "calendar": ProblemKind("Calendar", "warning", "no longer fails", of_alert=_calendar),
-        "adoption": ProblemKind("Adoption", "warning", "has no adoption alert", of_alert=_adoption),
+        "nodes": ProblemKind(
+            "Node down", "bad", "came back", "nodes", "problem", of_cluster=_nodes
+        ),
+        "delay": ProblemKind(
+            "Delays", "bad", "starts runs on time again", "delay", "problem", of_alert=_delay
+        ),
+        "failure": ProblemKind("Failed", "warning", "has no open failure", "jobs", of_job=_failure),
+        "auto_pause": ProblemKind(
+            "Auto-paused",
+            "warning",
+            "was resumed",
+            "automatic pauses",
+            of_job=_auto_pause,
+            action="resume",
+        ),
+        "deadline": ProblemKind(
+            "Deadline", "warning", "has no open deadline", "deadlines", of_job=_deadline
+        ),
+        "late": ProblemKind("Late", "warning", "is no longer late", "late jobs", of_job=_late),
+        "too_long": ProblemKind(
+            "Too long", "warning", "has no overdue run", "long runs", of_job=_too_long
+        ),
+        "channel": ProblemKind(
+            "Channel",
+            "warning",
+            "no longer fails",
+            "channels",
+            "channel",
+            of_cluster=_channels,
+            redact=_redact_channel,
+        ),
+        "source": ProblemKind(
+            "Git source",
+            "warning",
+            "no longer fails",
+            "sources",
+            "git source",
+            of_cluster=_sources_before_alert,
+            of_alert=_source,
+            redact=_redact_source,
+        ),
+        "calendar": ProblemKind(
+            "Calendar", "warning", "no longer fails", "calendars", "calendar", of_alert=_calendar
+        ),
+        "adoption": ProblemKind(
+            "Adoption",
+            "warning",
+            "has no adoption alert",
+            "adoptions",
+            "adoption",
+            of_cluster=_unowned_entries,
+            of_alert=_adoption,
+            redact=_redact_adoption,
+        ),
     }
 )
 """In the order in which a message names them."""
+JOB_STATE_KINDS: Final = tuple(
+    name for name, it in KINDS.items() if it.of_job and name != "failure"
+)
+"""Shown and filtered like job states. A failure has the state of its run."""
+
+
+def label_of(problem: Problem) -> str:
+    return problem.label or KINDS[problem.kind].label

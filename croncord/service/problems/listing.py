@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
-from croncord.service.problems.kinds import KINDS, Problem
+from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS, Problem
 from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.notifications.incidents import standing_alerts
 from croncord.state.notifications.reports import ACKNOWLEDGED
@@ -65,15 +65,17 @@ def _stamp(state: ClusterState, job: Job, now: datetime) -> object:
     """Return a value that changes whenever the job's problems may have changed."""
     if not state.has(Rule.OPEN_FAILURES):
         return object()
-    spec = job.spec
+    spec, acknowledged = job.spec, ACKNOWLEDGED.of(state)
+    kinds = JOB_STATE_KINDS if acknowledged.digest else ()
     is_timed = spec.expect_within_seconds or spec.notify.too_long_seconds
     may_expire = job.id in state.failures.acknowledged_counts
     return (
+        state.level,
         state.jobs.stamp(job.id),
         state.watches.stamp(job.id),
         state.failures.job_stamps.get(job.id),
         state.notify_settings.digest,
-        ACKNOWLEDGED.of(state).digest,
+        [*filter(None, (acknowledged.stamp(f"{it}/{job.id}") for it in kinds))],
         spec.notify.too_long_seconds and state.external_runs.digest,
         may_expire and state.result_of(job.id).succeeded_at,
         (is_timed or may_expire) and now.timestamp() // 60,

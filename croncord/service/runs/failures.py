@@ -145,6 +145,7 @@ class FailureService:
             summary=describe_failures([it.entry for it in members]) if jobs == 1 else state,
             jobs=jobs,
             runs=len(members),
+            since=iso_utc(min(it.entry.since for it in members)),
             may_change=any(caller.may_job("run", tags) for tags in tag_sets),
             failures=[
                 self._view(caller, it) async for it in paced(members[: ops.FAILURES_IN_GROUP])

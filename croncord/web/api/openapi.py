@@ -71,7 +71,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         ):
             component["properties"]["definition"] = _schema(JobSpec)
     facts = {k: v for k, v in components["JobAnswer"]["properties"].items() if k not in fields}
-    optional = ("managed_by", "warnings", "pause_note", "paused_until", "mute")
+    optional = ("managed_by", "warnings", "pause_note", "paused_until", "mute", "problems")
     components["JobAnswer"] = {
         "title": "Job",
         "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",

@@ -27,6 +27,7 @@ from croncord.web.pages.jobs.why import WhyPage
 from croncord.web.pages.live import ChangeStream
 from croncord.web.pages.manual import ManualPages
 from croncord.web.pages.nodes import NodePages
+from croncord.web.pages.open_problems import OpenProblemPages
 from croncord.web.pages.overview import Overview
 from croncord.web.pages.parts import send_changed_parts
 from croncord.web.pages.preferences import CommonRoutes
@@ -51,6 +52,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     LoginPages,
     Overview,
     FailurePages,
+    OpenProblemPages,
     DayPage,
     FindPage,
     ManualPages,

@@ -34,6 +34,7 @@ _CORE_LINKS: tuple[Link, ...] = (
     ("Tags", "/tags", "viewer", "teams"),
     ("Runs", "/runs", "viewer", "history executions"),
     ("Runs of last night", "/runs?range=night", "viewer", ""),
+    ("Open problems", "/problems", "viewer", "attention"),
     ("Failures by cause", "/failures", "viewer", "errors rerun"),
     ("Acknowledged failures", "/failures?acknowledged=true", "viewer", ""),
     ("Failed jobs", "/jobs?state=failed", "viewer", ""),
@@ -72,7 +73,12 @@ class FindPage:
             )
             jobs, total = answer.items, answer.total
         found = [
-            SearchResult("Job", job.name, job_path(job.name, job.id), job_state(job))
+            SearchResult(
+                "Job",
+                job.name,
+                job_path(job.name, job.id),
+                job.problems[0].label if job.problems else job_state(job),
+            )
             for job in jobs
         ]
         found += self._pages(caller, words)

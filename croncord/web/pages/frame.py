@@ -34,6 +34,8 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visibility_key
 from croncord.service.cluster.service import ClusterService, Peer
+from croncord.service.problems.kinds import KINDS
+from croncord.service.problems.summary import count
 from croncord.text.manual import reason_link
 from croncord.text.printable import printable
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
@@ -223,6 +225,8 @@ class Frame:
         self, request: web.Request, template: str, context: Mapping[str, Any] | None
     ) -> Markup:
         compiled = await self._compiler.get(aiohttp_jinja2.get_env(request.app), template)
+        if _COMMON not in request and signed_in(request):
+            await self.services.state_client.problem_index.refresh()
         common = request.get(_COMMON)  # a page and its slots share it
         if common is None or common["caller"] is not signed_in(request):
             common = request[_COMMON] = self._common(request)
@@ -267,6 +271,7 @@ class Frame:
             "fmt": format,
             "job_fields": field_table,
             "charts": charts,
+            "problem_kinds": KINDS,
         }
 
     def _common(self, request: web.Request) -> dict[str, Any]:
@@ -274,6 +279,7 @@ class Frame:
         now = self.services.clock.now()
         visit = visit_of(request)
         has_public_url = visit.is_public or bool(self.services.replica.state.notify_rule.public_url)
+        problems = self.services.state_client.problem_index.visible(caller) if caller else {}
         common = {
             **self._constants(request),
             "kept": self.kept(request),
@@ -292,6 +298,8 @@ class Frame:
             "now": now,
             "feature_level": self.services.replica.state.level,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
+            "new_problems": count(problems, acknowledged=False),
+            "acknowledged_problems": count(problems, acknowledged=True),
             "settings_links": self.settings_links,
             "choices": self.choices(request),
             "here": request.path_qs,

@@ -1,4 +1,4 @@
-"""The overview page: failures, active runs and upcoming runs."""
+"""The overview page: open problems, active runs and upcoming runs."""
 
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
@@ -17,17 +17,16 @@ from croncord.operations.failures import FailuresQuery
 from croncord.operations.health_checks import judge, voters_in
 from croncord.operations.jobs import JobAnswer, JobsQuery
 from croncord.operations.nodes import NodeView
+from croncord.operations.problems import ProblemsQuery
 from croncord.operations.runs import RunsQuery
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineQuery
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
-from croncord.service.adoption_status import adoption_problems
 from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
-from croncord.service.source_status import source_statuses
-from croncord.state.failures.reading import is_failing
+from croncord.service.problems.summary import count, title
 from croncord.state.state import ClusterState
 from croncord.web import auth
 from croncord.web.charts import Quorum
@@ -41,7 +40,7 @@ from croncord.web.pages.tag_bar import tag_bar
 
 _LIMIT = 200
 _LAST_DAY = timedelta(hours=24)
-_GROUPS, _RUNNING, _LATEST = 6, 8, 8
+_GROUPS, _PROBLEMS, _RUNNING, _LATEST = 6, 10, 8, 8
 _LOOKED_AT = 50
 """Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
 
@@ -79,8 +78,8 @@ class Overview:
             "tags": tags,
             "tag_bar": await tag_bar(self._frame, request),
             "cluster": cluster,
-            # The page counts the failing jobs itself, by tag and acknowledgment.
-            "health": judge(msgspec.structs.replace(cluster, troubled_jobs=[])),
+            # The page counts the open problems itself, by tag.
+            "health": judge(msgspec.structs.replace(cluster, troubled_jobs=[], problems=())),
             "fullest": fullest_disk(cluster.nodes),
             "quorum": Quorum(len(voters) or 1, sum(node.state != "down" for node in voters)),
             "jobs_total": jobs.total,
@@ -109,21 +108,18 @@ class Overview:
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
         listed = {it.job.id for it in current}
         others = [it for job_id, it in failed.items() if job_id not in listed]
-        failing = [it.entry for it in current if is_failing(state, it.entry, services.clock.now())]
-        sources = await source_statuses(state, caller)
+        problems = await services.problems.find(caller, ProblemsQuery(tag=tags, stale="allow"))
+        ungrouped = {group: it for group, it in problems.items() if group.kind != "failure"}
+        failing = count(problems, "failure")
         return {
-            "sources": [it for it in sources.values() if it.is_failing],
-            "adoptions": [
-                it
-                for it in await adoption_problems(state, caller)
-                if {*tags} <= {*(it.job.spec.tags if it.job else ())}
-            ],
+            "problems_title": title(problems),
+            "problems": await services.problems.page(caller, ungrouped, _PROBLEMS),
             "rows": await attention(services, caller, groups.items),
             "causes": groups.total,
-            "failing": len({it.job_id for it in failing}),
-            "unacknowledged": len({it.job_id for it in failing if not it.acknowledgment}),
-            "acknowledged": len({it.job_id for it in failing if it.acknowledgment}),
-            "acknowledged_only": len(listed - {it.job_id for it in failing}),
+            "failing": failing,
+            "unacknowledged": count(problems, "failure", acknowledged=False),
+            "acknowledged": count(problems, "failure", acknowledged=True),
+            "has_acknowledged": any(it.entry.acknowledgment for it in current),
             "failed_jobs": len(failed),
             "failed_runs": len(runs),
             "recovered": [it for it in others if _has_recovered(state, it.latest)],

@@ -30,6 +30,7 @@ _WITH_SAVED_VIEWS: Final = frozenset({"/jobs", "/runs"})
 SHARED_ROUTES: Final = _WITH_SAVED_VIEWS | {
     "/",
     "/failures",
+    "/problems",
     "/schedule",
     "/nodes",
     "/cluster",

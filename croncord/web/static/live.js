@@ -24,6 +24,13 @@ let pending = null; // the headers of the next refresh
 let isOffline = false;
 let token = tokenOf(document);
 
+const plainTitle = document.title.slice(titlePrefix().length);
+
+function titlePrefix() {
+  const count = Number(document.querySelector("[data-problems]")?.dataset.problems);
+  return count ? `(${count}) ` : "";
+}
+
 const regions = () => document.querySelectorAll("[data-live-region]");
 
 function tokenOf(page) {
@@ -83,6 +90,7 @@ function show(fresh, apply = update) {
     const other = fresh.querySelector(`[data-live-region="${region.dataset.liveRegion}"]`);
     if (other) apply(region, other);
   }
+  document.title = titlePrefix() + plainTitle;
   if (newerButton) newerButton.hidden = !newer.size;
   document.dispatchEvent(new CustomEvent("croncord:page", { detail: fresh }));
 }

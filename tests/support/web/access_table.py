@@ -52,6 +52,7 @@ ROWS = (
         POST /api/v1/jobs:validate
         POST /api/v1/jobs:check
         GET /api/v1/runs
+        GET /api/v1/problems
         GET /api/v1/failures
         GET /api/v1/failures/groups
         GET /api/v1/calendars
@@ -116,12 +117,14 @@ ROWS = (
         """,
     ),
     Row(
-        "Rerun and acknowledge a job's current failures",
+        "Rerun and acknowledge a job's failures and other problems",
         "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓",
         """
         POST /api/v1/failures:rerun
         POST /api/v1/failures:acknowledge
         POST /api/v1/failures:unacknowledge
+        POST /api/v1/problems:acknowledge
+        POST /api/v1/problems:unacknowledge
         """,
     ),
     Row(

@@ -37,6 +37,7 @@ BUDGETS = {
     "run --help": (135, SCHEDULES),
     "node list": (120, SCHEDULES),
     "cluster status": (125, SCHEDULES),
+    "problem list": (100, SCHEDULES),
     "failure list": (100, SCHEDULES),
     "schedule preview @daily": (130, VALIDATION),
     "user list": (100, SCHEDULES),

@@ -6,8 +6,8 @@ from croncord.domain.auth.credentials import Grant
 from croncord.operations import ReadInput
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.operations.jobs import JobQuery, WhyQuery
+from croncord.operations.problems import ProblemsQuery
 from croncord.service import Caller
-from croncord.service.adoption_status import adoption_problems
 from croncord.service.jobs.check import JobCheck
 from tests.support.backend.cron_host import cron_host
 from tests.support.backend.services import ADMIN
@@ -26,8 +26,8 @@ async def add(backend, name="backup", job=None, **record):
 
 
 async def checks(backend, caller=ADMIN):
-    found = await backend.services.job_checks.checks(caller, ReadInput())
-    return [it.message for it in found.items if it.check == "adoptions"]
+    found = backend.services.cluster.health(caller)
+    return [it.message for it in found.checks if it.check == "adoptions"]
 
 
 PINNED = {"target": {"nodes": ["gone"]}}
@@ -38,16 +38,16 @@ PINNED = {"target": {"nodes": ["gone"]}}
     [
         ({}, {}, ""),
         ({}, {"phase": "adopting"}, ""),
-        ({}, CONFLICT, "backup on n1: the job is in conflict"),
-        ({}, {"phase": "releasing", "alert": "down"}, "backup on n1: the handover between"),
-        (PINNED, {"node": "gone"}, "backup on gone: the node is no longer"),
+        ({}, CONFLICT, "backup is in conflict"),
+        ({}, {"phase": "releasing", "alert": "down"}, "backup has an unfinished handover on n1"),
+        (PINNED, {"node": "gone"}, "backup may have a disabled entry on gone"),
         ({}, {"node": "gone"}, ""),
         (PINNED | {"paused": True}, {"node": "gone", "phase": "released"}, ""),
         (PINNED | {"paused": True}, {"node": "gone", "phase": "failed"}, ""),
         (
             PINNED | {"paused": True},
             {"node": "gone", "phase": "failed", "is_unconfirmed": True},
-            "backup on gone: the node is no longer",
+            "backup may have a disabled entry on gone",
         ),
     ],
 )
@@ -60,11 +60,11 @@ async def test_doctor_reports_entries_that_may_lack_an_owner(backend, job, recor
 async def test_a_deleted_job_is_reported_until_its_entry_is_released(backend, page_client):
     job = await add(backend)
     await backend.services.jobs.delete(ADMIN, "backup")
-    assert "the job was deleted" in (await checks(backend))[0]
+    assert "backup was deleted" in (await checks(backend))[0]
     await page_client.sign_in()
     overview = await page_client.text("/")
     assert "1 adoption needs attention" in overview
-    assert "<code>croncord discover release --job NAME</code>" in overview
+    assert "<code>croncord discover release --job backup</code>" in overview
     assert f'href="/deleted-jobs/{job.id}"' in overview
     assert "Restore" in await page_client.text(f"/deleted-jobs/{job.id}")
 
@@ -79,18 +79,17 @@ async def test_users_see_only_their_jobs_and_only_admins_see_files(backend, page
     state, now = backend.replica.state, backend.clock.now()
     await backend.do(set_adoption(state, "x", now, has_job=False, phase="releasing", alert="down"))
 
-    assert [(it.job.name, it.alert) for it in await adoption_problems(state, SHOP)] == [
-        ("ours", "")
-    ]
-    assert [it.partition(":")[0] for it in await checks(backend, SHOP)] == ["ours on n1"]
-    assert (await checks(backend))[1].startswith("an entry on n1: ")
+    found = await backend.services.problems.list(SHOP, ProblemsQuery())
+    assert [(it.name, it.detail) for it in found.items] == [("ours", "An admin can see the cause.")]
+    assert await checks(backend, SHOP) == ["ours is in conflict with cron or systemd on n1"]
+    assert (await checks(backend))[0].startswith("an adopted entry has an unfinished handover")
 
     await page_client.sign_in()
     overview = await page_client.text("/")
     check_html(overview)
     assert "3 adoptions need attention" in overview
     assert "/etc/cron.d/&lt;b&gt;x" in overview
-    assert "1 adoption needs attention" in await page_client.text("/?tag=shop")
+    assert "2 adoptions need attention" in await page_client.text("/?tag=shop")
     await page_client.sign_in("operator")
     overview = await page_client.text("/")
     assert "2 adoptions need attention" in overview

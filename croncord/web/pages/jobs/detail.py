@@ -13,6 +13,7 @@ from croncord.domain.runs.placement import matches
 from croncord.errors import NotFound
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
+from croncord.operations.problems import ProblemsQuery
 from croncord.operations.runs import RunsQuery, RunView
 from croncord.schedule import zone_info
 from croncord.service import Caller
@@ -95,8 +96,10 @@ class JobPage:
         kept = self._frame.kept(request)
         state = self._frame.services.replica.state
         failure = self._latest_failure(caller, job.id)
+        problems = ProblemsQuery(job=job.id, stale="allow")
         context = {
             "job": job,
+            "problems": (await self._frame.services.problems.list(caller, problems)).items,
             "drift": job.managed_by and comparison_of(job.managed_by.diff),
             "failure": failure,
             "run_group": self._latest_group(job.id, newest.items),

@@ -13,6 +13,7 @@ from croncord.errors import Invalid
 from croncord.operations.jobs import JobAnswer, JobPage
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
+from croncord.service.problems.kinds import JOB_STATE_KINDS
 from croncord.web import auth
 from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.jobs.history import STRIP_RUNS, strip_of
@@ -29,6 +30,8 @@ from croncord.web.query import (
 )
 
 _SORTS = ("name", "next_run", "last_run")
+_FAILED_FIRST = tuple(dict.fromkeys(("failed", *JOB_STATE_KINDS, *JOB_STATES)))
+"""A phone has room for only the first few filters."""
 _TERMS_MAX = 8
 """Each suggestion for a search without results costs a pass over all jobs."""
 
@@ -61,6 +64,7 @@ class JobList:
         except Invalid as error:
             problem = error.message
         killable = {job.name: self._killable(caller, job) for job in answer.items if job.running}
+        counts = answer.states | answer.problems
         context = {
             "jobs": [
                 await self._row(caller, job, killable.get(job.name, []))
@@ -75,10 +79,11 @@ class JobList:
             "chosen_states": search.values("state"),
             "search_fields": [it for it in request.query.items() if it[0] in ("q", *JOB_FILTERS)],
             "states": [
-                (state, answer.states.get(state, 0))
-                for state in JOB_STATES
-                if state in answer.states or state in search.values("state")
+                (state, counts.get(state, 0))
+                for state in _FAILED_FIRST
+                if state in counts or state in search.values("state")
             ],
+            "in_any_state": sum(answer.states.values()),
             "without": [] if answer.total or problem else await self._without(caller, search),
             "sort": sort,
             "filtered": any(search),

@@ -64,6 +64,8 @@ WORKS = {
     ("PATCH", "/api/v1/jobs/{job}"): ({"json": {"tags": ["a"]}}, 200),
     ("PUT", "/api/v1/jobs/{job}/script"): ({"data": b"true\n"}, 200),
     ("POST", "/api/v1/runs/{run}/resolve"): ({"json": {"state": "failed"}}, 200),
+    ("POST", "/api/v1/problems:acknowledge"): ({"json": {"job": "backup"}}, 200),
+    ("POST", "/api/v1/problems:unacknowledge"): ({"json": {"job": "backup"}}, 200),
     ("POST", "/api/v1/failures:rerun"): ({"json": {"job": "backup"}}, 200),
     ("POST", "/api/v1/failures:acknowledge"): ({"json": {"job": "backup"}}, 200),
     ("POST", "/api/v1/failures:unacknowledge"): ({"json": {"job": "backup"}}, 200),

@@ -14,7 +14,7 @@ from croncord.errors import Conflict, NotFound
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service import Caller
-from croncord.service.jobs.attention import failing_jobs
+from croncord.service.problems.summary import failing_jobs
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock

@@ -10,7 +10,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.jobs import JobsQuery
 from croncord.service import Caller
-from croncord.service.jobs.attention import failing_jobs
+from croncord.service.problems.summary import failing_jobs
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.web.pages.attention import attention
 from croncord.web.pages.jobs import history

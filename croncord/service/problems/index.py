@@ -1,0 +1,134 @@
+"""The open problems by kind, for readers that ask on every request, such as the page header."""
+
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from croncord.clock.pacing import checkpoint
+from croncord.domain.feature_level import Rule
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import tags_of
+from croncord.service.lookup import job_ids_with_tags
+from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS, Problem
+from croncord.service.problems.listing import ProblemList
+from croncord.state.notifications.reports import ACKNOWLEDGED
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState
+
+UNPACED_JOBS_MAX: Final = 100
+"""How many changed jobs a reader examines that does not await `refresh`, such as `/readyz`."""
+
+
+class Group(NamedTuple):
+    kind: str
+    is_acknowledged: bool
+
+
+Problems = Mapping[Group, list[Problem]]
+"""In the order of `GROUPS`, without empty groups."""
+GROUPS: Final = tuple(Group(kind, it) for it in (False, True) for kind in KINDS)
+
+
+class ProblemIndex:
+    """Examines only the jobs that have changed since the last read."""
+
+    def __init__(self, source: ProblemList, replica: Replica, now: Callable[[], datetime]) -> None:
+        self._source = source
+        self._replica = replica
+        self._now = now
+        self._groups: dict[Group, dict[str, Problem]] = {it: {} for it in GROUPS}
+        self._by_job: dict[str, list[Problem]] = {}
+        self._changed: OrderedDict[str, None] = OrderedDict()
+        self._stamp: object = None
+        self._tables: dict[str, tuple[int, Mapping[str, object]]] = {}
+
+    async def refresh(self) -> None:
+        self._find_changes(self._replica.state)
+        for _ in range(0, len(self._changed), 10):
+            await checkpoint()
+            self._examine(10)
+
+    def visible(self, caller: Caller | None, tags: Collection[str] = ()) -> Problems:
+        """Return what the caller may know; None stands for the node. Tags exclude only jobs."""
+        state = self._replica.state
+        self._find_changes(state)
+        self._examine(UNPACED_JOBS_MAX)
+        ids = job_ids_with_tags(state, caller, tags) if caller else None
+        found = {
+            group: [*jobs.values()] if ids is None else [jobs[it] for it in jobs if it in ids]
+            for group, jobs in self._groups.items()
+        }
+        for problem in self._source.of_cluster(state, self._now()):
+            redact = KINDS[problem.kind].redact
+            seen = redact(state, caller, problem) if caller and redact else problem
+            if seen and (not seen.job_id or {*tags} <= {*tags_of(state, seen.job_id)}):
+                found[_group(seen)].append(seen)
+        return {group: problems for group, problems in found.items() if problems}
+
+    def of_job(self, job_id: str) -> Sequence[Problem]:
+        """Return the job's problems as of the last `refresh`."""
+        return self._by_job.get(job_id, ())
+
+    async def jobs_by_kind(self) -> dict[str, set[str]]:
+        """Return the IDs of the jobs in each of `JOB_STATE_KINDS`, visible or not."""
+        await self.refresh()
+        found: dict[str, set[str]] = {it: set() for it in JOB_STATE_KINDS}
+        for group, jobs in self._groups.items():
+            if group.kind in found:
+                found[group.kind].update(jobs)
+        return found
+
+    def _find_changes(self, state: ClusterState) -> None:
+        """Cover every input of the stamp in `listing` that readers can notice."""
+        stamp = (
+            state.definitions_stamp,
+            state.level if state.has(Rule.OPEN_FAILURES) else state.digest(),
+            ACKNOWLEDGED.of(state).digest,
+            self._now().timestamp() // 60,
+        )
+        if stamp != self._stamp:
+            self._stamp = stamp
+            self._changed |= dict.fromkeys((*self._source.job_ids(state), *self._by_job))
+        failures, results, pings = state.failures, state.results, state.external_runs
+        self._compare("failures", failures.digest, failures.job_stamps.copy)
+        self._compare("watches", state.watches.digest, state.watches.copy_entries)
+        self._compare(
+            "results",
+            results.digest,
+            lambda: {it: results.stamp(it) for it in failures.acknowledged_counts},
+        )
+        self._compare(
+            "pings",
+            pings.digest,
+            lambda: {
+                job: [pings.stamp(it.id) for it in urls] for job, urls in state.addresses.items()
+            },
+        )
+
+    def _compare(self, table: str, digest: int, by_job: Callable[[], Mapping[str, object]]) -> None:
+        old_digest, old = self._tables.get(table, (0, {}))
+        if digest != old_digest:
+            new = by_job()
+            self._tables[table] = digest, new
+            self._changed |= {it: None for it, value in new.items() if old.get(it) != value}
+            self._changed |= {it: None for it in old if it not in new}
+
+    def _examine(self, limit: int) -> None:
+        state, now = self._replica.state, self._now()
+        for _ in range(min(limit, len(self._changed))):
+            job_id, _none = self._changed.popitem(last=False)
+            job = state.jobs.get(job_id)
+            found = self._source.of_job(state, job, now) if job else []
+            if found is self._by_job.get(job_id):
+                continue
+            for it in self._by_job.pop(job_id, ()):
+                del self._groups[_group(it)][job_id]
+            for it in found:
+                self._groups[_group(it)][job_id] = it
+            if found:
+                self._by_job[job_id] = found
+
+
+def _group(problem: Problem) -> Group:
+    return Group(problem.kind, problem.acknowledgment is not None)
