@@ -10,6 +10,7 @@ from croncord.domain.notifications.text import headline, text
 from croncord.features.notifications.problems.findings import Findings
 from croncord.features.notifications.problems.reporter import Report
 from croncord.service.problems.listing import ProblemList
+from croncord.state.apply import apply
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from tests.support.builders import NOON
@@ -29,6 +30,12 @@ class ProblemCluster(AlertCluster):
         for name, kind in (("chat", "slack"), ("team", "email"), ("pager", "pagerduty")):
             self.channel(name, kind)
         self.configure(channels=("chat", "ops", "pager"))
+
+    def do(self, command):
+        """Skip the check of all indexes, which would take most of the time."""
+        outcome = apply(self.state, command)
+        self.rows += outcome.rows
+        return outcome
 
     def _record_of(self, run_id):
         return next((it for it in reversed(self.rows) if it.id == run_id), None)

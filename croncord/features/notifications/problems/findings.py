@@ -27,6 +27,7 @@ from croncord.state.state import ClusterState
 NODES: Final = "nodes"
 OUTAGE: Final = "outage"
 """The groups of the problems that a down node or the cluster itself has caused."""
+DELETED: Final = "was deleted"
 _SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
     Reason.NODE_DOWN: Cause(NODES, "no node was available"),
     Reason.NO_QUORUM: Cause(OUTAGE, "the cluster was not running, or had no leader"),
@@ -123,7 +124,7 @@ class Findings:
         if KINDS[kind].of_job is None:
             return replace(known, summary=KINDS[kind].ended)
         if job is None:
-            return replace(known, summary="was deleted")
+            return replace(known, summary=DELETED)
         succeeded_at = state.result_of(job.id).succeeded_at
         others = self._problems.of_job(state, job, now)
         if any(it.key == known.key for it in others):

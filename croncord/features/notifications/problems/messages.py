@@ -1,7 +1,7 @@
 """Composes the leader's notifications: changes of problems, and the missing ends of alerts."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Final
 
@@ -26,12 +26,14 @@ _STATUS_ORDER: Final = ("new", "unstable", "changed", "ended", "open")
 _KIND_ORDER: Final = tuple(KINDS)
 
 
-def in_order(rows: Iterable[Reported]) -> list[Reported]:
+def in_order(rows: Sequence[Reported]) -> list[Reported]:
     """Sort the rows of a message. The first gives it its headline."""
+    sizes = Counter(it.group for it in rows)  # a common cause must not push out a rare one
 
-    def rank(row: Reported) -> tuple[bool, int, int, str]:
+    def rank(row: Reported) -> tuple[bool, int, int, int, str]:
         it, kind = row.problem, row.problem.key.partition("/")[0]
-        return kind != NODES, _STATUS_ORDER.index(it.status), _KIND_ORDER.index(kind), it.name
+        by_status, is_common = _STATUS_ORDER.index(it.status), sizes[row.group] > NAMED_MAX // 10
+        return kind != NODES, by_status, is_common, _KIND_ORDER.index(kind), it.name
 
     return sorted(rows, key=rank)
 

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import ChangeStatus, ProblemChange
-from croncord.features.notifications.problems.findings import NODES, OUTAGE, Finding
+from croncord.features.notifications.problems.findings import DELETED, NODES, OUTAGE, Finding
 from croncord.state.notifications.reports import Reported
 
 STABLE_AFTER: Final = timedelta(minutes=90)
@@ -121,7 +121,7 @@ def while_quiet(row: Reported) -> Reported | None:
 
 def after_end(row: Reported, ending: ProblemChange, now: datetime) -> Reported | None:
     """Return the row for a problem that has ended, or None once it can be forgotten."""
-    is_stable = has_passed(STABLE_AFTER, ending.ended_at or now, now)
+    is_stable = ending.summary == DELETED or has_passed(STABLE_AFTER, ending.ended_at or now, now)
     if is_unannounced(row) or (row.heard == "unstable" and not is_stable):
         return replace(row, problem=replace(row.problem, ended_at=ending.ended_at))
     if not awaits_end(row):

@@ -1,0 +1,65 @@
+"""Reports of open problems, since feature level 6."""
+
+from msgspec.structs import replace
+
+from croncord.domain.notifications.model import Notice, Notify, ProblemChange
+from croncord.domain.runs.lifecycle import RunState
+from croncord.state.jobs import DeleteJob
+from croncord.state.notifications.channels import PutChannel
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.outbox import NEW_ALERTS
+from croncord.state.notifications.reports import (
+    AcknowledgeProblem,
+    ProblemMessage,
+    Reported,
+    ReportProblems,
+)
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_jobs import webhook
+from tests.recording.scenes_of_notifications import listened
+
+
+def deliver(cluster: Scene, error: str = "") -> None:
+    ids = cluster.state.deliveries
+    results = tuple(DeliveryResult(delivery_id=it, at=cluster.now, error=error) for it in ids)
+    cluster.do(RecordDeliveries, results=results)
+
+
+@scene
+def the_leader_reports_a_problem_to_a_chat() -> Scene:
+    """The job alerts after two failures and pauses itself after three. A success is no recovery."""
+    cluster = listened("chat", "program")
+    cluster.do(PutChannel, channel=replace(webhook("chat"), style="changes"))
+    job = cluster.job("load", notify=Notify(after_failures=2), pause_after_failures=3)
+    for key in "abc":
+        cluster.finish(cluster.start(cluster.run(job, key)), RunState.FAILED)
+    cluster.finish(cluster.start(cluster.run(job, "d")))
+    [(key, alert)] = NEW_ALERTS.of(cluster.state).items()
+    change = ProblemChange(status="new", key=key, name="load", summary="failed", since=alert.at)
+    cluster.do(AcknowledgeProblem, key=f"auto_pause/{job.id}", occurrence="/", job_id=job.id)
+    cluster.do(
+        ReportProblems,
+        messages=(ProblemMessage(id="m", channel="chat", notice=alert),),
+        reported=((f"chat/{key}", Reported(problem=change, group="g", heard="open")),),
+        seen=((key, alert.at),),
+        outdated=((f"auto_pause/{job.id}", cluster.now),),
+    )
+    cluster.do(ReportProblems, reported=((f"chat/{key}", None),))
+    return cluster
+
+
+@scene
+def the_incident_of_a_deleted_job_ends() -> Scene:
+    """The first end comes while the job still fails, and is ignored."""
+    cluster = listened("program")
+    job = cluster.job("load")
+    cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
+    deliver(cluster, "HTTP 404")
+    deliver(cluster)
+    notice = Notice(kind="recovery", at=cluster.now, job_id=job.id, reason="deleted")
+    end = ProblemMessage(id="e", channel="program", notice=notice, incident=f"program/job/{job.id}")
+    cluster.do(ReportProblems, messages=(end,))
+    cluster.do(DeleteJob, job_id=job.id)
+    cluster.do(ReportProblems, messages=(end,))
+    deliver(cluster)
+    return cluster
