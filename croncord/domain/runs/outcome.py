@@ -251,7 +251,9 @@ class WorkflowOutcome(NamedTuple):
             causes = {step.idle_cause.job_id for step in self.steps if step.idle_cause}
             names = join_names(step.job for step in self.steps if step.job_id in causes)
             text = f"{join_names(omitted)} did not run because {names or 'an earlier step'}"
-            is_doubtful = any(step.may_lack_work for step in self.steps)
+            is_doubtful = any(
+                it.idle_cause and it.result == "not_run" and not it.is_owed for it in self.steps
+            )
             yield f"{text} had nothing to do{' after a failure' if is_doubtful else ''}"
         if owed := [step.job for step in self.steps if step.is_owed]:
             yield f"the failure of {join_names(owed)} is still open"
@@ -297,7 +299,12 @@ def workflow_outcome(
             by_name[job.name] = step
         steps.append(step)
     hidden = _hidden_failures(runs, owed) if owed else {}
-    return WorkflowOutcome(tuple(_with_missing_work(it, hidden.get(it.job_id)) for it in steps))
+    # A repair without steps takes the input, so a rerun then finds nothing and gets no warning.
+    broken = {it.job_id for it in runs if status(it).broke == "retried"}
+    broken -= {it.job_id for it in runs if it.did_work}
+    return WorkflowOutcome(
+        tuple(_with_missing_work(it, hidden.get(it.job_id), broken) for it in steps)
+    )
 
 
 def _had_all_inputs(job: Job, earlier: Mapping[str, StepOutcome], runs: Collection[Run]) -> bool:
@@ -318,8 +325,10 @@ def _hidden_failures(runs: Collection[Run], owed: Collection[str]) -> dict[str, 
     return {run.job_id: run for run in runs if run.id in hidden}
 
 
-def _with_missing_work(step: StepOutcome, failure: Run | None) -> StepOutcome:
-    if step.may_lack_work:
+def _with_missing_work(
+    step: StepOutcome, failure: Run | None, broken: Collection[str]
+) -> StepOutcome:
+    if step.may_lack_work or (step.idle_cause and step.idle_cause.job_id in broken):
         return step._replace(result="not_run")
     if failure is None or step.result not in ("success", *_IDLE):
         return step

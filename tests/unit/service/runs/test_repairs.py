@@ -492,6 +492,9 @@ async def test_an_idle_rerun_after_a_repair_without_steps_completes_no_backfill(
     await run_again(backend, failed.id)
     await end(backend, "extract", "nothing")
     assert (await backfills(backend, "extract"))[0] == ("incomplete", 2, 0, 1)
+    state, summary = await backend.outcome(failed.id)
+    assert state == "incomplete"
+    assert "load did not run because extract had nothing to do after a failure" in summary
 
 
 async def expire(backend, *jobs):
