@@ -63,6 +63,7 @@ class JobNotify(View, frozen=True, kw_only=True, omit_defaults=True):
     too_long_seconds: int | None
     muted: bool
     ignore_unusual: bool = False
+    after_failures: int = 1
 
 
 class JobOrigin(View, frozen=True, kw_only=True):

@@ -74,7 +74,7 @@ GROUPS: Final = (
         Section(
             "notify", "Notifications", "channels, missed-run alerts, deadlines", "jobs/alerts",
             "notify.channels notify.on expect_within_seconds notify.too_long_seconds must_end_by "
-            "notify.ignore_unusual notify.muted",
+            "notify.after_failures notify.ignore_unusual notify.muted",
         ),
         Section(
             "exit_codes", "Exit codes", "warning, nothing to do, no retry", "jobs/exit-codes",

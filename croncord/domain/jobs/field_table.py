@@ -388,6 +388,12 @@ FIELDS: Final = (
         "when a run is likely to miss the deadline, and when it has missed it.",
     ),
     JobField(
+        "notify.after_failures", "Alert after failures", "--notify-after-failures", "N",
+        "alert only after this many failures in a row",
+        "Alert only after this many failures in a row. A failure that the next run cannot repair, "
+        "such as that of one file or business date, alerts at once",
+    ),
+    JobField(
         "notify.ignore_unusual", "Ignore unusual runs", "--notify-ignore-unusual", "",
         "do not alert on runs with an unusual duration or amount of logs",
         "Do not alert on runs whose duration or amount of logs differs greatly from recent runs",

@@ -102,7 +102,7 @@ CONCURRENT_CHANGE = (409, 412)
 
 INTEGERS = (
     *("nice", "pause_after_failures", "retries", "retries.count", "wait_for.min_bytes"),
-    "container.shm_size",
+    *("container.shm_size", "notify.after_failures"),
     *("misfire.max_runs", "misfire.per_minute"),
     *("limits.log_bytes", "limits.files_bytes", "limits.memory_bytes"),
     *("limits.processes", "limits.open_files", "limits.cpu_percent"),

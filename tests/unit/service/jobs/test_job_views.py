@@ -17,7 +17,7 @@ NEWER_FIELDS = {
     "target": {"on_boot": True},
     "limits": {"files_bytes": 0},
     "retention": {"failures": 0},
-    "notify": {"ignore_unusual": True},
+    "notify": {"ignore_unusual": True, "after_failures": 3},
     "after": [{"job": "a"}, {"job": "b"}],
     "after_mode": "all",
     "must_end_by": "2h",

@@ -95,6 +95,7 @@ FULL = {
         "too_long_seconds": 600,
         "muted": True,
         "ignore_unusual": True,
+        "after_failures": 3,
     },
     "expect_within_seconds": 7200,
     "must_end_by": "06:30",
