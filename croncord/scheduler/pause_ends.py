@@ -58,4 +58,5 @@ def _may_resume(state: ClusterState, facts: PlannerInput, key: str, end: datetim
     if end > facts.now or refuse_during_handover(state, key):
         return False
     due = state.next_due() if key == CLUSTER else state.jobs[key].next_due
-    return due is None or due >= end or facts.now - max(end, facts.led_since or end) > _WAIT_MAX
+    waits_since = max(end, facts.led_since or end, *(facts.passed_over or ()))
+    return due is None or due >= end or facts.now - waits_since > _WAIT_MAX

@@ -29,6 +29,8 @@ class Debt:
     is_held: bool = False
     """A step that was skipped for a lost run. It is owed if that run turns out to have succeeded."""
     is_acknowledged: bool = False
+    may_be_relisted: bool = False
+    """It was acknowledged and has ended in the same way again, perhaps with another error."""
     may_be_gone: bool = False
     """Either list is right: a user has acknowledged it, or another run or entry has its work."""
 
@@ -152,10 +154,15 @@ class _Checker:
             work = known.work
         elif known:  # it had reached no node or item, and its rerun has
             self._debts = [it for it in self._debts if it.is_held or it.work != known.work]
-        for debt in self._with_work(work):
-            self.report.counts["failures after an acknowledgment"] += debt.is_acknowledged
-            debt.is_acknowledged = debt.may_be_gone = False
+        acknowledged = [it.task.run for it in self._with_work(work) if it.is_acknowledged]
+        self.report.counts["failures after an acknowledgment"] += len(acknowledged)
+        is_repeat = any(
+            (it.state, it.reason) == (task.run.state, task.run.reason) for it in acknowledged
+        )
         self._debts.append(Debt(task, work))
+        for debt in self._with_work(work):
+            debt.is_acknowledged = debt.may_be_relisted = is_repeat
+            debt.may_be_gone = False
         self.report.counts[f"opened as {task.run.state}"] += 1
 
     def _correct(self, task: Task) -> None:
@@ -277,6 +284,10 @@ class _Checker:
             task = self._tasks[entry.run_id]
             self._require(work in owed, "only owed work is listed", task)
             self._require(numbers[work] == 1, "the same work is one entry", task)
+            for debt in (it for it in self._with_work(work) if it.may_be_relisted):
+                debt.is_acknowledged &= entry.is_acknowledged
+                debt.may_be_relisted = False
+                self.report.counts["acknowledged repeats"] += debt.is_acknowledged
             is_right = work not in owed or owed[work].is_acknowledged == entry.is_acknowledged
             self._require(is_right, "only users acknowledge", task)
 

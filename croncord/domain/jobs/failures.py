@@ -8,11 +8,12 @@ means. The manual states these rules.
 import datetime as dt
 import hashlib
 from collections.abc import Collection, Iterable
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since as since_level
 from croncord.domain.jobs.result import Acknowledgment, RunEntry, was_never_due
 from croncord.domain.model import AHEAD, Job, JobSpec, Value
 from croncord.domain.runs.gates import may_be_for_the_past
@@ -93,6 +94,15 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     before_loss: RunEntry | None = None
     """The run that a lost one has replaced, in case the node returns."""
     acknowledgment: Acknowledgment | None = None
+    cause: Annotated[str, since_level(6)] = ""
+    """The `failure_digest` of its run; empty if unknown."""
+    has_recurred: Annotated[bool, since_level(6)] = False
+    """Whether the work has failed again since a user last acknowledged it."""
+
+    @property
+    def is_waived(self) -> bool:
+        """Whether a user has acknowledged this very run, so that nothing waits for its work."""
+        return self.acknowledgment is not None and not self.has_recurred
 
     @property
     def key(self) -> str:
@@ -229,7 +239,13 @@ def is_for_earlier_date(run: Run, day: dt.date | None) -> bool:
 
 
 def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenFailure:
-    """Return an entry after its work has failed again, which needs attention again."""
+    """Return an entry after its work has failed again. Only the same cause stays acknowledged."""
+    is_same = bool(new.cause) and (new.cause, new.work) == (known.cause, known.work)
+    kept = known.acknowledgment if is_same and not known.is_overflow else None
+    return replace(_merged(known, new, at), acknowledgment=kept, has_recurred=kept is not None)
+
+
+def _merged(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenFailure:
     due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at + AHEAD)
     last_due = max(due_times, default=new.last_due)
     # In the first two cases, the success that closes the cause also closes the dropped runs.
@@ -249,7 +265,7 @@ def _showing_known(
     is_next = earlier is None or earlier.nominal_time <= new.run.nominal_time
     if status(known.run).broke == "unknown" and is_next:
         known = replace(known, before_loss=new.run)  # it is left if the lost run reconnects
-    return replace(known, count=_count(known, new), last_due=last_due, acknowledgment=None)
+    return replace(known, count=_count(known, new), last_due=last_due)
 
 
 def _showing_new(known: OpenFailure, new: OpenFailure, last_due: dt.datetime | None) -> OpenFailure:

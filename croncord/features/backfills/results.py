@@ -58,8 +58,7 @@ class BackfillResults:
             (
                 self._history.revision(it),
                 it in state.jobs and state.jobs[it].version,
-                state.failures.counts[it],
-                state.failures.acknowledged_counts[it],
+                state.failures.job_stamps.get(it),
             )
             for it in job_ids
         )
@@ -126,7 +125,7 @@ class BackfillResults:
         job = state.jobs.get(run.job_id)
         if job is not None and job.id in state.failures.counts:
             listed = _open_failure(state, job, run)
-            if listed is not None and listed.acknowledgment is None:
+            if listed is not None and not listed.is_waived:
                 return "failed"
         if status(run).job == "exempt":
             return "exempt"
@@ -220,16 +219,12 @@ def _omitted_steps(state: ClusterState, runs: list[Run]) -> list[Job]:
         return []
     records, omitted = WorkflowRecords(state, runs), []
     handlers: set[str] = set()
-    # A repair without steps takes the input, so a rerun then finds nothing and gets no warning.
-    broken = {it.job_id for it in runs if status(it).broke == "retried"}
-    broken -= {it.job_id for it in runs if it.did_work}
     for step in records.outcome.steps:
         job = records.jobs.get(step.job_id)
         is_counted = step.group is not None and status(step.group.run).job != "exempt"
-        lacks_input = step.idle_cause is not None and step.idle_cause.job_id in broken
         if job and step is not records.outcome.steps[0] and needs_a_failure(job, handlers):
             handlers.add(job.name)
-        elif job and (step.result == "not_run" or lacks_input) and not is_counted:
+        elif job and step.result == "not_run" and not is_counted:
             omitted.append(job)
     return omitted
 

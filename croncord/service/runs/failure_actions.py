@@ -21,6 +21,7 @@ from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.failures.reading import is_still_open
 
+_Filter = Callable[[CurrentFailure], bool]
 _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
 
 
@@ -37,33 +38,33 @@ class FailureActions:
     @implements(ops.ACKNOWLEDGE_FAILURES)
     async def acknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
         action = partial(self._acknowledge, undo=False, note=change.body.note)
-        return await self._for_each(caller, change.body, action, acknowledged=False)
+        return await self._for_each(caller, change.body, action, partial(_is_owed, change.body))
 
     @implements(ops.UNACKNOWLEDGE_FAILURES)
     async def unacknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
         _reject_note(change.body)
         action = partial(self._acknowledge, undo=True)
-        return await self._for_each(caller, change.body, action, acknowledged=True)
+        matches = partial(CurrentFailure.matches, group=change.body.group, acknowledged=True)
+        return await self._for_each(caller, change.body, action, matches)
 
     @implements(ops.RERUN_FAILURES)
     async def rerun(self, caller: Caller, change: ops.FailureRerun) -> ops.FailureReport:
         body = change.body
         _reject_note(body)
         action = partial(self._rerun_once, continued={})
-        return await self._for_each(
-            caller, body, action, acknowledged=body.acknowledged, one_per_group=True
-        )
+        matches = partial(CurrentFailure.matches, group=body.group, acknowledged=body.acknowledged)
+        return await self._for_each(caller, body, action, matches, one_per_group=True)
 
     async def _for_each(
         self,
         caller: Caller,
         wanted: ops.FailureSelection,
         action: _Action,
+        matches: _Filter,
         *,
-        acknowledged: bool,
         one_per_group: bool = False,
     ) -> ops.FailureReport:
-        selected = await self._select(caller, wanted, acknowledged=acknowledged)
+        selected = await self._select(caller, wanted, matches)
         results: list[ops.FailureResult] = []
         changes: set[str] = set()
         async for failure in paced(selected):
@@ -88,7 +89,7 @@ class FailureActions:
         return ops.FailureReport(results=results, remaining=len(selected) - len(results))
 
     async def _select(
-        self, caller: Caller, wanted: ops.FailureSelection, *, acknowledged: bool
+        self, caller: Caller, wanted: ops.FailureSelection, matches: _Filter
     ) -> list[CurrentFailure]:
         """Return the failures oldest first, which puts a step before those that depend on it."""
         caller.require_some_job("run")
@@ -100,7 +101,7 @@ class FailureActions:
         return [
             it
             for it in reversed(found)
-            if it.matches(wanted.group, acknowledged=acknowledged)
+            if matches(it)
             and wanted.run in ("", it.run.id)
             and (wanted.until is None or it.at <= wanted.until)
         ]
@@ -175,6 +176,13 @@ class FailureActions:
             return await self._reruns.resume(caller, last.id)
         except NotFound:  # retention has deleted its killed retry, but keeps failures for longer
             return await self._reruns.rerun(caller, last.id)
+
+
+def _is_owed(wanted: ops.FailureSelection, failure: CurrentFailure) -> bool:
+    """Include an acknowledged repeat for a job or run: a workflow may wait for its work."""
+    if wanted.group:
+        return failure.matches(wanted.group, acknowledged=False)
+    return not failure.entry.is_waived
 
 
 def _reject_note(wanted: ops.FailureSelection) -> None:

@@ -18,7 +18,7 @@ _NOT_OPEN: Final = "the run is not a current failure of the job"
 
 
 class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="AcknowledgeFailure"):
-    """Acknowledge an open failure by its run, or undo that. The first acknowledgment is kept."""
+    """Acknowledge an open failure by its run, or undo that. Only a note replaces the first one."""
 
     needs_level = 4
 
@@ -34,8 +34,10 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
         if failure is None or failure.job_id != self.job_id:
             return refuse("conflict", _NOT_OPEN)
         new = Acknowledgment(state=failure.run.state, by=self.by, at=self.at, note=self.note)
-        acknowledgment = None if self.undo else failure.acknowledgment or new
-        store(state, replace(failure, acknowledgment=acknowledgment))
+        kept = new if self.note else failure.acknowledgment or new
+        store(
+            state, replace(failure, acknowledgment=None if self.undo else kept, has_recurred=False)
+        )
         return Outcome()
 
     def _apply_to_result(self, state: ClusterState) -> Outcome[None]:

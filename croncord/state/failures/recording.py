@@ -20,6 +20,7 @@ from croncord.domain.jobs.failures import (
 )
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import is_reported_drop
+from croncord.domain.runs.error_pattern import failure_digest
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
 from croncord.domain.runs.record import Run
@@ -110,7 +111,7 @@ def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
         return False
     is_reported = is_reported_drop(result, job, blocking_runs(state, job, result), at)
     if is_owed(result, whole.work, is_reported=is_reported):
-        _open(state, whole, at)
+        _open(state, _with_cause(state, whole, result), at)
     return False
 
 
@@ -119,9 +120,15 @@ def _open_if_owed(state: ClusterState, job: Job, run: Run, at: datetime) -> None
     # A group is reported as a whole.
     is_reported = not run.group and is_reported_drop(run, job, blocking_runs(state, job, run), at)
     if is_owed(run, new.work, is_reported=is_reported):
-        _open(state, new, at, repeats=run.rerun_of)
+        _open(state, _with_cause(state, new, run), at, repeats=run.rerun_of)
     elif status(run).job != "exempt" and not run.rerun_of:
         count_in_backfill(state, new.backfill, skipped=1)
+
+
+def _with_cause(state: ClusterState, failure: OpenFailure, run: Run) -> OpenFailure:
+    if not state.has(Rule.LASTING_ACKNOWLEDGMENTS):
+        return failure
+    return replace(failure, cause=failure_digest(run))
 
 
 def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str = "") -> None:
@@ -253,7 +260,7 @@ def _correct(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
     if known is None:
         return
     if status(run).owed == "always":
-        _open(state, new_failure(state, job, run), at)
+        _open(state, _with_cause(state, new_failure(state, job, run), run), at)
     else:
         withdraw_loss(state, run.id)
         count_in_backfill(state, known.backfill, skipped=1)
@@ -274,7 +281,7 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
         return
     if failure.count > 1:
         restored = replace(
-            failure, run=earlier or failure.run, count=failure.count - 1, before_loss=None
+            failure, run=earlier or failure.run, count=failure.count - 1, before_loss=None, cause=""
         )
         if not (state.failures.of_run(restored.run.id) or state.failures.in_slot(restored.slot)):
             store(state, restored)

@@ -92,7 +92,7 @@ def is_owed_retry(state: ClusterState, ended: Run) -> bool:
     if next_attempt_in(state, ended) is None:
         return False
     failure = _failure_since_loss(state, state.lost[ended.id])
-    if failure is None or failure.acknowledgment:
+    if failure is None or failure.is_waived:
         return False
     return not state.has_run(ended.job_id, lambda it: it.rerun_of in (ended.id, failure.run.id))
 

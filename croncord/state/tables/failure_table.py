@@ -45,7 +45,7 @@ class FailureTable(PackedTable[OpenFailure]):
         if value.acknowledgment is not None:
             self.acknowledged_counts[value.job_id] += 1
             self._acknowledged.add(key)
-        elif not value.is_overflow:
+        if not (value.is_overflow or value.is_waived):
             self._owed.add((value.run.flow, value.run.id))
 
     def __delitem__(self, key: str) -> None:

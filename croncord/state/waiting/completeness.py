@@ -84,7 +84,7 @@ def blocker_of(state: ClusterState, job: Job, day: AwaitedDay) -> Blocker | None
         if due is not None and due < day.end_for(step.job.id):
             return Blocker(step.job, due=due)
     for step, failure in _failures(state, job, day):
-        if failure.acknowledgment is None and not step.is_handled:
+        if not failure.is_waived and not step.is_handled:
             return Blocker(step.job, failure=failure)
     return None
 

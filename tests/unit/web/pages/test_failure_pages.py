@@ -204,8 +204,8 @@ async def test_a_form_leaves_later_failures_and_other_tags_alone(page_client):
     assert [it.job for it in group.failures] == ["later", "other"]
 
 
-async def test_an_acknowledgment_ends_with_its_run_or_job(backend):
-    await fail(backend, "again", "fixed", "deleted")
+async def test_an_acknowledgment_ends_with_its_cause_or_job(backend):
+    await fail(backend, "again", "fixed", "deleted", error="no space left on device")
     await backend.job("lost")
     lost = (await backend.run("lost")).id
     await backend.launch(lost)
