@@ -159,3 +159,11 @@ async def test_custom_time_range_applies_until_another_range_is_selected(desk_wi
     await ranges.select_option(label="Last night")
     await expect(page).to_have_url(desk_window.base + "/runs?range=night")
     await expect(before).to_be_hidden()
+
+
+async def test_the_tab_title_counts_the_problems_that_need_attention(desk_window, backend):
+    await desk_window.go("/help")
+    count, title = (await desk_window.page.title()).removeprefix("(").split(") ")
+    await backend.job("one more")
+    await backend.ran("one more", state="failed")
+    await expect(desk_window.page).to_have_title(f"({int(count) + 1}) {title}")

@@ -164,7 +164,7 @@ class WhyService:
         summary = _summary(explanation.steps, explanation.runs)
         if not at:
             shown = (_problem_step(it).text for it in problems if it.kind != "failure")
-            summary = next(shown, summary)
+            summary = " ".join((*shown, summary))
         if not at and (obstacle := self._obstacle(state, job)):
             summary = obstacle.sentence
         if not at and (handover := handover_text(state, job)):

@@ -31,6 +31,9 @@ from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
 
 _CAUSE_BYTES: Final = 400
+_FAILURE_BYTES: Final = 900
+_CACHED_MAX: Final = 12_000
+"""More failures would displace their causes from the cache, which cost more to read."""
 
 
 class CurrentFailure(NamedTuple):
@@ -109,19 +112,31 @@ class FailureService:
         state = await self._state_client.read(stale=stale)
         job_ids = job_ids_with_tags(state, caller, values_of(tags))
         wanted = [find_job(state, caller, job).id] if job else list(jobs_with_failures(state))
-        found = []
+        found: list[CurrentFailure] = []
         async for job_id in paced(wanted):
             if (job_ids is None or job_id in job_ids) and (failing := state.jobs.get(job_id)):
-                entries = failures_of(state, failing)
-                found += _with_stop_causes(
-                    [
-                        CurrentFailure(
-                            failing, it, self._cause(caller, it), to_milliseconds(it.failed_at)
-                        )
-                        async for it in paced(entries)
-                    ]
-                )
+                found += await self._of_job(state, caller, failing)
         return sorted(found, key=lambda it: (it.at, not _was_stopped(it), it.run.id), reverse=True)
+
+    async def _of_job(
+        self, state: ClusterState, caller: Caller, job: Job
+    ) -> Sequence[CurrentFailure]:
+        # What a limited caller may know of a cause also depends on other jobs.
+        is_cached = sees_all(caller) and len(state.failures) <= _CACHED_MAX
+        changes = state.failures.job_stamps.get(job.id) if is_cached else None
+        cache, key, stamp = self._state_client.cache, ("failures", job.id), (changes, job)
+        found: Sequence[CurrentFailure] | None = cache.find(key, stamp)
+        if found is None:
+            found = _with_stop_causes(
+                [
+                    CurrentFailure(job, it, self._cause(caller, it), to_milliseconds(it.failed_at))
+                    async for it in paced(failures_of(state, job))
+                ]
+            )
+            # A missing run record may still arrive.
+            if changes and all(cache.find(("cause", it.run.id), it.run.state) for it in found):
+                cache.put(key, stamp, found, _FAILURE_BYTES * len(found))
+        return found
 
     async def grouped(
         self, caller: Caller, found: Collection[CurrentFailure], query: ops.FailuresQuery

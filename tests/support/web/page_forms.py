@@ -63,6 +63,8 @@ FORMS = {
     # Failures
     "POST /failures/acknowledge": "/ | fail east west | go / | press Acknowledge: 2 jobs | see 2 failures acknowledged.",
     "POST /failures/unacknowledge": "/ | press 2 jobs acknowledged and still failing | press Unacknowledge: 2 jobs | see 2 acknowledgments removed.",
+    "POST /problems/acknowledge": "/problems | press Note…: east (failed) | fill Note for east (failed): ticket 7 | press Confirm | see ticket 7",
+    "POST /problems/unacknowledge": "/jobs/east | press Unacknowledge: east (failed) | see Acknowledgment removed.",
     "POST /failures/rerun": "/ | press Rerun all: 2 jobs | press Rerun all | see 2 reruns created.",
     # Machines
     "POST /nodes/{name}/drain": "/nodes | press Drain: n2 | see Draining n2",

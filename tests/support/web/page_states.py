@@ -23,6 +23,7 @@ STATES = {
         "/ | session ends | see Your session has expired",
         "/?tag=prod",
     ],
+    "GET /problems": ["/problems", "/problems | press Note…: crm-sync (failed)"],
     "GET /failures": [
         "/failures",
         "/failures?acknowledged=true",

@@ -79,7 +79,7 @@ async def open_problem(backend, kind):
         case "nodes":
             state.nodes["n2"] = replace(state.nodes["n2"], up=False)
         case "delay":
-            state.delays["cluster"] = Delays(alerted_at=now)
+            state.delays["cluster"] = Delays(minutes=(now,), alerted_at=now)
         case "channel":
             CHANNEL_ERRORS.of(state)["ops"] = ChannelErrors(since=now, count=3, last=PRIVATE)
         case "source":
