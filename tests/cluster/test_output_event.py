@@ -32,7 +32,7 @@ def test_each_node_sends_its_masked_output_with_a_link(tmp_path):
         assert f"{CUT_MARK}476\n" in wait_for(chat.payloads)[0]["text"]
 
         node.post("/api/v1/jobs", {"name": "external", "script": "true"})
-        ping = node.post("/api/v1/jobs/external/addresses", {"kind": "report"})
+        ping = node.post("/api/v1/jobs/external/addresses", {"name": "host", "purpose": "report"})
         node.post(ping["url"].removeprefix(node.url), b"line\n" * 50)
         (message,) = wait_for(lambda: [it for *_, it in mail.mails if "external" in it["Subject"]])
         assert message.get_content().splitlines()[-51:] == ["Output:", *["line"] * 50]
