@@ -25,6 +25,11 @@ async def test_every_problem_and_its_end_are_sent(seeds):
     assert [name for name in SITUATIONS if not counts[name]] == []
 
 
+@pytest.mark.parametrize("seed", [96, 188, 295])
+async def test_a_dropped_end_is_sent_after_a_relapse_that_was_muted(seed):
+    assert not (await run_seed(seed)).violations
+
+
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "violation"),
     [

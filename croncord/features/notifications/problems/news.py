@@ -113,8 +113,13 @@ def _is_lasting(found: Finding, now: datetime) -> bool:
 
 def while_quiet(row: Reported) -> Reported | None:
     """Return the row for an open problem of which the channel should hear only the end."""
-    if not awaits_end(row):
-        return None if is_unannounced(row) else row
+    if row.heard == "nothing":
+        return None
+    if row.heard == "ended":  # the row must stay, because that message may still be dropped
+        ended = replace(
+            row.problem, status="ended", ended_at=row.problem.ended_at or row.waits_since
+        )
+        return replace(row, problem=ended, waits_since=None)
     still_open = replace(row.problem, status="open", ended_at=None)
     return replace(row, problem=still_open, waits_since=None, is_quiet=True)
 
