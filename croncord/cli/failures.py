@@ -129,6 +129,8 @@ def _print_failures(found: ops.FailurePage) -> None:
             Column("ACKNOWLEDGED BY", lambda it: fmt.cell(it.acknowledged_by)),
             Column("AT", lambda it: fmt.relative(it.acknowledged_at, datetime.now(UTC))),
         ]
+    if any(it.note for it in found.items):
+        columns.append(Column("NOTE", lambda it: fmt.cell(it.note), wraps=True))
     print_table(columns, found.items, _NONE)
     for it in found.items:
         if it.cannot_rerun:

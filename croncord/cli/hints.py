@@ -33,6 +33,7 @@ _WORDS: Final = {
     "history": "executions results",
     "rerun": "retry restart",
     "pause": "disable suspend",
+    "mute": "snooze silence",
     "resume": "enable unpause",
     "drain": "cordon pause disable",
     "undrain": "uncordon resume enable",

@@ -107,6 +107,12 @@ def _print_held(level: LevelView) -> None:
         )
 
 
+def _pause_fields(cluster: ClusterFacts) -> list[tuple[str, str]]:
+    until = cluster.paused_until and fmt.absolute(cluster.paused_until, datetime.now(UTC))
+    fields = ("paused until", until), ("pause note", cluster.pause_note)
+    return [(name, fmt.cell(value)) for name, value in fields if value]
+
+
 async def _pause(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call(PAUSE_CLUSTER, ClusterPause(body=await quiet_body(client, args)))
     end = reply.value.paused_until
@@ -190,6 +196,7 @@ async def show_status(client: Transport, args: argparse.Namespace) -> int:
                 ("quorum", fmt.cell(cluster.quorum)),
                 ("version", fmt.printable(counted(cluster.nodes, "version"))),
                 ("feature level", describe_level(cluster.level)),
+                *_pause_fields(cluster),
             ]
         )
         print_catch_up(cluster.catch_up)

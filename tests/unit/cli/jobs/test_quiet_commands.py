@@ -48,6 +48,7 @@ def test_only_a_file_that_pauses_the_job_removes_the_end(croncord, node, apply):
 def test_the_cluster_pause_takes_an_end_and_a_note(croncord):
     assert "paused until" in croncord("cluster", "pause", "--for", "2h", "--note", "move")[1]
     assert json.loads(croncord("cluster", "status", "--json")[1])["pause_note"] == "move"
+    assert "paused until" in croncord("cluster", "status")[1]
 
 
 def test_no_end_is_sent_to_a_cluster_that_could_ignore_it(croncord, node, monkeypatch):
