@@ -24,6 +24,7 @@ pytestmark = pytest.mark.cluster
 
 READ = {
     "cluster_status",
+    "list_problems",
     "list_failures",
     "list_jobs",
     "get_job",
@@ -158,7 +159,8 @@ async def test_team_sees_nothing_of_another(node, failed):
         seen = [await call(client, it) for it in ("cluster_status", "list_jobs", "list_runs")]
         seen.append(await call(client, "search_output", q="disk"))
         seen.append(await call(client, "list_failures"))
-        assert seen[4]["total"] == 0
+        seen.append(await call(client, "list_problems"))
+        assert seen[4]["total"] == seen[5]["total"] == 0
         assert (
             seen[0]["jobs"]
             == seen[1]["total"]
@@ -505,3 +507,9 @@ def test_bridge_never_uses_the_admin_token(node, tmp_path):
     done, _ = bridge(node.url, rpc("ping"), CRONCORD_TOKEN="", CRONCORD_DATA_DIR=str(tmp_path))
     assert (done.returncode, done.stdout) == (2, "")
     assert "requires an API token" in done.stderr
+
+
+async def test_a_failing_job_is_an_open_problem(node, failed):
+    async with over_http(node.url) as client:
+        (problem,) = (await call(client, "list_problems", job="payroll"))["problems"]
+    assert (problem["kind"], problem["name"]) == ("failure", "payroll")

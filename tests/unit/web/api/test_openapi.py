@@ -148,6 +148,7 @@ async def test_answers_have_exactly_the_fields_that_are_published(api, name):
     newer = {"after_mode", "origin", "parameters", "approver", "must_end_by", "approve_in_workflow"}
     newer |= {"exit_codes", "business_days", "day_starts_at", "for_each", "rollout"}
     newer |= {"wait_for", "wait_until", "wait_expired", "managed_by", "container", "recovery"}
+    newer |= {"pause_note", "paused_until", "mute", "problems"}
     unset = newer | {"warnings"} if name == "JobAnswer" else set()
     assert set(fields) == set(schema["properties"]) - unset
     assert unset.isdisjoint(schema["required"])

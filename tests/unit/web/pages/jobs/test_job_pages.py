@@ -325,7 +325,7 @@ async def test_the_states_above_the_list_count_jobs_whichever_is_chosen(page_cli
             r'aria-label="State">(.*?)</nav>', await page_client.text(path), re.DOTALL
         )[1]
         words = [re.sub(r"<[^>]+>", "", chip) for chip in chips.split("</a>")]
-        assert [word for word in words if word] == ["All 3", "Queued or not run yet 2", "Failed 1"]
+        assert [word for word in words if word] == ["All 3", "Failed 1", "Queued or not run yet 2"]
 
 
 async def test_the_form_of_a_job_declares_what_it_asks_for(page_client):
