@@ -43,4 +43,4 @@ def clear_pause_details(state: ClusterState, key: str) -> None:
 
 
 def audit_detail(until: datetime | None, note: str) -> str:
-    return "; ".join(filter(None, (until and f"until {iso_utc(until)}", note)))
+    return "; ".join(filter(None, (f"until {iso_utc(until)}" if until else "", note)))
