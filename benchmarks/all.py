@@ -31,6 +31,7 @@ PROGRAMS = (
     Program("cluster/comparison.py", "--rounds 1 --bursts 20 --calls 5 --seconds 5 --kills 1"),
     Program("cluster/at_once.py", "20"),
     Program("cluster/busy_minute.py", "--runs 120"),
+    Program("cluster/alert_noise.py", None),
     Program("cluster/discovery.py", "--workers 5 --adopt 20 --seconds 3", "--adopt 1000"),
     Program("cluster/observers.py", "--observers 1 --steps 1"),
     Program("cluster/workers.py", "--workers 3 --ticks 1 --cut-off 15"),
