@@ -9,7 +9,7 @@ JOBS: Final = """
 [Choose the events](../jobs/alerts.md) for the cluster, or with `notify.on` for one job. A job with `rollout` or
 `for_each` sends one notification for [each group](../workflows/rollouts.md#the-result-of-a-group), not for each run.
 A notification names the business date, file and parameters that set its run apart from the job's other runs.
-Channels with the [style](../jobs/channels.md#changes-or-events) `changes` combine alerts and recoveries.
+Channels with the [style](../jobs/messages.md) `changes` combine alerts and recoveries.
 """
 CLUSTER: Final = """
 The [default channels](../jobs/alerts.md#routing) also receive notifications about the cluster itself. To turn off quorum
@@ -58,7 +58,7 @@ _OF_CLUSTER: Final[dict[Kind, str]] = {
     "downloaded again.",
 }
 _OTHERS: Final[dict[Kind, str]] = {
-    "problems": "A channel with the [style](../jobs/channels.md#changes-or-events) `changes` gets a combined update or "
+    "problems": "A channel with the [style](../jobs/messages.md) `changes` gets a combined update or "
     "a reminder.",
     "report": "The [weekly report](../jobs/alerts.md#weekly-report) is due.",
     "test": "A user tests a channel.",

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from croncord.domain.notifications.model import Notify
-from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import DeleteJob, PauseJob
@@ -25,7 +25,7 @@ PEOPLE, DEFAULTS = ("chat", "team"), ("chat", "ops", "pager")
 ERRORS = ("ERROR: connection refused", "ERROR: no space left on device", "")
 EXPECTED_WITHIN = timedelta(hours=30)
 AT_ONCE, UPDATE, STABLE, DAILY = (timedelta(minutes=it) for it in (0, 62, 90, 24 * 60))
-LONGEST_RETRY = timedelta(minutes=15)
+LONGEST_RETRY = RELAPSE_WAIT = timedelta(minutes=15)
 
 
 @dataclass
@@ -106,7 +106,7 @@ class Scenario:
 
     def fail(self, job, error=None, within=UPDATE):
         error = self.random.choice(ERRORS) if error is None else error
-        self.cluster.fails(job, error)
+        self.cluster.fails(job, error, trigger=Trigger.SCHEDULE)
         job.failures += 1
         job.is_paused |= job.failures >= (job.pauses_after or 999)
         job.is_acknowledged &= job.cause == error
@@ -138,7 +138,7 @@ class Scenario:
         self.debts = {k: it for k, it in self.debts.items() if not k[1].endswith(f"/{job.id}")}
 
     def succeed(self, job):
-        self.cluster.succeeds(job)
+        self.cluster.succeeds(job, trigger=Trigger.SCHEDULE)
         job.cause, job.failures, job.is_acknowledged = None, 0, False
         job.succeeded_at = self.cluster.now
 
@@ -285,7 +285,7 @@ class Scenario:
                 yield (channel, key, "resolve"), AT_ONCE
             elif channel != "pager" and key not in truth:
                 is_unstable = (channel, key) in self.unstable
-                yield (channel, key, "end"), delay(key) + (STABLE if is_unstable else AT_ONCE)
+                yield (channel, key, "end"), delay(key) + (STABLE if is_unstable else RELAPSE_WAIT)
 
     def check_debts(self, truth):
         now = self.cluster.now

@@ -1,14 +1,16 @@
 """The text of messages that report changes of the open problems."""
 
+from collections import Counter
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.domain.notifications.incidents import opens_incident
 from croncord.domain.notifications.model import ChangeStatus, Notice, ProblemChange
 from croncord.domain.runs.explanation import span
-from croncord.text.format import plural
 
+OUTAGE: Final = "outage"
+"""As `Notice.reason`: the cluster itself has caused the problems."""
 _TITLES: Final[dict[ChangeStatus, str]] = {
     "new": "new",
     "unstable": "unstable",
@@ -26,16 +28,20 @@ def is_summary(notice: Notice) -> bool:
 
 
 def summary_headline(notice: Notice) -> str:
-    """Return the headline. For several jobs it names none, because the delivery history shows it."""
-    first, counts = notice.problems[0], notice.problem_counts
-    if not _has_lead(notice):
-        parts = [f"{counts[it]} {title}" for it, title in _TITLES.items() if it in counts]
-        total = plural(sum(counts.values()), "problem")
-        return f"{notice.detail or total}: {', '.join(parts)}"
+    first = notice.problems[0]
+    if notice.reason == OUTAGE:
+        return f"the cluster was down or late, and {first.name} missed a run"
     if first.status == "unstable":
         return f"{first.name} is unstable: it {first.summary}, soon after it had recovered"
     prefix = "still open: " if first.status == "open" else ""
     return f"{prefix}{first.name} {first.summary}"
+
+
+def other_problems(notice: Notice) -> str:
+    """Return the end of a headline that counts the problems after the first."""
+    counts = Counter(notice.problem_counts) - Counter(it.status for it in notice.problems[:1])
+    parts = [f"{counts[it]} {title}" for it, title in _TITLES.items() if it in counts]
+    return f"; other problems: {', '.join(parts)}" if parts else ""
 
 
 def problem_lines(notice: Notice) -> list[str]:
@@ -43,14 +49,13 @@ def problem_lines(notice: Notice) -> list[str]:
     if not notice.problems:
         return []
     lines, rest = [], notice.problems
-    if _has_lead(notice):
-        first, rest = rest[0], rest[1:]
-        if is_summary(notice) and first.detail:
-            lines.append(f"Cause: {first.detail}")
-        if first.ended_at is not None:
-            lines.append(f"The problem ended after {_duration([first], notice.at)}.")
-        elif first.status in ("open", "changed"):
-            lines.append(f"The problem has lasted {_duration([first], notice.at)}.")
+    if notice.reason == OUTAGE:
+        lines += [
+            f"The first missed run was due {_span(notice.at - (notice.since or notice.at))} ago.",
+            "To let a job catch up after an outage, increase its --misfire-window.",
+        ]
+    elif _has_lead(notice):
+        lines, rest = _lead_lines(notice), rest[1:]
     for status, title in _TITLES.items():
         lines += _section(title, (it for it in rest if it.status == status), notice.at)
     if more := sum(notice.problem_counts.values()) - len(notice.problems):
@@ -62,8 +67,19 @@ def problem_lines(notice: Notice) -> list[str]:
     return lines
 
 
+def _lead_lines(notice: Notice) -> list[str]:
+    first, lines = notice.problems[0], []
+    if first.ended_at is not None:
+        lines.append(f"The problem ended after {_duration([first], notice.at)}.")
+    elif first.status in ("open", "changed"):
+        lines.append(f"The problem has lasted {_duration([first], notice.at)}.")
+    if is_summary(notice) and first.detail:
+        lines.append(f"{'The cause was' if first.ended_at else 'Cause'}: {first.detail}")
+    return lines
+
+
 def _has_lead(notice: Notice) -> bool:
-    """Whether the headline is about the first problem."""
+    """Whether the message is mainly about its first problem, which the lists then omit."""
     if notice.job_id or not is_summary(notice):
         return True
     return len(notice.problems) == 1 or notice.kind == "node_up"
@@ -72,7 +88,8 @@ def _has_lead(notice: Notice) -> bool:
 def _section(title: str, changes: Iterable[ProblemChange], now: datetime) -> list[str]:
     alike: dict[tuple[str, str, bool], list[ProblemChange]] = {}
     for it in changes:
-        alike.setdefault((it.summary, it.detail, it.ended_at is not None), []).append(it)
+        detail = "" if it.status == "ended" else it.detail
+        alike.setdefault((it.summary, detail, it.ended_at is not None), []).append(it)
     lines = [f"{title.capitalize()}:"] if alike else []
     for (summary, detail, has_ended), same in alike.items():
         for start in range(0, len(same), _NAMES_PER_LINE):
@@ -88,4 +105,8 @@ def _section(title: str, changes: Iterable[ProblemChange], now: datetime) -> lis
 
 def _duration(changes: list[ProblemChange], now: datetime) -> str:
     longest = max((it.ended_at or now) - it.since for it in changes)
-    return ("up to " if len(changes) > 1 else "") + span(max(1, round(longest.total_seconds())))
+    return ("up to " if len(changes) > 1 else "") + _span(longest)
+
+
+def _span(duration: timedelta) -> str:
+    return span(max(1, round(duration.total_seconds())))

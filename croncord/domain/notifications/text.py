@@ -10,7 +10,12 @@ from msgspec.structs import asdict
 from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import RESOLVING_KINDS, Notice, ProblemChange
 from croncord.domain.notifications.outage_text import outage_headline, outage_lines
-from croncord.domain.notifications.problem_text import is_summary, problem_lines, summary_headline
+from croncord.domain.notifications.problem_text import (
+    is_summary,
+    other_problems,
+    problem_lines,
+    summary_headline,
+)
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
@@ -73,6 +78,10 @@ _NO_FACTS = JobFacts()
 
 def headline(notice: Notice, facts: JobFacts = _NO_FACTS) -> str:
     """Return one sentence without a final period, suitable as an email subject."""
+    return _main_headline(notice, facts) + other_problems(notice)
+
+
+def _main_headline(notice: Notice, facts: JobFacts) -> str:
     if is_summary(notice):
         return " ".join(summary_headline(notice).split())
     if notice.outage is not None:

@@ -353,11 +353,11 @@ def _names_job(notice: Notice, job_id: str) -> bool:
 
 
 def _visible_part(state: ClusterState, caller: Caller, delivery: Delivery) -> Delivery | None:
-    """Return the delivery, reduced to the caller's jobs if its headline is about something else."""
+    """Return the delivery, reduced to the caller's jobs if it is also about something else."""
     notice = delivery.notice
-    if sees_job_id(state, caller, notice.job_id):
-        return delivery
     own = tuple(it for it in notice.problems if sees_job_id(state, caller, it.job_id))
+    if sees_job_id(state, caller, notice.job_id) and own == notice.problems:
+        return delivery
     if not own:
         return None
     counts = Counter(it.status for it in own)

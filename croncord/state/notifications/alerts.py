@@ -21,6 +21,7 @@ from croncord.domain.notifications.alert_rules import (
     without_removed_nodes,
     without_run,
 )
+from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
 from croncord.domain.notifications.repeated_misses import repeats_miss
 from croncord.domain.notifications.routing import (
@@ -40,7 +41,13 @@ from croncord.domain.runs.status import status
 from croncord.state.command import Part
 from croncord.state.failures.reading import work_of_run
 from croncord.state.notifications.deadlines import unmet_after
-from croncord.state.notifications.outbox import finish, notify_job, post, route_event
+from croncord.state.notifications.outbox import (
+    finish,
+    note_missed_time,
+    notify_job,
+    post,
+    route_event,
+)
 from croncord.state.state import ClusterState
 
 EXCERPT_CHARACTERS = 1000
@@ -207,10 +214,11 @@ def _notify_dropped(
             post(state, key, channel, notice, notice.at)
 
 
-def count_more_missed(state: ClusterState, job: Job, row: Run, more: int) -> None:
+def count_more_missed(state: ClusterState, job: Job, row: Run, more: int, first: datetime) -> None:
     """Add further runs to the notifications that a missed run has just queued."""
     notice = _run_notice(row, job, row.decided_at, kind="missed")
     notice = msgspec.structs.replace(notice, source=str(source_of(row)))
+    note_missed_time(state, problem_key(notice), first)
     for _, _, unsent in _missed_deliveries(state, channels_of(job, state.notify_rule), notice):
         if unsent is not None:
             _add_more(state, unsent, more)

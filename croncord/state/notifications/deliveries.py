@@ -7,7 +7,14 @@ import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant, Value
-from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice, NotifySettings
+from croncord.domain.notifications.incidents import ends_incident, opens_incident
+from croncord.domain.notifications.model import (
+    INCIDENT_TOOLS,
+    Delivery,
+    DeliveryAttempt,
+    Notice,
+    NotifySettings,
+)
 from croncord.domain.notifications.routing import (
     KEPT_FOR,
     TRIES_MIN,
@@ -127,8 +134,11 @@ class RecordDeliveries(
         return Outcome(tuple(changed))
 
 
-def _count_attempt(state: ClusterState, channel: str, attempt: DeliveryAttempt) -> None:
-    table = CHANNEL_ERRORS.of(state)
+def _count_attempt(state: ClusterState, delivery: Delivery, attempt: DeliveryAttempt) -> None:
+    table, channel, notice = CHANNEL_ERRORS.of(state), delivery.channel, delivery.notice
+    is_about_incident = opens_incident(notice) or ends_incident(notice)
+    if state.channels[channel].kind in INCIDENT_TOOLS and not (attempt.error or is_about_incident):
+        return  # it may not have been sent, so it proves nothing
     known = table.pop(channel, None) or ChannelErrors(since=attempt.at)
     if attempt.error:
         table[channel] = ChannelErrors(since=known.since, count=known.count + 1, last=attempt.error)
@@ -144,7 +154,7 @@ def _record(
         answer=result.answer[:ERROR_CHARACTERS],
     )
     if state.has(Rule.PROBLEM_REPORTS):
-        _count_attempt(state, delivery.channel, attempt)
+        _count_attempt(state, delivery, attempt)
         if not result.error or result.is_unconfirmed or result.left:
             note_received(state, delivery, command.at)
     tries = delivery.tries + 1

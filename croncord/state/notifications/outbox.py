@@ -16,12 +16,14 @@ from croncord.domain.notifications.incidents import (
 )
 from croncord.domain.notifications.model import Delivery, Notice
 from croncord.domain.notifications.routing import channels_of, kinds_of, style_of
+from croncord.domain.runs.gates import Source
 from croncord.domain.runs.record import run_id
 from croncord.state.state import ClusterState, FeatureTable
 
 PENDING_MAX = 5000
 """Maximum queued deliveries. Beyond it, the oldest is dropped."""
 FINISHED_KEPT = 500
+_SCHEDULED = (Source.SCHEDULE, Source.CATCH_UP, Source.EVERY_NODE)
 
 
 class Mute(Value, frozen=True, kw_only=True):
@@ -95,8 +97,19 @@ def _divert_problem(state: ClusterState, channels: Iterable[str], notice: Notice
         return names
     direct = [it for it in names if not gets_changes(state, it)]
     if direct != names and opens_incident(notice):
-        NEW_ALERTS.of(state)[problem_key(notice)] = notice
+        key = problem_key(notice)
+        earlier, NEW_ALERTS.of(state)[key] = NEW_ALERTS.of(state).get(key), notice
+        for due in filter(None, (notice.nominal_time, earlier.since if earlier else None)):
+            note_missed_time(state, key, due)
     return direct
+
+
+def note_missed_time(state: ClusterState, key: str, due: datetime) -> None:
+    """Keep the first missed time with a new alert, so that it says when an outage began."""
+    alert = NEW_ALERTS.of(state).get(key)
+    if alert is not None and alert.kind == "missed" and alert.source in _SCHEDULED:
+        since = min(alert.since or due, due)
+        NEW_ALERTS.of(state)[key] = msgspec.structs.replace(alert, since=since)
 
 
 def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:

@@ -106,7 +106,7 @@ def add_to_backlog(
     BACKLOG.of(state)[row.id] = series
     if row.state is RunState.MISSED:
         count = sum(it.count for it in times)
-        count_more_missed(state, job, row, count)
+        count_more_missed(state, job, row, count, times[0].first)
         if failure := state.failures.get(new_failure(state, job, row).key):
             store(state, replace(failure, count=failure.count + count))
 

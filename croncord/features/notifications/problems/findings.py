@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import alert_kind, channels_of
+from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.failure_cause import Cause, cause_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import state_words
@@ -25,8 +27,7 @@ from croncord.state.notifications.reports import Reported
 from croncord.state.state import ClusterState
 
 NODES: Final = "nodes"
-OUTAGE: Final = "outage"
-"""The groups of the problems that a down node or the cluster itself has caused."""
+"""The group of the problems that a down node has caused. `OUTAGE` is a group too."""
 DELETED: Final = "was deleted"
 _SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
     Reason.NODE_DOWN: Cause(NODES, "no node was available"),
@@ -54,6 +55,12 @@ class Finding(NamedTuple):
     """Its event since the last check."""
     is_over: bool
     """Whether it has both begun and ended since the last check."""
+
+    @property
+    def since(self) -> datetime | None:
+        """Missed runs count from their scheduled times, and not from when they were noticed."""
+        due = self.alert.since if self.alert and self.alert.kind == "missed" else None
+        return min(filter(None, (self.problem.since, due)), default=None)
 
 
 class Findings:
@@ -132,12 +139,20 @@ class Findings:
         if others:
             summary = f"{KINDS[kind].ended}, but {others[0].summary}"
         elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
-            summary = "recovered"
+            summary = "is stable again" if row.heard == "unstable" else "recovered"
         elif kind == "late" and job.spec.paused:
             summary = "was paused while it was late"
         else:
             summary = KINDS[kind].ended
         return replace(known, name=job.name, summary=summary)
+
+
+def has_healed_itself(state: ClusterState, problem: ProblemChange) -> bool:
+    """Whether a scheduled run has ended a failure, without an edit or a rerun."""
+    job = state.jobs.get(problem.key.removeprefix("failure/"))
+    if job is None or job.updated_at > problem.since:
+        return False
+    return all(map(is_scheduled, state.recent.get(job.id, ())))
 
 
 def _node_alert(state: ClusterState, problem: Problem) -> Notice | None:

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 
 from croncord.domain.notifications.incidents import ENDED_BY, incident_key
 from croncord.domain.notifications.model import Kind, Notice, Outage
+from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import channels_of
 from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
-from croncord.features.notifications.problems.findings import NODES, OUTAGE
+from croncord.features.notifications.problems.findings import NODES
 from croncord.service.problems.kinds import KINDS
 from croncord.state.notifications.alerts import result_notice
 from croncord.state.notifications.incidents import has_ended
@@ -46,15 +47,16 @@ def compose(rows: Sequence[Reported], alert: Notice | None, now: datetime) -> No
     is_about_nodes = groups == {NODES} and not first.job_id
     counts = Counter(it.status for it in changes)
     kind: Kind = "recovery" if counts.keys() == {"ended"} else "problems"
-    if alert is not None and first.status == "new" and (is_one_subject or is_about_nodes):
+    if groups == {OUTAGE} and first.status == "new":
+        notice = Notice(kind=kind, at=now, reason=OUTAGE, since=min(it.since for it in changes))
+    elif alert is not None and first.status == "new" and (is_one_subject or len(groups) == 1):
         notice = alert
     elif is_about_nodes and first.status == "ended":
         notice = Notice(kind="node_up", at=now)
     elif is_one_subject and first.job_id:
         notice = Notice(kind=kind, at=now, job_id=first.job_id, job=first.name)
     else:
-        title = "jobs missed runs in a cluster outage" if groups == {OUTAGE} else ""
-        notice = Notice(kind=kind, at=now, detail=title)
+        notice = Notice(kind=kind, at=now)
     return replace(notice, problems=tuple(changes[:NAMED_MAX]), problem_counts=dict(counts))
 
 

@@ -6,7 +6,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import ChangeStatus, ProblemChange
-from croncord.features.notifications.problems.findings import DELETED, NODES, OUTAGE, Finding
+from croncord.domain.notifications.problem_text import OUTAGE
+from croncord.features.notifications.problems.findings import DELETED, NODES, Finding
 from croncord.state.notifications.reports import Reported
 
 STABLE_AFTER: Final = timedelta(minutes=90)
@@ -14,6 +15,9 @@ STABLE_AFTER: Final = timedelta(minutes=90)
 LASTING_AFTER: Final = timedelta(minutes=15)
 LASTING_FAILURES: Final = 3
 """A relapse that reaches both of these is an ordinary problem again."""
+BRIEF: Final = timedelta(minutes=6)
+RELAPSE_WAIT: Final = timedelta(minutes=15)
+"""A brief failure that ends by itself often returns, so its recovery waits this long."""
 _CAUSES_KEPT: Final = 10
 
 
@@ -32,7 +36,7 @@ def awaits_end(row: Reported) -> bool:
 
 def new_row(found: Finding, now: datetime, status: ChangeStatus = "new") -> Reported:
     return Reported(
-        problem=_change(found, status, found.problem.since or now),
+        problem=_change(found, status, found.since or now),
         waits_since=now,
         group=found.group,
         causes=(found.problem.cause,),
@@ -71,7 +75,7 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
     keeps_group = found.group == problem.key or not (problem.cause or is_unannounced(row))
     return replace(
         row,
-        problem=_change(found, status, row.problem.since),
+        problem=_change(found, status, min(row.problem.since, found.since or now)),
         waits_since=waits_since,
         group=row.group if keeps_group else found.group,
         causes=tuple(dict.fromkeys((*row.causes, problem.cause)))[-_CAUSES_KEPT:],
@@ -83,7 +87,8 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
 
 def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
     was_external, cause = row.group in (NODES, OUTAGE), found.problem.cause
-    if row.heard == "ended" and not is_unannounced(row):
+    is_held = row.heard == "open" and row.problem.ended_at and row.problem.status != "ended"
+    if (row.heard == "ended" or is_held) and not is_unannounced(row):
         return "new" if was_external or found.group in (NODES, OUTAGE) else "unstable"
     if row.heard == "unstable":
         return None
@@ -124,10 +129,16 @@ def while_quiet(row: Reported) -> Reported | None:
     return replace(row, problem=still_open, waits_since=None, is_quiet=True)
 
 
-def after_end(row: Reported, ending: ProblemChange, now: datetime) -> Reported | None:
+def after_end(
+    row: Reported, ending: ProblemChange, now: datetime, *, is_unaided: bool
+) -> Reported | None:
     """Return the row for a problem that has ended, or None once it can be forgotten."""
-    is_stable = ending.summary == DELETED or has_passed(STABLE_AFTER, ending.ended_at or now, now)
-    if is_unannounced(row) or (row.heard == "unstable" and not is_stable):
+    ended_at = ending.ended_at or now
+    is_stable = ending.summary == DELETED or has_passed(STABLE_AFTER, ended_at, now)
+    may_return = row.heard == "unstable" and not is_stable
+    if row.heard == "open" and is_unaided and ended_at - ending.since < BRIEF:
+        may_return = not has_passed(RELAPSE_WAIT, ended_at, now)
+    if is_unannounced(row) or may_return:
         return replace(row, problem=replace(row.problem, ended_at=ending.ended_at))
     if not awaits_end(row):
         return None if is_stable and row.waits_since is None else row

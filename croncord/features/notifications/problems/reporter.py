@@ -18,7 +18,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.runs.record import run_id
 from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.problems import messages, news, timing
-from croncord.features.notifications.problems.findings import Finding, Findings
+from croncord.features.notifications.problems.findings import Finding, Findings, has_healed_itself
 from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.state.notifications.node_alerts import unreported_nodes
 from croncord.state.notifications.outbox import INCIDENTS, NEW_ALERTS, PENDING_MAX, gets_changes
@@ -129,7 +129,9 @@ class Report:
         if row.problem.key.removeprefix("failure/") in state.failures.acknowledged_counts:
             return news.while_quiet(row)
         ending = self._findings.ending(state, row, now)
-        ended = news.after_end(row, ending, now) if ending else row
+        if ending is None:
+            return row
+        ended = news.after_end(row, ending, now, is_unaided=has_healed_itself(state, ending))
         return row if ended is None and row.delivery in state.deliveries else ended
 
     async def _send(self, channel: str, batch: timing.Batch) -> dict[str, Reported]:

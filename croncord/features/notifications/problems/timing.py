@@ -7,7 +7,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.features.notifications.problems.findings import NODES, OUTAGE
+from croncord.domain.notifications.problem_text import OUTAGE
+from croncord.features.notifications.problems.findings import NODES
 from croncord.features.notifications.problems.news import awaits_end, has_passed, is_unannounced
 from croncord.state.notifications.reports import Reported
 
@@ -38,7 +39,7 @@ class _Group:
     def __init__(self, rows: list[Reported], queued: Container[str]) -> None:
         self.name = rows[0].group
         known = [it for it in rows if awaits_end(it) and not (it.is_quiet or is_unannounced(it))]
-        self.is_known = any(it.problem.status != "ended" for it in known)
+        self.is_known = any(it.problem.status != "ended" or _is_node(it) for it in known)
         self.announced_at = min(filter(None, (it.announced_at for it in known)), default=None)
         self.sent_at = max(filter(None, (it.sent_at for it in rows)), default=None)
         self.has_known_node = any(map(_is_node, known))
@@ -60,7 +61,7 @@ class _Group:
 
     def urgent(self, now: datetime, *, expects_node_alert: bool) -> list[Reported]:
         """Return the rows of a message that should be sent at once."""
-        if any(_is_node(it) and it.problem.status in ("new", "ended") for it in self.waiting):
+        if any(self._is_urgent_node(it, now) for it in self.waiting):
             return self.waiting + _as_reminders(self.unchanged)
         began = [it.waits_since or now for it in self.waiting if is_unannounced(it)]
         if not began:
@@ -72,6 +73,11 @@ class _Group:
         elif self.name == NODES and expects_node_alert:
             wait = NODE_ALERT_WAIT
         return self.waiting if not self.is_known and has_passed(wait, min(began), now) else []
+
+    def _is_urgent_node(self, row: Reported, now: datetime) -> bool:
+        if _is_node(row) and row.problem.status == "ended":  # its jobs may be about to recover
+            return has_passed(UPDATE_WAIT, row.waits_since or now, now)
+        return _is_node(row) and row.problem.status == "new"
 
     def needs_update(self, last_update: datetime | None, now: datetime) -> bool:
         if not any(

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from croncord.domain.notifications.model import Notify
-from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.features.notifications.problems.findings import Findings
 from croncord.features.notifications.problems.reporter import ProblemReporter
 from croncord.service.problems.listing import ProblemList
@@ -50,7 +50,7 @@ async def test_a_known_cause_waits_for_an_update_and_a_new_one_does_not(cluster)
     cluster.fails(other, FULL)
     assert await cluster.report() == [FAILED]
     cluster.fails(other, "ERROR: permission denied")
-    assert await cluster.passes(60) == [(10, "3 problems: 2 new, 1 changed")]
+    assert await cluster.passes(60) == [(10, "b failed; other problems: 1 new, 1 changed")]
     assert f"- b, c: failed: {REFUSED}" in cluster.last_text()
 
 
@@ -75,11 +75,20 @@ async def test_a_problem_that_ends_before_a_leader_sees_it_is_sent(cluster):
 async def test_a_flapping_job_is_announced_once_as_unstable(cluster):
     job, heard = cluster.job(), []
     for minute in range(60):
-        (cluster.succeeds if minute % 9 else cluster.fails)(job)
+        (cluster.succeeds if minute % 9 else cluster.fails)(job, trigger=Trigger.SCHEDULE)
         heard += await cluster.passes(1)
     unstable = "job is unstable: it failed, soon after it had recovered"
-    assert heard == [(1, FAILED), (2, "job recovered"), (10, unstable)]
-    assert await cluster.passes(100) == [(146, "job recovered")]
+    assert heard == [(1, FAILED), (10, unstable)]
+    assert await cluster.passes(100) == [(146, "job is stable again")]
+
+
+async def test_the_recovery_from_one_failed_scheduled_run_waits_for_a_relapse(cluster):
+    job = cluster.job()
+    cluster.fails(job, trigger=Trigger.SCHEDULE)
+    await cluster.report()
+    cluster.succeeds(job, trigger=Trigger.SCHEDULE)
+    assert await cluster.passes(60) == [(16, "job recovered")]
+    assert "ended after 60 s" in cluster.last_text()
 
 
 async def test_an_unstable_job_that_keeps_failing_is_an_ordinary_problem_again(cluster):
@@ -150,7 +159,7 @@ async def test_a_down_node_stands_for_its_missed_jobs_and_names_only_the_channel
         cluster.ends(job, "missed", Reason.NODE_DOWN)
     assert await cluster.passes(1) == []
     cluster.do(RaiseNodeAlert(at=cluster.now, term=1, nodes=("n3",), jobs=("a", "b")))
-    assert await cluster.report() == ["node n3 is down"]
+    assert await cluster.report() == ["node n3 is down; other problems: 1 new"]
     assert "can run: a and 1 more" in cluster.last_text()
     assert [it.name for it in cluster.received["chat"][0].problems] == ["node n3", "a"]
     assert [it.job for it in cluster.received["team"]] == ["b"]
@@ -158,20 +167,22 @@ async def test_a_down_node_stands_for_its_missed_jobs_and_names_only_the_channel
     cluster.ends(jobs[-1], "missed", Reason.NODE_DOWN)
     assert [minute for minute, _ in await cluster.passes(480, step=10)] == [121]
     cluster.do(MarkNodes(at=cluster.now, term=1, up=("n3",)))
-    assert await cluster.report() == ["node n3 came back"]
+    assert await cluster.passes(2) == [(483, "node n3 came back; other problems: 2 still open")]
     assert "- a, c: missed" in cluster.last_text()
     for job in jobs:
         cluster.succeeds(job)
         await cluster.passes(180, step=10)
-    assert cluster.heard("chat")[3:] == ["2 problems: 2 ended"]
+    assert cluster.heard("chat")[3:] == ["a recovered; other problems: 1 ended"]
 
 
 async def test_an_outage_is_one_message_and_hides_no_failure_of_its_jobs(cluster):
-    jobs = [cluster.job(name) for name in ("job", "b", "c", "d")]
-    for job in jobs:
-        cluster.ends(job, "missed", Reason.NO_QUORUM)
-        assert await cluster.report() == []
-    assert await cluster.passes(1) == [(1, "jobs missed runs in a cluster outage: 4 new")]
+    jobs = [cluster.add_job(name, "30 * * * *") for name in ("job", "b", "c", "d")]
+    cluster.now = cluster.led_since = cluster.now + timedelta(hours=30)
+    cluster.decide()
+    assert await cluster.report() == []
+    [(_, alert)] = await cluster.passes(1)
+    assert alert == "the cluster was down or late, and b missed a run; other problems: 3 new"
+    assert "The first missed run was due 29.5 h ago." in cluster.last_text()
     cluster.fails(jobs[0])
     assert await cluster.report() == [FAILED]
 
@@ -182,7 +193,7 @@ async def test_many_causes_at_once_send_at_most_ten_messages_a_minute(cluster):
         cluster.fails(cluster.job(f"job{number}"), "")
         await cluster.report()
     assert len(cluster.heard("chat")) == 10
-    assert await cluster.passes(1) == [(1, "20 problems: 20 new")]
+    assert await cluster.passes(1) == [(1, "job10 failed; other problems: 19 new")]
 
 
 async def test_a_failing_channel_is_reported_to_the_others_and_hears_what_it_missed(cluster):

@@ -5,9 +5,11 @@ from datetime import timedelta
 import pytest
 
 from croncord.domain.notifications.model import Notify
+from croncord.domain.runs.lifecycle import Reason
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.jobs import DeleteJob
+from croncord.state.notifications.deliveries import CHANNEL_ERRORS
 from croncord.state.notifications.node_alerts import NODE_ALERTS, RaiseNodeAlert, RecoverNodes
 from croncord.state.notifications.outbox import INCIDENTS, MUTES, Mute, end_mute
 from tests.support.builders import node
@@ -86,6 +88,18 @@ async def test_a_rejected_event_that_is_overtaken_leaves_the_incident_right(clus
     assert cluster.events("pager")[-1] == cluster.events("ops")[-1]
 
 
+async def test_an_event_that_a_pager_never_gets_does_not_end_its_errors(cluster):
+    job = cluster.job(notify=Notify(on=("failure", "warning")))
+    cluster.rejecting = {"pager"}
+    cluster.fails(job)
+    await cluster.report()
+    cluster.rejecting = set()
+    cluster.ends(job, "succeeded", Reason.WARNING)
+    await cluster.report()
+    assert cluster.events("pager") == ["warning"]
+    assert "pager" in CHANNEL_ERRORS.of(cluster.state)
+
+
 async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster):
     cluster.state.level = 5
     jobs = [cluster.job(name, expect_within_seconds=3600) for name in "abcde"]
@@ -112,5 +126,5 @@ async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster)
     for job in jobs:
         cluster.succeeds(job)
     await cluster.passes(5)
-    assert cluster.heard("chat") == ["10 problems: 10 ended"]
+    assert cluster.heard("chat") == ["node n3 came back; other problems: 9 ended"]
     assert sorted(cluster.events("pager")) == ["node_up"] + ["recovery"] * 5
