@@ -49,4 +49,6 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     unusual = UnusualRuns(name=name, replica=replica, clock=clock, ledger=ledger)
     yield "unusual-runs", unusual.run
     yield "node-outages", NodeOutages(name=name, replica=replica, clock=clock).run
-    yield "quorum-alarm", QuorumAlarm(name=name, replica=replica, clock=clock, send=send).run
+    file = settings.data_dir / "quorum-alert"
+    alarm = QuorumAlarm(name=name, replica=replica, clock=clock, send=send, file=file)
+    yield "quorum-alarm", alarm.run

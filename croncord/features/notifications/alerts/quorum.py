@@ -1,12 +1,14 @@
 """Quorum loss alert, which each voter sends on its own because nothing can be committed.
 
 The node reads the channels from its local copy of the state. It sends one alert and one recovery
-per outage. They are queued only in memory, so stopping the node discards them.
+per outage. They are queued only in memory. A file names the channels that still need a recovery,
+because an outage often ends with a restart.
 """
 
 import asyncio
 import logging
 from collections import deque
+from pathlib import Path
 
 import msgspec
 
@@ -29,11 +31,18 @@ _WAITING_MAX = 100
 class QuorumAlarm:
     """Runs on every node, but only voters send the alert."""
 
-    def __init__(self, *, name: str, replica: Replica, clock: Clock, send: Send) -> None:
+    def __init__(
+        self, *, name: str, replica: Replica, clock: Clock, send: Send, file: Path
+    ) -> None:
         self._name = name
         self._replica = replica
         self._clock = clock
         self._send = send
+        self._file = file
+        self._unresolved: set[str] = set()
+        """The channels in the file."""
+        self._from_earlier: set[str] = set()
+        """Those that received their alert before this task started."""
         self._lost_at: float | None = None
         self._notified: tuple[str, ...] = ()
         """Channels that were notified of the current outage."""
@@ -42,6 +51,9 @@ class QuorumAlarm:
 
     async def run(self) -> None:
         """Monitor the quorum until cancelled. A slow channel does not delay the others."""
+        if self._file.exists():
+            self._unresolved = set(self._file.read_text(errors="replace").split())
+            self._from_earlier = self._unresolved - self._waiting.keys()
         async with asyncio.TaskGroup() as tasks:
             for name in self._waiting:  # left over from before a restart
                 tasks.create_task(self._send_queue(name))
@@ -55,8 +67,10 @@ class QuorumAlarm:
     def _check(self) -> None:
         status, now = self._replica.status(), self._clock.monotonic()
         if status.has_quorum:
-            if self._notified:
-                self._add("quorum", self._notified)
+            # After a restart, the channels are unknown until the log has been applied.
+            known = {it for it in self._from_earlier if it in self._replica.state.channels}
+            self._from_earlier -= known
+            self._add("quorum", tuple(sorted({*self._notified, *known})))
             self._lost_at, self._notified = None, ()
             return
         if self._lost_at is None:
@@ -88,8 +102,18 @@ class QuorumAlarm:
         queue = self._waiting[name]
         while queue:
             await self._deliver(queue[0])
-            queue.popleft()
+            self._remember(queue.popleft())
         del self._waiting[name]
+
+    def _remember(self, sent: Delivery) -> None:
+        if sent.notice.kind == "no_quorum":
+            self._unresolved.add(sent.channel)
+        else:
+            self._unresolved.discard(sent.channel)
+        try:
+            self._file.write_text("\n".join(sorted(self._unresolved)))
+        except OSError as error:  # a full disk can be why there is no quorum
+            log.warning("could not record the quorum notification: %s", error)
 
     async def _deliver(self, delivery: Delivery) -> None:
         """Retry with a growing delay until the channel accepts the notification or is deleted."""

@@ -16,9 +16,11 @@ from tests.support.state.notifier_cluster import DOWN, Seat, Sink, open_harness
 
 
 @asynccontextmanager
-async def watched(harness, name="n2"):
+async def watched(harness, tmp_path, name="n2"):
     seat, sink = Seat(harness.replica, name), Sink()
-    alarm = QuorumAlarm(name=name, replica=seat, clock=harness.clock, send=sink.send)
+    alarm = QuorumAlarm(
+        name=name, replica=seat, clock=harness.clock, send=sink.send, file=tmp_path / "alert"
+    )
     task = asyncio.create_task(alarm.run())
     await harness.settle()
     yield seat, sink
@@ -26,8 +28,8 @@ async def watched(harness, name="n2"):
     await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_loss_is_told_once_and_its_end(harness):
-    async with watched(harness) as (seat, sink):
+async def test_a_loss_is_told_once_and_its_end(harness, tmp_path):
+    async with watched(harness, tmp_path) as (seat, sink):
         seat.has_quorum = False
         await harness.passes(19)
         assert sink.kinds() == []
@@ -41,8 +43,16 @@ async def test_a_loss_is_told_once_and_its_end(harness):
         assert sink.kinds() == ["no_quorum", "quorum", "no_quorum"]
 
 
-async def test_an_election_is_no_loss(harness):
-    async with watched(harness) as (seat, sink):
+async def test_the_end_is_sent_once_after_a_restart(harness, tmp_path):
+    for has_quorum, kinds in ((False, ["no_quorum"]), (True, ["quorum"]), (True, [])):
+        async with watched(harness, tmp_path) as (seat, sink):
+            seat.has_quorum = has_quorum
+            await harness.passes(30, step=5)
+            assert sink.kinds() == kinds
+
+
+async def test_an_election_is_no_loss(harness, tmp_path):
+    async with watched(harness, tmp_path) as (seat, sink):
         for _ in range(5):
             seat.has_quorum = False
             await harness.passes(10)
@@ -51,8 +61,8 @@ async def test_an_election_is_no_loss(harness):
         assert sink.calls == 0
 
 
-async def test_what_nobody_took_comes_later_and_in_order(harness):
-    async with watched(harness) as (seat, sink):
+async def test_what_nobody_took_comes_later_and_in_order(harness, tmp_path):
+    async with watched(harness, tmp_path) as (seat, sink):
         sink.fault = DOWN
         seat.has_quorum = False
         await harness.passes(40)
@@ -64,12 +74,12 @@ async def test_what_nobody_took_comes_later_and_in_order(harness):
 
 
 @pytest.mark.parametrize("why", ["an observer", "nobody wants to know", "no channel"])
-async def test_who_has_nothing_to_tell_is_silent(harness, why):
+async def test_who_has_nothing_to_tell_is_silent(harness, tmp_path, why):
     if why != "an observer":
         channels = () if why == "no channel" else ("ops",)
         rule = NotifySettings(channels=channels, no_quorum=why == "no channel")
         await harness.do(SetNotifySettings(at=harness.clock.now(), settings=rule))
-    async with watched(harness, "n9" if why == "an observer" else "n2") as (seat, sink):
+    async with watched(harness, tmp_path, "n9" if why == "an observer" else "n2") as (seat, sink):
         seat.has_quorum = False
         await harness.passes(60)
         seat.has_quorum = True
@@ -106,10 +116,12 @@ async def test_only_a_leader_with_a_majority_gives_signs_of_life(caplog):
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_restarted_alarm_sends_the_notification_on_which_it_failed(harness):
+async def test_restarted_alarm_sends_the_notification_on_which_it_failed(harness, tmp_path):
     seat, sink = Seat(harness.replica, "n2"), Sink()
     seat.has_quorum, sink.fault = False, KeyError()
-    alarm = QuorumAlarm(name="n2", replica=seat, clock=harness.clock, send=sink.send)
+    alarm = QuorumAlarm(
+        name="n2", replica=seat, clock=harness.clock, send=sink.send, file=tmp_path / "alert"
+    )
     async with asyncio.TaskGroup() as group:
         task = group.create_task(Supervisor(harness.clock).run("quorum-alarm", alarm.run))
         await harness.passes(30)

@@ -190,10 +190,16 @@ async def test_slow_server_does_not_make_channels_wait_for_each_other(harness, s
 
 
 @pytest.fixture
-async def quorum_lost(harness, server):
+async def quorum_lost(harness, tmp_path, server):
     seat = Seat(harness.replica, "n2")
     seat.has_quorum = False
-    alarm = QuorumAlarm(name="n2", replica=seat, clock=harness.clock, send=harness.sink.send)
+    alarm = QuorumAlarm(
+        name="n2",
+        replica=seat,
+        clock=harness.clock,
+        send=harness.sink.send,
+        file=tmp_path / "alert",
+    )
     task = asyncio.create_task(alarm.run())
     yield seat
     task.cancel()
