@@ -13,7 +13,7 @@ from croncord.features.discovery.host.requests import move
 from croncord.features.discovery.messages import Move, Order, Results
 from croncord.features.discovery.tasks import Handovers
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
-from croncord.service.adoption_status import adoption_problems
+from croncord.operations.problems import ProblemsQuery
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.jobs import DeleteJob, PauseJob
@@ -338,7 +338,8 @@ async def test_a_deleted_job_whose_line_is_gone_leaves_nothing_behind(adopted, i
     else:
         await host.wait(61)
 
-    assert (await host.entries(), await adoption_problems(host.backend.state, ADMIN)) == ([], [])
+    problems = await host.backend.services.problems.list(ADMIN, ProblemsQuery(kind=("adoption",)))
+    assert (await host.entries(), problems.items) == ([], [])
 
 
 async def test_a_prune_warns_of_an_adopted_entry(adopted):
