@@ -108,6 +108,8 @@ class Operation(Generic[I, O_co]):
     is_lenient: bool = False
     """For clients that never read an error: unknown query parameters and a trailing slash are
     ignored, and a raw body is optional."""
+    had_no_body: bool = False
+    """An earlier release ignored the body, so one that is not meant for it is still ignored."""
 
     @property
     def method(self) -> str:

@@ -543,6 +543,7 @@ PAUSE_JOB = Operation(
     JobAnswer,
     "Pause a job. Until it is resumed, pending runs are held and due times skipped",
     role="operator",
+    had_no_body=True,
     is_idempotent=True,
 )
 RESUME_JOB = Operation(

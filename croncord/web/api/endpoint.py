@@ -131,7 +131,11 @@ async def _read_input(operation: Operation[I, Any], request: web.Request, query:
         is_optional = not any(it.required for it in _fields(operation.input) if it.name == "body")
         at_most = operation.body_bytes_max or JSON_BYTES_MAX
         body = await read_object(
-            request, optional=is_optional, allows_form=allows_form, at_most=at_most
+            request,
+            optional=is_optional,
+            allows_form=allows_form,
+            at_most=at_most,
+            only_with=kind.__struct_fields__ if operation.had_no_body else (),
         )
         fields["body"] = body if get_origin(kind) is dict else read_fields(kind, body)
     return operation.input(**fields)

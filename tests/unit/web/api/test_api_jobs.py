@@ -337,3 +337,18 @@ async def test_cr_inside_a_command_is_kept_with_a_warning(api):
     job = await (await api.ask("PUT", f"{JOBS}/x", json={"script": script})).json()
     assert job["script"] == script
     assert "carriage return" in str(job["warnings"])
+
+
+@pytest.mark.parametrize("path", ["/api/v1/jobs/quiet/pause", "/api/v1/cluster/pause"])
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [
+        ({"json": {"reason": "deploy until noon"}}, 200),
+        ({"data": "null"}, 200),
+        ({"json": {"note": "deploy", "for": "2h"}}, 422),
+        ({"data": "for_seconds=60"}, 415),
+    ],
+)
+async def test_a_pause_ignores_only_a_body_that_is_not_meant_for_it(api, path, body, status):
+    await api.ask("POST", "/api/v1/jobs", json={"name": "quiet", "script": "true"})
+    assert (await api.ask("POST", path, **body)).status == status
