@@ -9,7 +9,7 @@ VAULT_STATE: Final = "vault.json"
 REPLACED_PREFIX: Final = "replaced-"
 
 HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
-MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls")
+MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls", "quorum-alert")
 """Files and directories that only a member has."""
 SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
 _OTHER_FILES: Final = (

@@ -69,15 +69,15 @@ async def _checks(
     client = Transport(connection)
     try:
         cluster = (await client.call(GET_CLUSTER, ReadInput())).value
-        of_features = [it for check in feature_checks for it in await check(client)]
-        replaced = {(it.check, it.advice) for it in of_features}
+        detailed = [it for check in feature_checks for it in await check(client)]
+        detailed += await _job_checks(client)
+        replaced = {(it.check, it.advice) for it in detailed}
         return [
             *found,
             *(it for it in health_of(cluster).checks if (it.check, it.advice) not in replaced),
             *_limit_checks(cluster.nodes),
             *await _consistency_checks(client),
-            *of_features,
-            *await _job_checks(client),
+            *detailed,
             *await grant_checks(client),
             *await worker_checks(client, cluster),
         ]

@@ -17,6 +17,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
 from croncord.service.lookup import seen_jobs
+from croncord.service.problems.summary import counts_by_kind
 from croncord.service.state_client import StateClient
 from croncord.state.adoptions.table import is_left_to_host
 
@@ -42,7 +43,7 @@ _OWN_CONTAINER: Final = _Cause(
 
 
 class JobChecksService:
-    """Finds problems with the nodes, users, rollouts and containers of jobs."""
+    """Finds problems with the nodes, users, rollouts, containers and adopted entries of jobs."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -64,7 +65,9 @@ class JobChecksService:
                 cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
                 names.setdefault(cause, []).append(job.name)
         commonest = sorted(names, key=lambda cause: -len(names[cause]))[:_CAUSES_SHOWN]
-        return JobChecksView(items=[_warning(cause, names[cause]) for cause in commonest])
+        counts = counts_by_kind(self._state_client.problem_index.visible(caller))
+        adoptions = [it.check for it in counts if it.kind == "adoption"]
+        return JobChecksView(items=adoptions + [_warning(it, names[it]) for it in commonest])
 
 
 def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:

@@ -23,10 +23,6 @@ class ProblemList:
         self._definitions = object()
         self._paused: list[str] = []
 
-    def all(self, state: ClusterState, now: datetime) -> list[Problem]:
-        of_jobs = (self.of_job(state, state.jobs[it], now) for it in self.job_ids(state))
-        return [*self.of_cluster(state, now), *(it for found in of_jobs for it in found)]
-
     def job_ids(self, state: ClusterState) -> list[str]:
         """Return the jobs for which `of_job` may find something, those with new failures first."""
         if self._definitions is not state.definitions_stamp:

@@ -26,8 +26,10 @@ async def add(backend, name="backup", job=None, **record):
 
 
 async def checks(backend, caller=ADMIN):
-    found = backend.services.cluster.health(caller)
-    return [it.message for it in found.checks if it.check == "adoptions"]
+    found = [it for it in backend.services.cluster.health(caller).checks if it.check == "adoptions"]
+    of_jobs = await backend.services.job_checks.checks(caller, ReadInput())
+    assert found == [it for it in of_jobs.items if it.check == "adoptions"]
+    return [it.message for it in found]
 
 
 PINNED = {"target": {"nodes": ["gone"]}}

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.clock.changes import wait_at_most
+from croncord.clock.changes import next_change, wait_at_most
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.record import run_id
@@ -188,6 +188,8 @@ class ProblemReporter:
             self._term = 0  # the command may still apply
             log.warning("could not report problems: %s", error, extra={"action": "notify_failed"})
         await wait_at_most(self._clock, self._wakeup, CHECK_SECONDS)
+        if not (self._replica.state.channels or ACKNOWLEDGED.of(self._replica.state)):
+            await next_change(self._replica)
 
     async def _report(self, term: int) -> None:
         if not self._replica.state.has(Rule.PROBLEM_REPORTS):

@@ -88,6 +88,7 @@ async def test_a_removed_tag_hides_a_job_and_its_runs_at_once(services):
 
 
 async def test_lists_do_not_visit_the_jobs_of_other_teams(services, monkeypatch):
+    await services.state_client.problem_index.refresh()  # built once, for all users
     visits = []
     for owner, name in ((Caller, "may_job"), (Table, "__getitem__"), (Reading, "below")):
         real = getattr(owner, name)

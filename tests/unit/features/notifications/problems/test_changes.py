@@ -115,7 +115,7 @@ async def test_reminders_grow_to_a_day_and_stop_with_an_acknowledgment(cluster):
 async def test_an_acknowledgment_of_a_late_job_does_not_cover_the_next_time(cluster):
     job = cluster.job(expect_within_seconds=3 * 3600)
     assert len(await cluster.passes(240, step=60)) == 1
-    [late] = ProblemList().all(cluster.state, cluster.now)
+    [late] = ProblemList().of_job(cluster.state, job, cluster.now)
     cluster.do(AcknowledgeProblem(at=cluster.now, key=late.key, occurrence=late.occurrence))
     assert await cluster.passes(2 * DAY, step=60) == []
     cluster.succeeds(job)
