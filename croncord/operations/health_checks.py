@@ -128,6 +128,8 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     yield _spare(cluster)
     if cluster.paused:
         summary = "the cluster is paused: scheduled runs are skipped, and pending ones held"
+        summary += f", until {_clock_time(cluster.paused_until)}" if cluster.paused_until else ""
+        summary += f" ({cluster.pause_note})" if cluster.pause_note else ""
         yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
     waits_for_mounts = any(it.check == MOUNTS for node in present for it in node.checks)
     for check, run_check, ok_message in (

@@ -5,6 +5,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from croncord.domain.model import JobSpec, Value
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import (
     INDEFINITELY,
     NO_CONTENT,
@@ -298,6 +299,15 @@ class TagView(View, frozen=True, kw_only=True):
     jobs: int
     state: str
     jobs_in_state: int
+    jobs_with_problems: int = 0
+    """The jobs that have an entry in `problems`, which does not affect `state`."""
+
+    @property
+    def shown(self) -> "TagView":
+        """The view for people, in which problems replace a state that would look harmless."""
+        if not self.jobs_with_problems or self.state in UNSUCCESSFUL_STATES:
+            return self
+        return msgspec.structs.replace(self, state="warning", jobs_in_state=self.jobs_with_problems)
 
 
 class TagPage(View, frozen=True, kw_only=True):

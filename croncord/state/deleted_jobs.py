@@ -11,7 +11,7 @@ from croncord.domain.model import Job
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
-from croncord.state.notifications.alerts import restart_watch
+from croncord.state.notifications.alerts import reopen_incidents, restart_watch
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.runs.after_end import start_delay
@@ -77,6 +77,7 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
             state.reopen_run(run)
             recording.withdraw_loss(state, run.id)
     state.waits.mark(job.id)
+    reopen_incidents(state, job, at)
 
 
 def forget_job(state: ClusterState, job_id: str) -> None:

@@ -29,7 +29,8 @@ def add_verb_tags(verbs: Verbs[Any]) -> None:
 
 
 def _state(tag: ops.TagView) -> str:
-    return look("not_run").word.lower() if tag.state == "waiting" else fmt.cell(tag.state)
+    state = tag.shown.state
+    return look("not_run").word.lower() if state == "waiting" else fmt.cell(state)
 
 
 async def list_tags(client: Transport, args: argparse.Namespace) -> None:
@@ -37,7 +38,7 @@ async def list_tags(client: Transport, args: argparse.Namespace) -> None:
         Column("TAG", lambda it: fmt.cell(it.name)),
         Column("JOBS", lambda it: str(it.jobs)),
         Column("WORST STATE", _state, colour=state_colour),
-        Column("IN THAT STATE", lambda it: str(it.jobs_in_state)),
+        Column("IN THAT STATE", lambda it: str(it.shown.jobs_in_state)),
     ]
     empty = "No tags match." if args.q or args.tag else "No job has a tag yet."
     reply = await client.call_all(ops.LIST_TAGS, ops.TagsQuery(q=args.q, tag=tuple(args.tag or ())))

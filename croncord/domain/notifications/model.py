@@ -423,4 +423,4 @@ class Watch(_Value, frozen=True, kw_only=True):
     last_deadline: Annotated[_Moment | None, feature_level.since(4)] = None
     """The newest missed deadline. No deadline up to this one causes another alert."""
     missed_deadline: Annotated[_Moment | None, feature_level.since(6)] = None
-    """The first deadline that the job has missed since its last success."""
+    """The deadline of the job's open problem. A later day's replaces it."""

@@ -32,7 +32,9 @@ def summary_headline(notice: Notice) -> str:
     if notice.reason == OUTAGE:
         return f"the cluster was down or late, and {first.name} missed a run"
     if first.status == "unstable":
-        return f"{first.name} is unstable: it {first.summary}, soon after it had recovered"
+        return (
+            f"{first.name} is unstable: it {first.summary}, soon after the same problem had ended"
+        )
     prefix = "still open: " if first.status == "open" else ""
     return f"{prefix}{first.name} {first.summary}"
 
@@ -51,17 +53,18 @@ def problem_lines(notice: Notice) -> list[str]:
     lines, rest = [], notice.problems
     if notice.reason == OUTAGE:
         lines += [
-            f"The first missed run was due {_span(notice.at - (notice.since or notice.at))} ago.",
+            # A job records a limited number of missed times.
+            f"The first missed run was due at least {_span(notice.at - (notice.since or notice.at))} ago.",
             "To let a job catch up after an outage, increase its --misfire-window.",
         ]
     elif _has_lead(notice):
         lines, rest = _lead_lines(notice), rest[1:]
     for status, title in _TITLES.items():
-        lines += _section(title, (it for it in rest if it.status == status), notice.at)
+        lines += _section(title, (it for it in rest if it.status == status), notice)
     if more := sum(notice.problem_counts.values()) - len(notice.problems):
         lines.append(f"… and {more} more; see `croncord problem list`.")
     if "unstable" in notice.problem_counts:
-        lines.append("Further relapses are not reported. You get a message when they stop.")
+        lines.append("Further relapses are not reported.")
     if "open" in notice.problem_counts:
         lines.append("To stop the reminders, acknowledge the problem.")
     return lines
@@ -85,7 +88,7 @@ def _has_lead(notice: Notice) -> bool:
     return len(notice.problems) == 1 or notice.kind == "node_up"
 
 
-def _section(title: str, changes: Iterable[ProblemChange], now: datetime) -> list[str]:
+def _section(title: str, changes: Iterable[ProblemChange], notice: Notice) -> list[str]:
     alike: dict[tuple[str, str, bool], list[ProblemChange]] = {}
     for it in changes:
         detail = "" if it.status == "ended" else it.detail
@@ -95,10 +98,12 @@ def _section(title: str, changes: Iterable[ProblemChange], now: datetime) -> lis
         for start in range(0, len(same), _NAMES_PER_LINE):
             part = same[start : start + _NAMES_PER_LINE]
             line = f"- {', '.join(it.name for it in part)}: {summary}"
-            if has_ended:
-                line += f" (ended after {_duration(part, now)})"
+            if has_ended and notice.reason == OUTAGE:
+                line += " (has ended)"
+            elif has_ended:
+                line += f" (ended after {_duration(part, notice.at)})"
             elif part[0].status == "open":
-                line += f" (for {_duration(part, now)})"
+                line += f" (for {_duration(part, notice.at)})"
             lines.append(f"{line}: {detail}" if detail else line)
     return lines
 
@@ -109,4 +114,5 @@ def _duration(changes: list[ProblemChange], now: datetime) -> str:
 
 
 def _span(duration: timedelta) -> str:
-    return span(max(1, round(duration.total_seconds())))
+    seconds = max(1, round(duration.total_seconds()))
+    return span(seconds if seconds < 120 else round(seconds / 60) * 60)

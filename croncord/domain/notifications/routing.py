@@ -128,6 +128,15 @@ def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
     return now - watch.since > timedelta(seconds=limit)
 
 
+def late_since(job: Job, watch: Watch, now: datetime) -> datetime | None:
+    """Return when the job became late, unless it was paused or got a higher limit since."""
+    limit = job.spec.expect_within_seconds
+    if not watch.is_late or watch.since is None or limit is None or job.spec.paused:
+        return None
+    since = watch.since + timedelta(seconds=limit)
+    return since if since <= now else None
+
+
 def takes_too_long(job: Job, run: Run, watch: Watch, now: datetime) -> bool:
     """Return whether a run has exceeded `notify.too_long_seconds` without an alert so far."""
     limit = job.spec.notify.too_long_seconds

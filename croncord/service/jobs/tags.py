@@ -51,7 +51,9 @@ class TagService:
         selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
         by_state = await _worst_first(state, now)
-        failing = set[str]().union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
+        by_kind = await self._state_client.problem_index.jobs_by_kind()
+        troubled = set[str]().union(*by_kind.values())
+        failing = troubled.union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
         entries = []
         async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):
             rank = ""
@@ -60,7 +62,7 @@ class TagService:
                 rank = f"{group}{10**9 - len(ids):09}"
             entries.append((rank, name, (name, ids)))
         shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
-        items = [_view(state, name, ids, by_state) async for name, ids in paced(shown)]
+        items = [_view(state, name, ids, by_state, troubled) async for name, ids in paced(shown)]
         return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))
 
 
@@ -84,7 +86,7 @@ async def _worst_first(state: ClusterState, now: datetime) -> dict[str, JobIds]:
 
 
 def _view(
-    state: ClusterState, name: str, ids: JobIds, by_state: Mapping[str, JobIds]
+    state: ClusterState, name: str, ids: JobIds, by_state: Mapping[str, JobIds], troubled: JobIds
 ) -> ops.TagView:
     worst = next((it for it, others in by_state.items() if not ids.isdisjoint(others)), None)
     if worst:
@@ -93,4 +95,10 @@ def _view(
         worst = "waiting"
     else:
         worst, found = "succeeded", ids
-    return ops.TagView(name=name, jobs=len(ids), state=worst, jobs_in_state=len(found))
+    return ops.TagView(
+        name=name,
+        jobs=len(ids),
+        state=worst,
+        jobs_in_state=len(found),
+        jobs_with_problems=len(ids & troubled),
+    )

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Callable, Iterator, Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import MappingProxyType
 from typing import Final, NamedTuple
 from urllib.parse import quote
@@ -16,7 +16,12 @@ from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import JobKind, Notice, Watch
-from croncord.domain.notifications.routing import deadline_in_alert, is_below_threshold, kinds_of
+from croncord.domain.notifications.routing import (
+    deadline_in_alert,
+    is_below_threshold,
+    kinds_of,
+    late_since,
+)
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.status import status
 from croncord.service.auth.rbac import Caller
@@ -27,6 +32,7 @@ from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
+from croncord.state.notifications.open_alerts import overdue_run
 from croncord.state.notifications.reports import ProblemAcknowledgment
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
@@ -96,9 +102,10 @@ def _failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
         alerting or failures,
         key=lambda it: (status(it.run).job == "failure", it.failed_at, it.run.id),
     )
+    option = " --acknowledged" if shown.acknowledgment else ""
     return msgspec.structs.replace(
         _of_job(state, job, "failure", "failure", describe_failures(failures)),
-        advice=f"croncord failure list --job {shlex.quote(job.name)}",
+        advice=f"croncord failure list --job {shlex.quote(job.name)}{option}",
         run_id=shown.run.id,
         since=min(it.since for it in failures),
         worsened_at=max(it.since for it in alerting or failures),
@@ -127,13 +134,11 @@ def _auto_pause(state: ClusterState, job: Job, _now: datetime) -> Problem | None
 
 
 def _late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
-    watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.expect_within_seconds
-    if not watch.is_late or watch.since is None or seconds is None or job.spec.paused:
+    since = late_since(job, state.watches.get(job.id, _NOTHING), now)
+    if since is None:
         return None
-    since = watch.since + timedelta(seconds=seconds)
-    if since > now:  # the limit was raised
-        return None
-    summary = f"is late: no successful run for more than {span(seconds)}"
+    limit = span(job.spec.expect_within_seconds or 0)
+    summary = f"is late: no successful run for more than {limit}"
     return msgspec.structs.replace(_of_job(state, job, "late", "late", summary), since=since)
 
 
@@ -146,22 +151,14 @@ def _deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
     summary = "missed its deadline" if is_missed else "is likely to miss its deadline"
     problem = _of_job(state, job, "deadline", "too_long", summary)
     label = "Missed deadline" if is_missed else "Deadline at risk"
-    return msgspec.structs.replace(problem, label=label, since=missed, cause=summary)
+    return msgspec.structs.replace(problem, label=label, since=missed, cause=f"{label} {missed}")
 
 
 def _too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
-    watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds
-    if seconds is None or (not watch.trouble and not watch.long_runs):
+    found = overdue_run(state, job, now)
+    if found is None:
         return None
-    runs = filter(None, map(state.open_runs.get, watch.long_runs))
-    starts = [(it.claimed_at, it.id) for it in runs if it.claimed_at]
-    for address in state.addresses.get(job.id, ()):
-        if external := state.external_runs.get(address.id):
-            starts += [(it.started_at, "") for it in external.active if it.alerted_too_long]
-    started_at, run_id = min(starts, default=(now, ""))
-    since = started_at + timedelta(seconds=seconds)
-    if since > now:
-        return None
+    (since, run_id), seconds = found, job.spec.notify.too_long_seconds or 0
     summary = f"has been running for more than {span(seconds)}"
     problem = _of_job(state, job, "too_long", "too_long", summary)
     path = f"/runs/{run_id}" if run_id else problem.path
@@ -370,7 +367,7 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
         ),
         "late": ProblemKind("Late", "warning", "is no longer late", "late jobs", of_job=_late),
         "too_long": ProblemKind(
-            "Too long", "warning", "has no overdue run", "long runs", of_job=_too_long
+            "Too long", "warning", "is no longer running too long", "long runs", of_job=_too_long
         ),
         "channel": ProblemKind(
             "Channel",

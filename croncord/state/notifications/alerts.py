@@ -6,7 +6,7 @@ the run record, so a leader change cannot lose or duplicate a notification.
 """
 
 from collections.abc import Iterable, Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import chain, count
 
 import msgspec
@@ -26,6 +26,7 @@ from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
 from croncord.domain.notifications.repeated_misses import repeats_miss
 from croncord.domain.notifications.routing import (
     AlertDecision,
+    alert_kind,
     channels_of,
     is_below_threshold,
     judge,
@@ -43,10 +44,12 @@ from croncord.state.failures.reading import work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.notifications.outbox import (
     finish,
+    is_muted,
     note_missed_time,
     notify_job,
     post,
     route_event,
+    send_if_open,
 )
 from croncord.state.state import ClusterState
 
@@ -54,6 +57,8 @@ EXCERPT_CHARACTERS = 1000
 _DETAIL_CHARACTERS = 500
 _INPUT_CHARACTERS = 80
 _INPUTS_MAX = 40
+_NEW_DEADLINE_AFTER = timedelta(hours=12)
+"""Each day's missed deadline needs attention, but not each minute's."""
 _EMPTY_WATCH = Watch()
 
 
@@ -141,7 +146,10 @@ def _as_problems_require(
 def with_missed_deadline(state: ClusterState, watch: Watch, deadline: datetime) -> Watch:
     if not state.has(Rule.PROBLEM_REPORTS):
         return watch
-    return msgspec.structs.replace(watch, missed_deadline=watch.missed_deadline or deadline)
+    known = watch.missed_deadline
+    if known is not None and abs(deadline - known) < _NEW_DEADLINE_AFTER:
+        return watch
+    return msgspec.structs.replace(watch, missed_deadline=deadline)
 
 
 def result_notice(state: ClusterState, job: Job, row: Run, at: datetime, kind: Kind) -> Notice:
@@ -429,7 +437,19 @@ def restart_watch(state: ClusterState, job_id: str, watch: Watch, at: datetime) 
     """Store an earlier alert state of a job, with timers that start now."""
     since = at if watch.since is not None else None
     fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
+    if state.has(Rule.PROBLEM_REPORTS):  # so that it alerts when the new timer expires
+        fresh = msgspec.structs.replace(fresh, is_late=False)
     store_watch(state, job_id, state.watches.get(job_id, _EMPTY_WATCH), fresh)
+
+
+def reopen_incidents(state: ClusterState, job: Job, at: datetime) -> None:
+    """Repeat the alert of a restored job that still fails, because its deletion ended that."""
+    if not state.has(Rule.PROBLEM_REPORTS) or is_muted(state, job):
+        return
+    for run in reversed(state.recent.get(job.id, ())):
+        if (kind := alert_kind(run)) and state.failures.of_run(run.id):
+            send_if_open(state, job, result_notice(state, job, run, at, kind), at)
+            return
 
 
 def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:

@@ -15,7 +15,8 @@ from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
 from croncord.state.notifications.alerts import store_watch
 from croncord.state.notifications.node_alerts import NODE_ALERTS
-from croncord.state.notifications.outbox import INCIDENTS, finish, gets_changes, has_open_alert
+from croncord.state.notifications.open_alerts import has_open_alert
+from croncord.state.notifications.outbox import INCIDENTS, finish, gets_changes
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
@@ -56,11 +57,18 @@ def _drop_overtaken_ends(state: ClusterState, alert: Delivery, at: datetime) -> 
             finish(state, it, at, dropped="a later alert was delivered first")
 
 
-def has_ended(state: ClusterState, alert: Notice) -> bool:
+def has_ended(state: ClusterState, alert: Notice, now: datetime) -> bool:
     if alert.job_id and not alert.adoption:
         job = state.jobs.get(alert.job_id)
-        return job is None or not has_open_alert(state, job)
-    return incident_key(alert) not in map(incident_key, standing_alerts(state, alert.at))
+        return job is None or not has_open_alert(state, job, now)
+    return incident_key(alert) not in map(incident_key, standing_alerts(state, now))
+
+
+def forget_alerts(state: ClusterState, end: Notice) -> None:
+    """Clear a job's ended alerts, so that it sends no second recovery and can be late again."""
+    if end.kind == "recovery" and (watch := state.watches.get(end.job_id)):
+        cleared = replace(watch, trouble={}, trouble_due={}, skipping=(), is_late=False)
+        store_watch(state, end.job_id, watch, cleared)
 
 
 def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:

@@ -18,6 +18,7 @@ from croncord.domain.notifications.model import Delivery, Notice
 from croncord.domain.notifications.routing import channels_of, kinds_of, style_of
 from croncord.domain.runs.gates import Source
 from croncord.domain.runs.record import run_id
+from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.state import ClusterState, FeatureTable
 
 PENDING_MAX = 5000
@@ -53,19 +54,18 @@ def gets_changes(state: ClusterState, channel: str) -> bool:
     return state.has(Rule.PROBLEM_REPORTS) and style_of(state.channels[channel]) == "changes"
 
 
-def has_open_alert(state: ClusterState, job: Job) -> bool:
-    watch = state.watches.get(job.id)
-    return job.is_auto_paused or (watch is not None and (bool(watch.trouble) or watch.is_late))
-
-
 def end_mute(state: ClusterState, job_id: str, at: datetime) -> None:
     mute, job = MUTES.of(state).pop(job_id, None), state.jobs.get(job_id)
-    if mute is None or mute.withheld is None or job is None:
-        return
-    if mute.withheld.kind in kinds_of(job, state.notify_rule) and has_open_alert(state, job):
+    if mute is not None and mute.withheld is not None and job is not None:
+        send_if_open(state, job, mute.withheld, at)
+
+
+def send_if_open(state: ClusterState, job: Job, alert: Notice, at: datetime) -> None:
+    """Queue an earlier alert that still applies. The leader does that for the style `changes`."""
+    if alert.kind in kinds_of(job, state.notify_rule) and has_open_alert(state, job, at):
         for channel in channels_of(job, state.notify_rule):
             if channel in state.channels and not gets_changes(state, channel):
-                post(state, run_id(job.id, at, "unmuted", channel), channel, mute.withheld, at)
+                post(state, run_id(job.id, at, "still_open", channel), channel, alert, at)
 
 
 def route_event(

@@ -11,7 +11,7 @@ from croncord.domain.model import Instant, Value
 from croncord.domain.notifications.model import Notice, ProblemChange
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, Part
-from croncord.state.notifications.incidents import has_ended
+from croncord.state.notifications.incidents import forget_alerts, has_ended
 from croncord.state.notifications.outbox import INCIDENTS, NEW_ALERTS, post
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
@@ -97,10 +97,10 @@ class ProblemMessage(Part, frozen=True, kw_only=True):
     incident: str = ""
     """The entry of `INCIDENTS` that it ends."""
 
-    def is_outdated(self, state: ClusterState) -> bool:
+    def is_outdated(self, state: ClusterState, now: Instant) -> bool:
         """Whether it would resolve an incident whose job has failed again in the meantime."""
         alert = INCIDENTS.of(state).get(self.incident)
-        return bool(self.incident) and (alert is None or not has_ended(state, alert))
+        return bool(self.incident) and (alert is None or not has_ended(state, alert, now))
 
 
 class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="ReportProblems"):
@@ -120,8 +120,10 @@ class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="Report
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         for it in self.messages:
-            if it.channel in state.channels and not it.is_outdated(state):
+            if it.channel in state.channels and not it.is_outdated(state, self.at):
                 post(state, it.id, it.channel, it.notice, self.at)
+                if it.incident:
+                    forget_alerts(state, it.notice)
         for key, row in self.reported:
             if row is None:
                 REPORTED.of(state).pop(key, None)

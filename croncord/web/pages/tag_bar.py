@@ -32,11 +32,11 @@ class TagLink(NamedTuple):
 
     @property
     def is_failing(self) -> bool:
-        return self.tag.state in UNSUCCESSFUL_STATES
+        return self.tag.state in UNSUCCESSFUL_STATES or bool(self.tag.jobs_with_problems)
 
     @property
     def state(self) -> str:
-        return "not_run" if self.tag.state == "waiting" else self.tag.state
+        return "not_run" if self.tag.shown.state == "waiting" else self.tag.shown.state
 
 
 class TagBar(NamedTuple):

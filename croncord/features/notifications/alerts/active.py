@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import Kind, Notice, Watch
 from croncord.domain.notifications.routing import kinds_of
 from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.notifications.incidents import standing_alerts
+from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.state import ClusterState
 
@@ -100,7 +102,8 @@ def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice
         kinds.add("late")
     if watch.long_runs or watch.deadlines:
         kinds.add("too_long")
-    for kind in () if is_muted(state, job) else kinds_of(job, state.notify_rule):
+    has_ended = state.has(Rule.PROBLEM_REPORTS) and not has_open_alert(state, job, now)
+    for kind in () if has_ended or is_muted(state, job) else kinds_of(job, state.notify_rule):
         if kind in kinds:
             yield Notice(
                 kind="late" if kind == "too_long" else kind,  # its text needs a run or a deadline

@@ -107,6 +107,8 @@ class Findings:
                 run = state.run(problem.run_id) or self._record_of(problem.run_id)
                 known = self._causes[problem.key] = stamp, _cause(run) if run else cause
             cause = known[1]
+        elif problem.kind == "channel":  # only admins may see its response
+            cause = Cause("", "")
         elif not cause.id and (alert := _node_alert(state, problem)) and alert.outage:
             cause = Cause("\n".join(it for it in alert.outage.nodes if is_down(state, it)), "")
         return replace(problem, cause=cause.id, detail=cause.message[:_DETAIL_CHARACTERS])
@@ -137,7 +139,7 @@ class Findings:
         if any(it.key == known.key for it in others):
             return None
         if others:
-            summary = f"{KINDS[kind].ended}, but {others[0].summary}"
+            summary = f"{KINDS[kind].ended}; still open: it {others[0].summary}"
         elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
             summary = "is stable again" if row.heard == "unstable" else "recovered"
         elif kind == "late" and job.spec.paused:
@@ -195,11 +197,14 @@ def _from_alert(key: str, alert: Notice) -> Problem:
 def _group(
     state: ClusterState, problem: Problem, problems: Mapping[str, Problem], now: datetime
 ) -> str:
-    if problem.kind in (NODES, "auto_pause"):
-        return problem.kind
+    if problem.kind == NODES:
+        return NODES
+    failure = problems.get(f"failure/{problem.job_id}")
+    if problem.kind == "auto_pause" and failure:
+        return f"auto_pause/{failure.cause}"
     if problem.kind not in ("failure", "late", "deadline"):
         return problem.key
-    if failure := problems.get(f"failure/{problem.job_id}"):  # it explains the other two
+    if failure:  # it explains the other two
         return failure.cause or failure.key
     next_due = state.next_due()
     return OUTAGE if next_due is not None and now - next_due > _BEHIND else problem.key

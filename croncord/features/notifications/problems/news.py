@@ -13,11 +13,13 @@ from croncord.state.notifications.reports import Reported
 STABLE_AFTER: Final = timedelta(minutes=90)
 """A problem that returns within this time is unstable. It covers the next run of an hourly job."""
 LASTING_AFTER: Final = timedelta(minutes=15)
-LASTING_FAILURES: Final = 3
+LASTING_FAILURES: Final = 2
 """A relapse that reaches both of these is an ordinary problem again."""
 BRIEF: Final = timedelta(minutes=6)
 RELAPSE_WAIT: Final = timedelta(minutes=15)
 """A brief failure that ends by itself often returns, so its recovery waits this long."""
+_NEW_CAUSES_MAX: Final = 3
+"""Beyond these, a relapse with another error no longer counts as a new problem."""
 _CAUSES_KEPT: Final = 10
 
 
@@ -62,8 +64,11 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
     """Return the row for an open problem that the channel should hear of."""
     if row is None:
         return new_row(found, now)
+    causes = tuple(dict.fromkeys((*row.causes, found.problem.cause)))[-_CAUSES_KEPT:]
     if status := _starts_anew(row, found):
-        return replace(new_row(found, now, status), heard=row.heard, delivery=row.delivery)
+        heard = "open" if awaits_end(row) else row.heard
+        fresh = new_row(found, now, status)
+        return replace(fresh, heard=heard, causes=causes, delivery=row.delivery)
     problem, status, waits_since = found.problem, row.problem.status, row.waits_since
     if status == "ended":  # it is back before the channel has heard of its end
         status, waits_since = "open", None
@@ -78,7 +83,7 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
         problem=_change(found, status, min(row.problem.since, found.since or now)),
         waits_since=waits_since,
         group=row.group if keeps_group else found.group,
-        causes=tuple(dict.fromkeys((*row.causes, problem.cause)))[-_CAUSES_KEPT:],
+        causes=causes,
         worsened_at=problem.worsened_at,
         is_quiet=False,
         wants_end=row.wants_end or found.wants_end,
@@ -87,18 +92,18 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
 
 def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
     was_external, cause = row.group in (NODES, OUTAGE), found.problem.cause
+    is_new_cause = bool(cause) and cause not in row.causes
+    if row.problem.ended_at and is_new_cause and len(row.causes) < _NEW_CAUSES_MAX:
+        return "new"
     is_held = row.heard == "open" and row.problem.ended_at and row.problem.status != "ended"
     if (row.heard == "ended" or is_held) and not is_unannounced(row):
-        return "new" if was_external or found.group in (NODES, OUTAGE) else "unstable"
+        is_external = was_external or found.group in (NODES, OUTAGE)
+        return "new" if is_external or row.problem.summary == DELETED else "unstable"
     if row.heard == "unstable":
         return None
-    if row.is_quiet:
-        return "new"
-    if not cause or cause in row.causes:
-        return None
-    # The job itself fails after an outage, or a warning about a deadline has come true.
+    # The job itself fails after an outage, or another deadline has passed.
     is_other = (was_external and found.group != row.group) or found.problem.kind == "deadline"
-    return "new" if is_other else None
+    return "new" if row.is_quiet or (is_new_cause and is_other) else None
 
 
 def _has_changed(row: Reported, found: Finding) -> bool:
@@ -134,8 +139,8 @@ def after_end(
 ) -> Reported | None:
     """Return the row for a problem that has ended, or None once it can be forgotten."""
     ended_at = ending.ended_at or now
-    is_stable = ending.summary == DELETED or has_passed(STABLE_AFTER, ended_at, now)
-    may_return = row.heard == "unstable" and not is_stable
+    is_stable = has_passed(STABLE_AFTER, ended_at, now)
+    may_return = row.heard == "unstable" and not is_stable and ending.summary != DELETED
     if row.heard == "open" and is_unaided and ended_at - ending.since < BRIEF:
         may_return = not has_passed(RELAPSE_WAIT, ended_at, now)
     if is_unannounced(row) or may_return:

@@ -89,6 +89,9 @@ class _Group:
         if last is None:
             return True
         first, longest = UPDATE_INTERVALS
+        is_old = has_passed(REMINDER_INTERVALS[0], self.announced_at or now, now)
+        if is_old and any(map(is_unannounced, self.waiting)):  # it may be another incident
+            longest = first
         return has_passed(min(first + abs(last - (self.announced_at or last)), longest), last, now)
 
     def _is_worth_update(self, row: Reported) -> bool:
@@ -97,9 +100,9 @@ class _Group:
             return False
         if self.name not in (NODES, OUTAGE) or _is_node(row):
             return True
-        if row.problem.status == "ended":
-            return False
-        return not self.has_known_node or row.problem.key.startswith("deadline/")
+        if row.problem.key.startswith("deadline/"):
+            return True
+        return row.problem.status != "ended" and not self.has_known_node
 
 
 def due_batches(

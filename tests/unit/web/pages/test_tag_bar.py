@@ -37,6 +37,12 @@ async def bar(page_client, path):
     return [(re.sub("<.*?>", "", text), html.unescape(url)) for url, text in links]
 
 
+async def test_tag_of_a_job_with_a_problem_shows_a_warning(page_client, backend):
+    await backend.job("backup", tags=["db"], pause_after_failures=1)
+    await backend.ran("backup", state="failed")
+    assert "db 1/1 warning" in dict(await bar(page_client, "/"))
+
+
 async def test_tag_is_green_only_if_all_its_jobs_succeeded(page_client, backend):
     assert (await tags(backend))["billing"] == (2, "waiting", 1)
     await backend.ran("draft")

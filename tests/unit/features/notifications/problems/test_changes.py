@@ -77,7 +77,7 @@ async def test_a_flapping_job_is_announced_once_as_unstable(cluster):
     for minute in range(60):
         (cluster.succeeds if minute % 9 else cluster.fails)(job, trigger=Trigger.SCHEDULE)
         heard += await cluster.passes(1)
-    unstable = "job is unstable: it failed, soon after it had recovered"
+    unstable = "job is unstable: it failed, soon after the same problem had ended"
     assert heard == [(1, FAILED), (10, unstable)]
     assert await cluster.passes(100) == [(146, "job is stable again")]
 
@@ -144,7 +144,7 @@ async def test_a_job_that_paused_itself_recovers_only_when_it_is_resumed(cluster
     assert paused.startswith("job was paused after too many failures")
     cluster.succeeds(job)
     [repaired] = await cluster.report()
-    assert repaired.startswith("job has no open failure, but was paused")
+    assert repaired.startswith("job has no open failure; still open: it was paused")
     assert await cluster.passes(120, step=60) == [(120, f"still open: {paused}")]
     assert cluster.events("pager") == ["failure", "failure"]
     cluster.do(PauseJob(at=cluster.now, job_id=job.id, paused=False))
@@ -182,7 +182,7 @@ async def test_an_outage_is_one_message_and_hides_no_failure_of_its_jobs(cluster
     assert await cluster.report() == []
     [(_, alert)] = await cluster.passes(1)
     assert alert == "the cluster was down or late, and b missed a run; other problems: 3 new"
-    assert "The first missed run was due 29.5 h ago." in cluster.last_text()
+    assert "The first missed run was due at least 29.5 h ago." in cluster.last_text()
     cluster.fails(jobs[0])
     assert await cluster.report() == [FAILED]
 
@@ -201,6 +201,7 @@ async def test_a_failing_channel_is_reported_to_the_others_and_hears_what_it_mis
     job = cluster.job(notify=Notify(channels=("team",)))
     cluster.fails(job)
     assert await cluster.passes(5) == [(4, "the channel team does not accept notifications")]
+    assert "404" not in cluster.last_text()
     cluster.succeeds(job)
     await cluster.passes(3 * DAY, step=60)
     cluster.rejecting = set()
@@ -252,3 +253,34 @@ async def test_the_leader_reports_a_failure_without_waiting_for_its_next_check()
         await harness.fails()
         await harness.settle()
         assert harness.sink.kinds() == ["failure"]
+
+
+async def test_the_next_days_missed_deadline_ends_the_acknowledgment(cluster):
+    job = cluster.job(must_end_by="5m", notify=Notify(on=("too_long",)))
+    for _ in range(2):
+        cluster.fails(job)
+        [(_, alert)] = await cluster.passes(10)
+        assert alert.startswith("job missed its deadline of")
+        it = ProblemList().of_job(cluster.state, job, cluster.now)[-1]
+        cluster.do(AcknowledgeProblem(at=cluster.now, key=it.key, occurrence=it.occurrence))
+        assert await cluster.passes(DAY, step=60) == []
+
+
+async def test_an_old_problem_hardly_delays_those_of_other_jobs(cluster):
+    cluster.fails(cluster.job("old", pause_after_failures=1))
+    await cluster.report()
+    await cluster.passes(600, step=60)
+    cluster.fails(cluster.job())
+    cluster.fails(cluster.job("other", pause_after_failures=1), FULL)
+    await cluster.report()
+    assert "other: was paused" in cluster.last_text()
+    assert await cluster.passes(60) == [(610, FAILED)]
+
+
+async def test_a_new_error_of_an_unstable_job_is_sent_at_once(cluster):
+    job = cluster.job()
+    for step in (cluster.fails, cluster.succeeds) * 2:
+        step(job)
+        await cluster.passes(1)
+    cluster.fails(job, FULL)
+    assert await cluster.report() == [FAILED]

@@ -3,9 +3,10 @@
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.notifications.model import Notify
-from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.jobs import DeleteJob
@@ -32,7 +33,7 @@ async def test_an_end_does_not_depend_on_later_settings(cluster, notify):
     assert not INCIDENTS.of(cluster.state)
 
 
-async def test_a_deletion_ends_the_problem(cluster):
+async def test_a_deletion_ends_the_problem_until_it_is_undone(cluster):
     job = cluster.job()
     cluster.fails(job)
     await cluster.report()
@@ -40,6 +41,9 @@ async def test_a_deletion_ends_the_problem(cluster):
     assert await cluster.report() == ["job was deleted"]
     end = cluster.received["pager"][-1]
     assert (end.kind, end.job_id, end.reason) == ("recovery", job.id, "deleted")
+    assert cluster.do(replace(cluster.put_job(job.spec, job.id), restores=True)).refusal is None
+    await cluster.passes(5)
+    assert [cluster.events(it) for it in CHANNELS] == [["failure", "recovery", "failure"]] * 3
 
 
 async def test_a_job_without_the_event_recovery_sends_none(cluster):
@@ -128,3 +132,25 @@ async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster)
     await cluster.passes(5)
     assert cluster.heard("chat") == ["node n3 came back; other problems: 9 ended"]
     assert sorted(cluster.events("pager")) == ["node_up"] + ["recovery"] * 5
+
+
+@pytest.mark.parametrize("edit", [{"paused": True}, {"expect_within_seconds": 86400}], ids=repr)
+async def test_a_job_that_is_no_longer_late_ends_its_incident_and_can_be_late_again(cluster, edit):
+    for fields in ({}, edit, {}):
+        cluster.job(**{"expect_within_seconds": 60, **fields})
+        await cluster.passes(5)
+    assert cluster.events("pager") == ["late", "recovery", "late"]
+
+
+async def test_killing_a_long_run_ends_its_incident_once(cluster):
+    job = cluster.job(notify=Notify(too_long_seconds=60))
+    cluster.start(job)
+    await cluster.passes(5)
+    assert cluster.events("pager") == ["too_long"]
+    cluster.complete(job, RunState.KILLED)
+    await cluster.report()
+    cluster.succeeds(job)
+    await cluster.report()
+    assert [(it.kind, it.reason) for it in cluster.received["pager"][1:]] == [
+        ("recovery", "closed")
+    ]

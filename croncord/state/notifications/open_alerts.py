@@ -1,0 +1,37 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Whether a job's alerts still apply. Its `Watch` keeps them until a run succeeds."""
+
+from datetime import datetime, timedelta
+from typing import Final
+
+from croncord.domain.model import Job
+from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.routing import late_since
+from croncord.state.state import ClusterState
+
+_NOTHING: Final = Watch()
+
+
+def has_open_alert(state: ClusterState, job: Job, now: datetime) -> bool:
+    watch = state.watches.get(job.id, _NOTHING)
+    if job.is_auto_paused or late_since(job, watch, now) or overdue_run(state, job, now):
+        return True
+    if job.spec.must_end_by and (watch.missed_deadline or watch.deadlines):
+        return True
+    # Programs expect the alert about a finished run to last until a success.
+    return any(it != "too_long" or job.id in state.failures.counts for it in watch.trouble.values())
+
+
+def overdue_run(state: ClusterState, job: Job, now: datetime) -> tuple[datetime, str] | None:
+    """Return since when a run has taken too long, and its ID. An external run has none yet."""
+    watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds
+    if seconds is None or (not watch.trouble and not watch.long_runs):
+        return None
+    runs = filter(None, map(state.open_runs.get, watch.long_runs))
+    starts = [(it.claimed_at, it.id) for it in runs if it.claimed_at]
+    for address in state.addresses.get(job.id, ()):
+        if external := state.external_runs.get(address.id):
+            starts += [(it.started_at, "") for it in external.active if it.alerted_too_long]
+    started_at, run_id = min(starts, default=(now, ""))
+    since = started_at + timedelta(seconds=seconds)
+    return (since, run_id) if since <= now else None
