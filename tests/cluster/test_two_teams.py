@@ -183,4 +183,5 @@ def test_two_teams_share_a_node_for_a_day(tmp_path, capfdbinary):
             evening(team, other)
         left = {job["name"] for job in node.get("/api/v1/jobs")["items"]}
         assert left == {f"{name}-{what}" for name in TEAMS for what in ("load", "report")}
-        assert len(sink.payloads()) == len(TEAMS)
+        events = ["failure"] * len(TEAMS) + ["recovery"] * len(TEAMS)
+        wait_for(lambda: sink.events() == events, what="the alerts of the deleted jobs to end")
