@@ -167,3 +167,22 @@ async def test_the_tab_title_counts_the_problems_that_need_attention(desk_window
     await backend.job("one more")
     await backend.ran("one more", state="failed")
     await expect(desk_window.page).to_have_title(f"({int(count) + 1}) {title}")
+
+
+@pytest.mark.full
+async def test_a_problem_is_acknowledged_and_its_job_muted_with_notes(desk_window, backend):
+    await backend.job("fragile", pause_after_failures=1)
+    await backend.ran("fragile", state="failed")
+    await desk_window.go("/jobs/fragile")
+    page, dialog = desk_window.page, desk_window.page.get_by_role("dialog")
+    row = page.get_by_role("row").filter(has_text="was paused after too many failures")
+    for opener, note, button in (
+        (row.get_by_role("button", name="Note…"), "disk <b>ordered", "Confirm"),
+        (page.get_by_role("button", name="Mute…"), "supplier is down", "Mute job"),
+    ):
+        await opener.click()
+        await dialog.get_by_label("Note").fill(note)
+        await dialog.get_by_role("button", name=button).click()
+        await expect(page.get_by_text(note).first).to_be_visible()
+    await page.get_by_role("button", name="Resume").click()
+    await expect(row).to_have_count(0)

@@ -122,6 +122,8 @@ class Scenario:
         if job.cause is None:
             job.cause, job.has_missed = Reason.NODE_DOWN if self.outage else Reason.NO_QUORUM, True
             self.cluster.ends(job, "missed", job.cause)
+            for channel in PEOPLE:  # it is open again, so its earlier end is no longer owed
+                self.debts.pop((channel, f"failure/{job.id}", "end"), None)
             self.owe_failure(job, DAILY)
 
     def owe_failure(self, job, within):
