@@ -9,7 +9,7 @@ VAULT_STATE: Final = "vault.json"
 REPLACED_PREFIX: Final = "replaced-"
 
 HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
-MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls", "quorum-alert")
+MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls")
 """Files and directories that only a member has."""
 SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
 _OTHER_FILES: Final = (
@@ -28,7 +28,14 @@ REPLACED_FILES: Final = (
     *SIGNS_OF_USE,
 )
 """In this order the directory still counts as used if moving them aside is interrupted."""
-_HOST_FILES: Final = ("lock", "last-failure.json", "lost+found", JOB_HOME, JOB_HOME_RECORD)
+_HOST_FILES: Final = (
+    "lock",
+    "last-failure.json",
+    "quorum-alert",
+    "lost+found",
+    JOB_HOME,
+    JOB_HOME_RECORD,
+)
 """These stay when the node's data is replaced."""
 
 _ALL: Final = frozenset(
