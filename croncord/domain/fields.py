@@ -38,6 +38,7 @@ _PATTERNS = types.MappingProxyType(
     {
         r"^[^/\x00-\x1f\x7f]+$": "must not contain `/` or control characters",
         r"^[^\x00-\x1f\x7f]+$": "must not contain control characters",
+        r"^[^\x00-\x1f\x7f]*$": "must be one line without control characters",
         DATE_PATTERN: "must be a date such as 2026-12-25, 12-25 or 2026-12-24/2026-12-26",
         TIMES_PATTERN: "must be a time range such as 09:00-17:00",
         UMASK_PATTERN: "must be three octal digits such as 022",

@@ -77,12 +77,15 @@ def run_scripts(cluster, result=RunState.SUCCEEDED):
 
 def assert_same_result(prepare, result, *, ignored=()):
     ends = []
-    for level in (IN_ORDER, LEVEL):
-        cluster = new_cluster(level)
+    for has_backlog in (False, True):
+        cluster = new_cluster()
         prepare(cluster)
         restart(cluster)
-        run_scripts(cluster, result)
-        assert bool(BACKLOG.of(cluster.state)) is (level == LEVEL)
+        with pytest.MonkeyPatch.context() as patch:
+            if not has_backlog:  # a lower feature level would change other rules too
+                patch.setattr(Rule.RECORD_BACKLOG, "level", LEVEL + 1)
+            run_scripts(cluster, result)
+        assert bool(BACKLOG.of(cluster.state)) is has_backlog
         cluster.decide()
         tables = {
             name: dict(it) for name, it in cluster.state.tables().items() if name not in ignored
