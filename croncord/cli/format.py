@@ -2,7 +2,7 @@
 
 import itertools
 import unicodedata
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from croncord.text.format import plural as plural  # noqa: PLC0414 - commands use `fmt.plural`
@@ -28,6 +28,14 @@ def relative(text: str | None, now: datetime) -> str:
     if abs(seconds) < 1:
         return "now"
     return f"in {span(seconds)}" if seconds > 0 else f"{span(-seconds)} ago"
+
+
+def when(text: str, now: datetime) -> str:
+    """Return a relative time within a day of now, otherwise the date and time on this host."""
+    moment = datetime.fromisoformat(text)
+    if abs(moment - now) < timedelta(days=1):
+        return relative(text, now)
+    return f"{moment.astimezone():%Y-%m-%d %H:%M %Z}"
 
 
 def span(seconds: float) -> str:

@@ -42,7 +42,8 @@ from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
-from croncord.domain.runs.status import UNSUCCESSFUL_STATES, shown_state
+from croncord.domain.runs.status import FAILURE_STATES, UNSUCCESSFUL_STATES, shown_state
+from croncord.domain.runs.status_style import reason_words
 from croncord.errors import Conflict
 from croncord.operations import Json
 from croncord.operations.run_context import GET_RUN_CONTEXT, ImageChange
@@ -97,7 +98,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         "list",
         connected(list_runs),
         "list runs, newest first",
-        example="croncord run list --job backup --state failed --since 12h",
+        example="croncord run list --job backup --failed --since 12h",
     )
     add_job_and_tag(listing)
     add_run_filters(listing)
@@ -165,6 +166,11 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
         help="only runs in this state (repeatable): %(choices)s",
     )
     parser.add_argument(
+        "--failed",
+        action="store_true",
+        help=f"short for --state with each of {', '.join(sorted(FAILURE_STATES))}",
+    )
+    parser.add_argument(
         "--reason",
         action="append",
         choices=[r.value for r in Reason],
@@ -207,6 +213,8 @@ async def find_runs(client: Transport, args: argparse.Namespace) -> Reply[list[R
     """Return the matching runs, with one row in place of each long series of skipped runs."""
     names = ("job", "tag", "state", "reason", "node", "trigger")
     filters = {name: value for name in names if (value := getattr(args, name, None))}
+    if args.failed:
+        filters["state"] = sorted({*(args.state or ()), *(it.value for it in FAILURE_STATES)})
     filters["skipped"] = args.skipped or ("all" if args.json else "series")
     query = msgspec.convert(filters | await since_and_until(client, args), RunsQuery)
     found: list[Json] = []
@@ -241,7 +249,7 @@ def print_runs(runs: Reply[list[Row]], *, as_json: bool, of_one_job: bool = Fals
         Column("JOB", lambda r: fmt.cell(r.job), priority="low" if of_one_job else "essential"),
         Column("STATE", lambda r: r.state, colour=state_colour),
         Column("REASON", lambda r: fmt.cell(r.reason or (r.wait and r.wait.summary))),
-        Column("SCHEDULED", lambda r: fmt.relative(r.nominal_time, now), priority="high"),
+        Column("SCHEDULED", lambda r: fmt.when(r.nominal_time, now), priority="high"),
         Column("NODE", lambda r: fmt.cell(r.node)),
         Column("EXIT", format_exit, align="right"),
         Column("DURATION", lambda r: fmt.took(r.duration_ms), align="right"),
@@ -307,7 +315,7 @@ def summary(run: RunView) -> str:
     state = run.state
     sentence = f"{fmt.cell(run.job)} {paint(state.replace('_', ' '), state_colour(shown_state(state, run.reason)))}"
     if run.reason:
-        sentence += f" ({run.reason.replace('_', ' ')})"
+        sentence += f" ({reason_words(run.reason)})"
     if run.node:
         sentence += f" on {fmt.cell(run.node)}"
     if run.duration_ms is not None:

@@ -8,6 +8,7 @@ from croncord.cli.output import Column, echo, note, print_json, print_table, sta
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import watch
+from croncord.domain.runs.status_style import reason_words
 from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
 
 
@@ -120,7 +121,7 @@ def _step_details(part: FlowPart, run: RunView | None) -> str:
     if run.reason == "warning" and run.messages.warnings:
         return f"warning: {run.messages.warnings[-1]}"
     signal, code = run.signal, run.exit_code
-    reason = (run.reason or "").replace("_", " ")
+    reason = reason_words(run.reason)
     ended = f"signal {signal}" if signal else f"exit {code}" if code else ""
     has_cause = run.reason not in (None, "dependency_failed")
     detail = run.detail if has_cause and not run.started_at else ""
