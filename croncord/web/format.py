@@ -11,6 +11,8 @@ from functools import lru_cache
 from itertools import accumulate
 from types import MappingProxyType
 
+from markupsafe import Markup
+
 from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.status import BROKEN_STATES as BROKEN_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES as UNSUCCESSFUL_STATES  # noqa: PLC0414 - for templates
@@ -24,6 +26,8 @@ from croncord.text.format import count as count  # noqa: PLC0414 - templates use
 from croncord.text.timestamps import iso_utc
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
+_URL = re.compile(r"\bhttps?://[\w\[][^\s<>\"`]*", re.IGNORECASE)
+_LINK = Markup('<a href="{0}" rel="noopener noreferrer">{0}</a>')
 
 
 NOTICES = MappingProxyType(
@@ -384,3 +388,16 @@ def person(name: str) -> str:
     if kind == "link":
         return "a sign-in link" if rest == "signin" else "the setup link"
     return rest if kind == "user" else f"{kind} {rest}"
+
+
+def linked(text: str) -> Markup:
+    """Escape a user's text, and turn its HTTP and HTTPS URLs into links."""
+    parts, end = [], 0
+    for found in _URL.finditer(text):
+        url = found[0]
+        unopened = "".join(pair[1] for pair in ("()", "[]") if pair[0] not in url)
+        url = url.rstrip(".,;:!?'" + unopened)
+        if url.isprintable():  # direction marks could make it look like another URL
+            parts += [text[end : found.start()], _LINK.format(url)]
+            end = found.start() + len(url)
+    return Markup().join([*parts, text[end:]])

@@ -127,6 +127,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "look": look,
         "reason": format.reason_words,
         "quoted": quoted,
+        "linked": format.linked,
         "printable": printable,
         "sentence": sentence,
         "local_times": local_times,

@@ -10,6 +10,7 @@ from markupsafe import Markup
 
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
+from croncord.domain.runs.record import Run
 from croncord.errors import NotFound
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
@@ -38,6 +39,7 @@ from croncord.web.pages.jobs.trends import trends
 from croncord.web.pages.kept import Inputs, KeptTemplates
 from croncord.web.pages.live import ZONE_HEADER
 from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
+from croncord.web.pages.runs.same_error import same_error
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.query import address, job_path, local_path
@@ -88,7 +90,8 @@ class JobPage:
         jobs = self._frame.services.jobs
         job = await jobs.get(caller, request.match_info["job"])
         page = job_path(job.name, job.id)
-        if request.match_info["job"] != unquote(page.removeprefix("/jobs/")):
+        is_canonical = request.match_info["job"] == unquote(page.removeprefix("/jobs/"))
+        if not is_canonical and not is_refresh(request):
             raise web.HTTPSeeOther(page)
         newest = await self._frame.services.runs.list(
             caller, RunsQuery(job=job.id, skipped="series", limit=_SHOWN, stale="allow")
@@ -101,7 +104,8 @@ class JobPage:
             "job": job,
             "problems": (await self._frame.services.problems.list(caller, problems)).items,
             "drift": job.managed_by and comparison_of(job.managed_by.diff),
-            "failure": failure,
+            "failure": failure and run_view(failure),
+            "same_error": failure and await same_error(self._frame.services, caller, failure),
             "run_group": self._latest_group(job.id, newest.items),
             "grid": await node_grid(self._frame.services, caller, job.id)
             if job.target.every_node
@@ -222,7 +226,7 @@ class JobPage:
             return None  # retention has just deleted the record
         return None
 
-    def _latest_failure(self, caller: Caller, job_id: str) -> RunView | None:
+    def _latest_failure(self, caller: Caller, job_id: str) -> Run | None:
         """Return the run of the newest open failure."""
         state = self._frame.services.replica.state
         failures = failures_of(state, find_job(state, caller, job_id))
@@ -230,13 +234,13 @@ class JobPage:
             return None
         latest = max((it.run for it in failures), key=lambda run: run.order)
         try:
-            return run_view(self._frame.services.runs.row(state, caller, latest.id))
+            return self._frame.services.runs.row(state, caller, latest.id)
         except NotFound:
             return None  # retention has deleted the record
 
     async def pause(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])
-        return await _back(
+        return await go_back(
             request, job, f"Job {job.name} paused. Its scheduled runs will be skipped."
         )
 
@@ -251,7 +255,7 @@ class JobPage:
             context = {"job": job, "warning": warning, "back": back}
             return await self._frame.page(request, "resume.html", context)
         job = await jobs.resume(caller, name)
-        return await _back(request, job, f"Job {job.name} resumed.")
+        return await go_back(request, job, f"Job {job.name} resumed.")
 
 
 def _cell(row: charts.Row, title: str, place: int, page: str) -> charts.Cell:
@@ -262,7 +266,7 @@ def _cell(row: charts.Row, title: str, place: int, page: str) -> charts.Cell:
     return cell._replace(href=address(f"{page}/why", {}, at=row["nominal_time"]))
 
 
-async def _back(request: web.Request, job: JobAnswer, note: str) -> web.Response:
+async def go_back(request: web.Request, job: JobAnswer, note: str) -> web.Response:
     post = await form_of(request)
     page = job_path(job.name, job.id)
     return see_other(local_path(str(post.get("next", "")), page), note)

@@ -9,8 +9,8 @@ from croncord.schedule import instant_in
 from croncord.text.parsing import parse_seconds
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
-from croncord.web.pages.frame import Frame, see_other
-from croncord.web.query import job_path
+from croncord.web.pages.frame import Frame
+from croncord.web.pages.jobs.detail import go_back
 
 
 def read_quiet(form: Form) -> QuietBody:
@@ -40,14 +40,14 @@ class QuietPages:
     async def pause(self, request: web.Request) -> web.Response:
         caller, body = auth.caller(request), read_quiet(await form_of(request))
         job = await self._frame.services.jobs.pause(caller, request.match_info["job"], body)
-        return see_other(job_path(job.name, job.id), f"Job {job.name} paused.")
+        return await go_back(request, job, f"Job {job.name} paused.")
 
     async def mute(self, request: web.Request) -> web.Response:
         caller, body = auth.caller(request), read_quiet(await form_of(request))
         job = await self._frame.services.jobs.mute(caller, request.match_info["job"], body)
-        return see_other(job_path(job.name, job.id), f"Job {job.name} muted.")
+        return await go_back(request, job, f"Job {job.name} muted.")
 
     async def unmute(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
         job = await self._frame.services.jobs.unmute(caller, request.match_info["job"])
-        return see_other(job_path(job.name, job.id), f"Job {job.name} unmuted.")
+        return await go_back(request, job, f"Job {job.name} unmuted.")

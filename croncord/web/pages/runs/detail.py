@@ -1,5 +1,6 @@
 """The run page: cause of a failure, result, live logs and actions."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from aiohttp import web
@@ -10,6 +11,7 @@ from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.operations.jobs import JobAnswer
+from croncord.operations.problems import OpenProblem, ProblemsQuery
 from croncord.operations.runs import (
     AttemptView,
     FilesView,
@@ -36,6 +38,7 @@ from croncord.web.pages.runs.date_use import run_uses_date
 from croncord.web.pages.runs.group_progress import group_progress
 from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
+from croncord.web.pages.runs.same_error import same_error
 from croncord.web.pages.runs.timeline import kill_steps, steps
 from croncord.web.query import address, job_path
 
@@ -95,9 +98,12 @@ class RunPage:
         has_flow = services.flows.is_in_workflow(caller, run.id)
         await checkpoint()
         state = services.replica.state
+        record = services.runs.row(state, caller, run.id)
         context = {
             "run": run,
             "failure": _failure(run, attempt),
+            "same_error": await same_error(services, caller, record),
+            "problems": await self._problems(request, run) if job else (),
             "related": await services.get(RunContextService).get(
                 caller, RunRead(run=run.id, stale="allow")
             ),
@@ -109,7 +115,7 @@ class RunPage:
             "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
             "job": job,
-            "has_business_date": run_uses_date(state, services.runs.row(state, caller, run.id)),
+            "has_business_date": run_uses_date(state, record),
             "is_open": is_open,
             "may_release": services.approvals.may_release(caller, run.id),
             "may_approve": services.approvals.may_approve(caller, run.id),
@@ -178,6 +184,18 @@ class RunPage:
             return Artifacts(ended.files, await stored.listing())
         except CronCordError as error:
             return Artifacts(ended.files, None, error.message)
+
+    async def _problems(self, request: web.Request, run: RunView) -> Sequence[OpenProblem]:
+        """Return those of the whole job: it has often failed again since the run of an alert."""
+        if run.trigger == "trial":
+            return ()
+        query = ProblemsQuery(job=run.job_id, stale="allow")
+        try:
+            found = await self._frame.services.problems.list(auth.caller(request), query)
+        except NotFound:
+            return ()  # the job has just been deleted
+        has_failed = run.state not in (*OPEN_STATES, "succeeded")
+        return [it for it in found.items if has_failed or it.kind != "failure"]
 
     async def _job(self, request: web.Request, run: RunView) -> JobAnswer | None:
         """Return the run's job, or None if it was deleted."""
