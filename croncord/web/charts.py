@@ -248,6 +248,17 @@ class Stack(NamedTuple):
 _STACK_ORDER = (*reversed(WORST_FIRST), "planned")
 
 
+def _stack_word(state: str) -> str:
+    return "scheduled" if state == "planned" else look(state).word.lower()
+
+
+def stack_legend(steps: Sequence[tuple[str, Mapping[str, int]]]) -> list[tuple[str, str]]:
+    """Return the states that `stacks` draws, each with its name."""
+    states = {state for _, counts in steps for state in counts}
+    ordered = [*sorted(states - {*_STACK_ORDER}), *(it for it in _STACK_ORDER if it in states)]
+    return [(it, _stack_word(it)) for it in ordered]
+
+
 def stacks(steps: Sequence[tuple[str, Mapping[str, int]]], zone: str) -> tuple[Stack, ...]:
     """Lay out half-hours of `(time, {state: count})` as stacked bars.
 
@@ -263,10 +274,7 @@ def stacks(steps: Sequence[tuple[str, Mapping[str, int]]], zone: str) -> tuple[S
             height = max(3.0, counts[state] / top * 92)
             y -= height
             parts.append((state, round(max(y, 0.0), 2), round(height, 2)))
-        words = [
-            f"{n:,} {'scheduled' if s == 'planned' else look(s).word.lower()}"
-            for s, n in counts.items()
-        ]
+        words = [f"{n:,} {_stack_word(s)}" for s, n in counts.items()]
         found.append(
             Stack(
                 x=index * 10,
