@@ -8,9 +8,10 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
-from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
-from croncord.errors import NotFound
+from croncord.domain.runs.status_style import reason_words
+from croncord.errors import ConfigError, NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops
 
@@ -54,6 +55,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "needs attention",
         "undo the acknowledgment of the failures of a group or a job",
     )
+    add_old_name(verbs, "ack", of="acknowledge")
+    add_old_name(verbs, "unack", of="unacknowledge")
     for verb in (show, rerun, acknowledge, undo):
         verb.add_argument("group", nargs="?", metavar="GROUP", help="group ID from `failure list`")
     for verb in (groups, show, rerun, acknowledge, undo):
@@ -76,6 +79,7 @@ def _add_change(
     verb.add_argument(
         "--run", action=SingleValue, metavar="ID", help="only the failure of this run"
     )
+    verb.add_argument("--all", action="store_true", help="all failures; --tag narrows them")
     return verb
 
 
@@ -83,9 +87,16 @@ async def _change(
     operation: _Change, done: str, client: Transport, args: argparse.Namespace
 ) -> int:
     """Return the exit status 1 unless the change succeeded for every selected failure."""
+    if not (args.group or args.job or args.run or args.all):
+        raise ConfigError(
+            "no failures are selected",
+            hint="Specify a group from `croncord failure list`, --job NAME, --run ID or --all.",
+        )
     body = {"group": args.group or "", "job": args.job or "", "tags": args.tag or []}
     if args.run:  # release 0.4.0 rejects the field
         body["run"] = args.run
+    if args.all:  # release 0.5.0 rejects the field
+        body["all"] = True
     if getattr(args, "note", None):
         body["note"] = args.note
     if "acknowledged" in args:
@@ -95,7 +106,8 @@ async def _change(
     if not report.results:
         raise NotFound(
             "no open failure matches",
-            hint="It may be fixed, or this may be done already. Check with `croncord failure list`, with and without --acknowledged.",
+            hint="It may be fixed, or this may be done already. Check with `croncord failure list`, with and without --acknowledged."
+            + (" To select a job, use --job NAME." if args.group else ""),
         )
     print_reply(args, reply, partial(_print_report, done))
     if report.remaining:
@@ -139,13 +151,13 @@ def _print_failures(found: ops.FailurePage) -> None:
 
 def _cause(failure: ops.FailureView) -> str:
     exit_text = f"exit code {failure.exit_code}" if failure.exit_code else ""
-    why = failure.detail or exit_text or (failure.reason or "").replace("_", " ")
+    why = failure.detail or exit_text or reason_words(failure.reason)
     state = failure.state.replace("_", " ")
     return fmt.cell(failure.message or (f"{state}: {why}" if why else state))
 
 
 def _when(failure: ops.FailureView) -> str:
-    last = fmt.relative(failure.failed_at, datetime.now(UTC))
+    last = fmt.when(failure.failed_at, datetime.now(UTC))
     return last if failure.count == 1 else f"{failure.count} times, last {last}"
 
 

@@ -70,6 +70,11 @@ _OPTIONS: Final = {
     "yes": "y f force",
 }
 """Options, each with the names that other tools use for it."""
+_TASKS: Final = {
+    "acknowledge": "To acknowledge a job's problems, use `croncord problem ack --job NAME`.",
+    "mute": "To stop a job's notifications for a while, use `croncord job mute NAME --for 2h`.",
+}
+"""Verbs that users look for under many nouns."""
 _SIBLINGS: Final = {"job": "run", "run": "job"}
 _SIMILARITY_MIN: Final = 0.7
 _NEGATIONS: Final = ("un", "no-")
@@ -91,12 +96,9 @@ def _actions(parser: argparse.ArgumentParser) -> list[argparse.Action]:
 
 def noun_hint(words: Sequence[str], nouns: Mapping[str, str], parser_of: ParserOf) -> str:
     """Suggest a command for an unknown first word. `nouns` maps all names to the current ones."""
-    word, *rest = words
-    if noun := nouns.get(word.removesuffix("s")):
-        parser = parser_of(noun)
-        needs_verb = _leftovers(parser, [noun, *rest]) != []
-        is_list = needs_verb and _leftovers(parser, [noun, "list", *rest]) == []
-        return _question(f"{noun} list" if is_list else noun)
+    word = words[0]
+    if hint := _task_hint(word):
+        return hint
     for noun in ("job", "run", "cluster"):
         if verb := _verb_by_meaning([noun, *words], parser_of(noun)):
             return _question(f"croncord {noun} {verb}")
@@ -115,6 +117,8 @@ def verb_hint(words: Sequence[str], parser_of: ParserOf) -> str:
     sibling = _SIBLINGS.get(noun)
     if sibling and (verb := _verb_by_meaning([sibling, word, *rest], parser_of(sibling))):
         return _question(f"croncord {sibling} {verb}")
+    if hint := _task_hint(word):
+        return hint
     verbs = current_names(verbs_of(parser_of(noun))[noun])
     if close := _by_spelling(word, verbs):
         return _question(verbs[close[0]])
@@ -122,6 +126,10 @@ def verb_hint(words: Sequence[str], parser_of: ParserOf) -> str:
     if noun == "run":
         return f"To start that job, use `croncord job run {shlex.quote(word)}`. {listing}"
     return listing
+
+
+def _task_hint(word: str) -> str:
+    return next((_TASKS[it] for it in (word, *_by_meaning(word, _WORDS)) if it in _TASKS), "")
 
 
 def _verb_by_meaning(words: Sequence[str], parser: argparse.ArgumentParser) -> str:

@@ -30,7 +30,9 @@ NOUNS: Nouns = {
         "create, edit and run jobs: schedules, retries, timeouts",
         extensions=(
             Extension("croncord.cli.jobs.edit", ("create", "add", "edit", "update")),
-            Extension("croncord.cli.jobs.lifecycle", ("pause", "resume", "mute", "unmute")),
+            Extension(
+                "croncord.cli.jobs.lifecycle", ("pause", "resume", "mute", "snooze", "unmute")
+            ),
             Extension("croncord.cli.jobs.run", ("run", "why")),
             Extension("croncord.cli.jobs.trying", ("try",)),
             Extension("croncord.cli.jobs.versions", ("versions",)),
@@ -174,10 +176,22 @@ def _run(arguments: Sequence[str], nouns: Nouns) -> int:
     first, *rest = args.noun
     if first == "help":
         return _run([*rest, "--help"], nouns)
-    words = [*_SHORTCUTS.get(first, [first]), *rest]
+    words = [*(_SHORTCUTS.get(first) or _singular(first, rest, nouns)), *rest]
     found = _parser_for(words, nouns, root).parse_args(words, argparse.Namespace(**vars(args)))
     handler: Handler = found.handler
     return handler(found)
+
+
+def _singular(word: str, rest: Sequence[str], nouns: Nouns) -> list[str]:
+    """Read `jobs create` as `job create`, and `jobs` without a verb as `job list`."""
+    noun = word.removesuffix("s")
+    if word in nouns or noun not in nouns:
+        return [word]
+    verbs = verbs_of(verbs_of(noun_parser(nouns[noun], "list"))[noun])
+    lacks_verb = not rest or (rest[0].startswith("-") and rest[0] not in ("-h", "--help"))
+    if lacks_verb and "list" in verbs:
+        return [noun, "list"]
+    return [noun if verbs else word]
 
 
 def _parser_for(words: Sequence[str], nouns: Nouns, root: Parser) -> Parser:

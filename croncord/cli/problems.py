@@ -8,7 +8,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import echo, paint
-from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.operations import Operation
@@ -34,6 +34,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
     acknowledge = _add_change(verbs, "acknowledge", ops.ACKNOWLEDGE_PROBLEMS, about)
     acknowledge.add_argument("--note", metavar="TEXT", help="a note for other users")
     _add_change(verbs, "unacknowledge", ops.UNACKNOWLEDGE_PROBLEMS, "undo an acknowledgment")
+    add_old_name(verbs, "ack", of="acknowledge")
+    add_old_name(verbs, "unack", of="unacknowledge")
 
 
 def _add_change(
@@ -68,7 +70,7 @@ def _print_problems(found: ops.OpenProblemPage) -> None:
     for it in found.items:
         heading = fmt.printable(f"{it.name} {it.summary}")
         echo(heading if it.acknowledged_at else paint(heading, "yellow"))
-        facts = (it.key, it.since and f"began {fmt.relative(it.since, now)}", it.muted and "muted")
+        facts = (it.key, it.since and f"began {fmt.when(it.since, now)}", it.muted and "muted")
         known = f"acknowledged by {it.acknowledged_by} {fmt.relative(it.acknowledged_at, now)}"
         for line in (
             ", ".join(fact for fact in facts if fact),

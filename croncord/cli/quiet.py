@@ -5,6 +5,7 @@ import argparse
 from croncord.cli.parser import duration, moment
 from croncord.client.http import Transport
 from croncord.domain.feature_level import Rule
+from croncord.domain.model import SECONDS_MAX
 from croncord.errors import Conflict
 from croncord.operations import INDEFINITELY, QuietBody
 from croncord.operations.cluster import GET_CLUSTER
@@ -15,7 +16,7 @@ def add_quiet_options(verb: argparse.ArgumentParser, ending: str, zone: str) -> 
     end.add_argument(
         "--for",
         dest="for_seconds",
-        type=duration,
+        type=_length,
         metavar="DURATION",
         help=f"{ending} after this long, such as 2h",
     )
@@ -26,6 +27,13 @@ def add_quiet_options(verb: argparse.ArgumentParser, ending: str, zone: str) -> 
         help=f"{ending} at this time, such as 2027-01-31T22:00; in {zone} unless it has an offset",
     )
     verb.add_argument("--note", metavar="TEXT", help="the reason, which other users see")
+
+
+def _length(text: str) -> int:
+    seconds = duration(text)
+    if not 1 <= seconds <= SECONDS_MAX:
+        raise argparse.ArgumentTypeError(f"{text!r} is not between 1 second and 366 days")
+    return seconds
 
 
 async def quiet_body(client: Transport, args: argparse.Namespace) -> QuietBody:

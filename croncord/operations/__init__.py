@@ -56,6 +56,10 @@ class QuietBody(Value, frozen=True, kw_only=True):
 
 
 INDEFINITELY: Final = QuietBody()
+QUIET_FIELD: Final = re.compile(
+    rb'(?<![\w-])(note|(?i:untill?|for([_-]?(sec|min|hour|day)[a-z]*)?))("\s*:|=)'
+)
+"""A field of `QuietBody` in JSON or a form, or a misspelled end, which must not pause forever."""
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,7 +113,7 @@ class Operation(Generic[I, O_co]):
     """For clients that never read an error: unknown query parameters and a trailing slash are
     ignored, and a raw body is optional."""
     had_no_body: bool = False
-    """An earlier release ignored the body, so one that is not meant for it is still ignored."""
+    """An earlier release ignored the body, so one without a `QUIET_FIELD` is still ignored."""
 
     @property
     def method(self) -> str:

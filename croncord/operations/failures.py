@@ -90,7 +90,7 @@ class FailureGroupPage(View, frozen=True, kw_only=True):
 
 
 class FailureSelection(Value, frozen=True, kw_only=True):
-    """The failures that meet all conditions. Set at least one of `group`, `job` and `run`.
+    """The failures that meet all conditions. Set at least one of `group`, `job`, `run` and `all`.
 
     Set `until` to the newest `failed_at` that you have seen. Later failures are then left alone, and
     the request is safe to repeat.
@@ -99,6 +99,8 @@ class FailureSelection(Value, frozen=True, kw_only=True):
     group: str = ""
     job: str = ""
     run: str = ""
+    all: bool = False
+    """Select without a group, job or run. The other conditions still apply."""
     tags: tuple[str, ...] = ()
     until: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
     note: Note = ""

@@ -93,7 +93,8 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
     if not problems:
         return cluster.problems_title or "Healthy", f"{leads}, {tolerates}"
     worst, *others = sorted(problems, key=lambda check: check.verdict != "bad")
-    more = f" (and {len(others)} more)" if others else ""
+    other_checks = dict.fromkeys(it.check for it in others)
+    more = f"; also check: {', '.join(other_checks)}" if other_checks else ""
     jobs = len(cluster.troubled_jobs)
     if worst.verdict != "bad" and any(worst.check == it.check.check for it in cluster.problems):
         title = cluster.problems_title

@@ -148,7 +148,7 @@ class Services:
         )
         self.failures = FailureService(state_client, ledger)
         self.failure_actions = FailureActions(state_client, self.failures, self.reruns)
-        self.problems = ProblemService(state_client, self.failure_actions)
+        self.problems = ProblemService(state_client, self.failures, self.failure_actions)
         self.jobs = JobService(
             state_client,
             self.runs,

@@ -182,7 +182,7 @@ def test_after_three_hours_each_job_does_what_its_misfire_policy_says(tmp_path):
         assert {(row["state"], row["reason"]) for row in slept} == {("skipped", "paused")}
         assert len(slept) >= HOURS * 6 - 1
     assert ran["paused"] == []
-    assert "the cluster had no quorum" in " ".join(s["text"] for s in told["sentences"])
+    assert "the cluster was not running" in " ".join(s["text"] for s in told["sentences"])
 
 
 def judge(job: Outage, rows: list[dict], ran: list[datetime], *, down, up, node: str) -> None:

@@ -13,7 +13,7 @@ from croncord.cli.jobs.checks import warnings_of
 from croncord.cli.jobs.printing import print_saved
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import echo
-from croncord.cli.parser import Verbs, add_verb
+from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.cli.quiet import add_quiet_options, quiet_body
 from croncord.client.http import Transport
 from croncord.errors import Conflict, CronCordError
@@ -36,6 +36,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         add_bulk_options(verb)
         if ending:
             add_quiet_options(verb, ending, "the job's time zone")
+    add_old_name(verbs, "snooze", of="mute")
 
 
 async def pause(client: Transport, args: argparse.Namespace) -> int:

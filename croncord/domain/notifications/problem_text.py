@@ -11,6 +11,7 @@ from croncord.domain.runs.explanation import span
 
 OUTAGE: Final = "outage"
 """As `Notice.reason`: the cluster itself has caused the problems."""
+CATCH_UP_ADVICE: Final = "To let a job catch up after an outage, increase its --misfire-window."
 _TITLES: Final[dict[ChangeStatus, str]] = {
     "new": "new",
     "unstable": "unstable",
@@ -55,7 +56,7 @@ def problem_lines(notice: Notice) -> list[str]:
         lines += [
             # A job records a limited number of missed times.
             f"The first missed run was due at least {_span(notice.at - (notice.since or notice.at))} ago.",
-            "To let a job catch up after an outage, increase its --misfire-window.",
+            CATCH_UP_ADVICE,
         ]
     elif _has_lead(notice):
         lines, rest = _lead_lines(notice), rest[1:]

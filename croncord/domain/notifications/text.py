@@ -11,6 +11,7 @@ from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import RESOLVING_KINDS, Notice, ProblemChange
 from croncord.domain.notifications.outage_text import outage_headline, outage_lines
 from croncord.domain.notifications.problem_text import (
+    CATCH_UP_ADVICE,
     is_summary,
     other_problems,
     problem_lines,
@@ -20,12 +21,20 @@ from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
+from croncord.domain.runs.status_style import reason_words
 from croncord.text.ansi import readable
 from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
 
 CUT_MARK = "[earlier output is omitted; see the run's logs]\n"
 _DESCRIPTION_CHARACTERS = 300
+_PAGE_OF_KIND = {
+    "channel": "/settings/notifications#channels",
+    "nodes": "/nodes",
+    "source": "/sources",
+    "calendar": "/calendar",
+}
+"""Where a message leads if all its problems have this kind."""
 _ENDED = {
     "deleted": "was deleted",
     "resumed": "was resumed",
@@ -184,6 +193,8 @@ def _event_lines(notice: Notice, zone: tzinfo) -> list[str]:
         lines.append(f"Scheduled for {_clock(notice.nominal_time, zone)}{where}{attempt}.")
     if _is_repeating_skip(notice):
         lines.append("Further skips like this one are not reported until the job succeeds again.")
+    if notice.kind == "missed" and notice.reason == "no_quorum":
+        lines.append(CATCH_UP_ADVICE)
     if notice.kind == "delayed":
         lines.append("Run `croncord doctor` for advice.")
     if notice.kind == "approval":
@@ -227,7 +238,8 @@ def _path(notice: Notice) -> str:
         return f"/runs/{notice.run_id}"
     if notice.job_id:
         return f"/jobs/{notice.job_id}"
-    return "/" if notice.problems else ""
+    pages = {_PAGE_OF_KIND.get(it.key.partition("/")[0], "/") for it in notice.problems}
+    return "/" if len(pages) > 1 else next(iter(pages), "")
 
 
 def payload(
@@ -335,7 +347,7 @@ def _streak(notice: Notice) -> str:
 
 
 def _because(notice: Notice) -> str:
-    return f" ({notice.reason.replace('_', ' ')})" if notice.reason else ""
+    return f" ({reason_words(notice.reason)})" if notice.reason else ""
 
 
 def _missed(job: str, notice: Notice) -> str:

@@ -13,6 +13,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.lifecycle import HANDOVER, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
+from croncord.domain.runs.status_style import reason_words
 from croncord.domain.runs.wait import Condition, Wait
 from croncord.schedule import zone_info
 
@@ -404,7 +405,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         ),
         Reason.LATE: lambda spec: f"the scheduler processed the run too late; {_misfire(spec)}",
         Reason.NO_QUORUM: lambda spec: (
-            f"the cluster had no quorum at the scheduled time; {_misfire(spec)}"
+            f"{reason_words(Reason.NO_QUORUM)}, at the scheduled time; {_misfire(spec)}"
         ),
         Reason.NO_TARGET: _plain("no node of the cluster matches the job's target"),
         Reason.NO_CAPACITY: _plain(

@@ -96,6 +96,11 @@ Send = Callable[[ClusterState, Channel, Delivery, Callable[[], None]], Awaitable
 """Sends a notification to a channel; see `Senders.send`. Raises DeliveryError."""
 
 
+def _is_new_test(delivery: Delivery) -> bool:
+    """Whether a user waits for this attempt, which therefore ignores the channel's backoff."""
+    return delivery.notice.kind == "test" and not delivery.tries
+
+
 class Notifier:
     """Runs on every node, but sends notifications only on the leader."""
 
@@ -219,7 +224,8 @@ class Notifier:
             left = (delivery.next_at - now).total_seconds()
             if left > LONGEST_DELAY_SECONDS:
                 left = 0.0  # scheduled by a clock that has since been set back
-            left = max(left, self._backoff.get(name, (0, ticks))[1] - ticks)
+            if not _is_new_test(delivery):
+                left = max(left, self._backoff.get(name, (0, ticks))[1] - ticks)
             if left > 0:
                 wait_seconds = min(wait_seconds, left)
             else:
@@ -267,6 +273,8 @@ class Notifier:
                 extra={"action": "undelivered"},
             )
         self._note(delivery, failure, receipt)
+        if failure and _is_new_test(delivery) and name in self._backoff:
+            return False  # it must not postpone the retry of real alerts
         return self._may_continue(name, failure)
 
     async def _attempt(self, channel: Channel, delivery: Delivery) -> Receipt:

@@ -22,6 +22,7 @@ from croncord.service.problems.index import GROUPS, Problems
 from croncord.service.problems.kinds import KINDS, Problem, label_of
 from croncord.service.problems.summary import count
 from croncord.service.runs.failure_actions import FailureActions
+from croncord.service.runs.failures import FailureService
 from croncord.service.state_client import StateClient
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.notifications.reports import AcknowledgeProblem
@@ -30,9 +31,12 @@ from croncord.text.timestamps import iso_or_none
 
 
 class ProblemService:
-    def __init__(self, state_client: StateClient, failures: FailureActions) -> None:
+    def __init__(
+        self, state_client: StateClient, failures: FailureService, actions: FailureActions
+    ) -> None:
         self._state_client = state_client
         self._failures = failures
+        self._actions = actions
 
     @implements(ops.LIST_PROBLEMS)
     async def list(self, caller: Caller, query: ops.ProblemsQuery) -> ops.OpenProblemPage:
@@ -58,16 +62,20 @@ class ProblemService:
         self, caller: Caller, found: Problems, limit: int, cursor: str = ""
     ) -> ops.OpenProblemPage:
         shown, following = page_in_order(partial(_after, found, limit), limit=limit, cursor=cursor)
-        items = [self._view(caller, it) async for it in paced(shown)]
+        items = [await self._view(caller, it) async for it in paced(shown)]
         return ops.OpenProblemPage(items=items, next_cursor=following, total=count(found))
 
-    def _view(self, caller: Caller, problem: Problem) -> ops.OpenProblem:
+    async def _view(self, caller: Caller, problem: Problem) -> ops.OpenProblem:
         state, known = self._state_client.state, problem.acknowledgment
         job, tags = state.jobs.get(problem.job_id), tags_of(state, problem.job_id)
         is_allowed = caller.may_job("run", tags) if problem.job_id else caller.may("operator")
         rule = Rule.JOB_RESULTS if problem.kind == "failure" else Rule.PROBLEM_REPORTS
+        detail = problem.detail
+        if job is not None and problem.kind == "failure":
+            detail = await self._failures.error_text(caller, job, problem.run_id)
         return ops.OpenProblem.of(
             problem,
+            detail=detail,
             label=label_of(problem),
             occurrence=_occurrence(problem),
             muted=job is not None and is_muted(state, job),
@@ -129,7 +137,7 @@ class ProblemService:
             )
 
     async def _change_failures(self, caller: Caller, it: Problem, note: str, *, undo: bool) -> None:
-        change = self._failures.unacknowledge if undo else self._failures.acknowledge
+        change = self._actions.unacknowledge if undo else self._actions.acknowledge
         report = await change(
             caller, FailureChange(body=FailureSelection(job=it.job_id, note=note))
         )

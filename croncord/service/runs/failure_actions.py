@@ -93,8 +93,10 @@ class FailureActions:
     ) -> list[CurrentFailure]:
         """Return the failures oldest first, which puts a step before those that depend on it."""
         caller.require_some_job("run")
-        if not (wanted.group or wanted.job or wanted.run):
-            raise Invalid([FieldError("group", "is required unless you specify a job or a run")])
+        if not (wanted.group or wanted.job or wanted.run or wanted.all):
+            raise Invalid(
+                [FieldError("group", "is required unless you specify a job, a run or `all`")]
+            )
         found = await self._failures.current(caller, wanted.tags, job=wanted.job)
         if wanted.job:
             find_job(self._state_client.state, caller, wanted.job, "run")
@@ -180,7 +182,7 @@ class FailureActions:
 
 def _is_owed(wanted: ops.FailureSelection, failure: CurrentFailure) -> bool:
     """Include an acknowledged repeat for a job or run: a workflow may wait for its work."""
-    if wanted.group:
+    if wanted.group or not (wanted.job or wanted.run):
         return failure.matches(wanted.group, acknowledged=False)
     return not failure.entry.is_waived
 

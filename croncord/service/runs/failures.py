@@ -13,6 +13,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.status import status
+from croncord.domain.runs.status_style import reason_words
 from croncord.errors import NotFound
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
@@ -192,6 +193,15 @@ class FailureService:
             note=acknowledgment.note if acknowledgment else "",
             cannot_rerun=self.cannot_rerun(entry),
         )
+
+    async def error_text(self, caller: Caller, job: Job, run_id: str) -> str:
+        """Return why one of a job's open failures happened; empty if that is unknown."""
+        for it in await self._of_job(self._state_client.state, caller, job):
+            if it.run.id == run_id:
+                code = it.run.exit_code
+                ending = f"exit code {code}" if code else reason_words(it.run.reason)
+                return it.cause.message or self._detail(caller, run_id) or ending
+        return ""
 
     def _detail(self, caller: Caller, run_id: str) -> str:
         state = self._state_client.state

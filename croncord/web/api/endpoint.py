@@ -14,7 +14,7 @@ from aiohttp import web
 from croncord.domain.fields import field_types, read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed
-from croncord.operations import AnyOperation, Input, Operation
+from croncord.operations import QUIET_FIELD, AnyOperation, Input, Operation
 from croncord.schedule import instant_in
 from croncord.schedule.relative import expand_relative
 from croncord.service import Caller, Services
@@ -135,7 +135,7 @@ async def _read_input(operation: Operation[I, Any], request: web.Request, query:
             optional=is_optional,
             allows_form=allows_form,
             at_most=at_most,
-            only_with=kind.__struct_fields__ if operation.had_no_body else (),
+            only_with=QUIET_FIELD if operation.had_no_body else None,
         )
         fields["body"] = body if get_origin(kind) is dict else read_fields(kind, body)
     return operation.input(**fields)

@@ -17,7 +17,8 @@ CREATE = ["job", "create", "a", "--script", "-"]
 
 WRONG = [
     ([], "commands:"),
-    (["jobs", "list"], "Did you mean `job`?"),
+    (["jbo", "list"], "Did you mean `job`?"),
+    (["job", "pause", "a", "--for", "400d"], "--for: '400d' is not between 1 second and 366 days"),
     (["frobnicate"], "Run `croncord --help` to list the commands"),
     (["--nope"], "unrecognized arguments: --nope"),
     (["job"], "the following arguments are required: COMMAND"),

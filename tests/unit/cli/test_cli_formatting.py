@@ -95,3 +95,9 @@ def test_clipped_text_never_takes_more_room_than_there_is(text, room):
 def test_wide_characters_count_twice():
     assert fmt.width("日本") == 4
     assert fmt.clip("日本語", 5) == "日本…"
+
+
+def test_a_time_more_than_a_day_ago_is_a_local_date():
+    assert fmt.when((NOW - timedelta(hours=7)).isoformat(), NOW) == "7 h ago"
+    night = datetime(2026, 8, 27, 0, 30).astimezone()
+    assert fmt.when(night.astimezone(UTC).isoformat(), NOW) == f"2026-08-27 00:30 {night.tzname()}"

@@ -31,3 +31,24 @@ def test_a_rerun_fails_unless_every_run_was_created(croncord, group):
     assert "crm: a rerun is already queued or running." in out
     assert "mail: queued" in out
     assert "no open failure matches" in croncord("failure", "rerun", "unknown")[2]
+
+
+def test_all_selects_every_failure_with_the_tag(croncord, group):
+    status, _, error = croncord("failure", "rerun")
+    assert (status, "--all" in error) == (2, True)
+    acknowledged = croncord("failure", "ack", "--all", "--tag", "crm", "--json")[1]
+    assert [it["job"] for it in json.loads(acknowledged)["results"]] == ["crm"]
+    rerun = croncord("failure", "rerun", "--all", "--json")[1]
+    assert [it["job"] for it in json.loads(rerun)["results"]] == ["mail"]
+
+
+def test_problem_list_shows_the_error(croncord, group):
+    assert croncord("problem", "list")[1].count("no route to db") == 2
+
+
+def test_plural_nouns_and_failed_filter(croncord, node, group):
+    assert croncord("jobs", "create", "fine", "--command", "true")[0] == 0
+    node.do(node.backend.ran("fine"))
+    runs = json.loads(croncord("runs", "--failed", "--json")[1])
+    assert sorted(it["job"] for it in runs) == ["crm", "mail"]
+    assert "Muted crm until" in croncord("jobs", "snooze", "crm", "--for", "2h")[1]

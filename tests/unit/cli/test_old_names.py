@@ -29,7 +29,7 @@ RENAMED = [
     ("run refuse", "run reject", "r1 --note no --json"),
 ]
 OLD_NAMES = {"address", "withdraw", "files", "flow", "log", "refuse"}
-ALIASES = {"add", "get", "ls", "rm", "runs", "update"}
+ALIASES = {"ack", "unack", "snooze", "add", "get", "ls", "rm", "runs", "update"}
 
 
 def printed(capsys, command):

@@ -133,7 +133,7 @@ def test_what_a_node_says_of_itself_is_told_with_its_name_unless_it_is_long_gone
 def test_the_worst_comes_first():
     told = cluster({"clock_offset_ms": 700}, {"disk": {"used_bytes": 99, "total_bytes": 100}}, {})
     assert said(told)[1] == (
-        "Needs attention: the disk of n2 is 99 % full (and 1 more); n1 is the leader, 3 of 3 nodes up, "
+        "Needs attention: the disk of n2 is 99 % full; also check: clocks; n1 is the leader, 3 of 3 nodes up, "
         "can tolerate 1 node failure."
     )
 

@@ -19,6 +19,7 @@ from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status_style import reason_words
 from croncord.errors import ScheduleError
 from croncord.state.notifications.alerts import Deadline, MissedDeadline
 from croncord.state.notifications.deadlines import has_deadline, has_success, required_after
@@ -188,13 +189,13 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
     if isinstance(cause, Run):
         what = "is still running" if cause.claimed_at else "has not started"
         if cause.is_held and cause.reason is not None:
-            what += f" ({cause.reason.replace('_', ' ')})"
+            what += f" ({reason_words(cause.reason)})"
     elif cause.reason == Reason.DEPENDENCY_FAILED:
         what = "was skipped because an earlier step failed"
     elif cause.reason == Reason.WARNING:
         what = "found nothing to do after it had failed"
     else:
-        because = f" ({cause.reason.replace('_', ' ')})" if cause.reason else ""
+        because = f" ({reason_words(cause.reason)})" if cause.reason else ""
         what = _ENDED.get(cause.state, f"was {cause.state}{because}")
     if cause.job_id == job.id:
         return f"The run {what}."

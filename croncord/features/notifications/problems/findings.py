@@ -16,6 +16,7 @@ from croncord.domain.runs.failure_cause import Cause, cause_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status_style import reason_words
 from croncord.service.problems.kinds import KINDS, Problem, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.state.adoptions.alerts import notified_job
@@ -31,7 +32,7 @@ NODES: Final = "nodes"
 DELETED: Final = "was deleted"
 _SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
     Reason.NODE_DOWN: Cause(NODES, "no node was available"),
-    Reason.NO_QUORUM: Cause(OUTAGE, "the cluster was not running, or had no leader"),
+    Reason.NO_QUORUM: Cause(OUTAGE, reason_words(Reason.NO_QUORUM)),
     Reason.LATE: Cause(OUTAGE, "the cluster did not start the run in time"),
 }
 _ENDED_ALERTS: Final = {
@@ -173,7 +174,7 @@ def _nodes_ending(state: ClusterState, known: ProblemChange, names: list[str]) -
 
 def _cause(run: Run) -> Cause:
     cause = _SHARED_CAUSES.get(run.reason) or cause_of(run)
-    ending = f"exit code {run.exit_code}" if run.exit_code else (run.reason or "").replace("_", " ")
+    ending = f"exit code {run.exit_code}" if run.exit_code else reason_words(run.reason)
     return Cause(cause.id, cause.message or ending)
 
 

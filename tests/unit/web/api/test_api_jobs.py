@@ -345,6 +345,10 @@ async def test_cr_inside_a_command_is_kept_with_a_warning(api):
     [
         ({"json": {"reason": "deploy until noon"}}, 200),
         ({"data": "null"}, 200),
+        ({"json": {"force": True, "format": "json", "wait-for": "x"}}, 200),
+        ({"json": {"for": "2h"}}, 422),
+        ({"json": {"forSeconds": 60}}, 422),
+        ({"json": {"untill": "2030-01-01"}}, 422),
         ({"json": {"note": "deploy", "for": "2h"}}, 422),
         ({"data": "for_seconds=60"}, 415),
     ],
