@@ -20,6 +20,7 @@ from croncord.text.script_outputs import ITEM_CHARACTERS_MAX, ITEMS_MAX
 
 SCRIPT_BYTES_MAX = 1024 * 1024
 MEGABYTE = 1024 * 1024
+PING_GRACE_SECONDS: Final = 3600
 _NAMED = 3
 
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=r"^[^/\x00-\x1f\x7f]+$")]
@@ -352,6 +353,23 @@ class JobSpec(Value, frozen=True, kw_only=True):
     for_each: Annotated[ForEach, since(4)] = ForEach()
     rollout: Annotated[Rollout, since(4)] = Rollout()
     container: Annotated[Container, since(4)] = Container()
+    heartbeat: Annotated[bool, since(6)] = False
+    """The job runs outside the cluster and reports to a ping URL. The cluster never starts it."""
+    ping_grace_seconds: Annotated[PositiveSeconds | None, since(6)] = None
+    """How long a heartbeat job's success may be overdue. Default: one hour with a schedule."""
+
+    @property
+    def has_ping_schedule(self) -> bool:
+        return self.heartbeat and self.schedule != ("@manual",)
+
+    @property
+    def late_after_seconds(self) -> int | None:
+        """The least time without a success that makes the job late; None if it is never late."""
+        if self.has_ping_schedule:
+            return self.ping_grace_seconds or PING_GRACE_SECONDS
+        if self.expect_within_seconds is None:
+            return None
+        return self.expect_within_seconds + (self.ping_grace_seconds or 0)
 
     @property
     def has_groups(self) -> bool:
@@ -452,7 +470,7 @@ class MovedTimes(Value, frozen=True, kw_only=True):
     """The unprocessed scheduled times that moved to before then, in order."""
 
 
-TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at", "business_days")
+TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at", "business_days", "heartbeat")
 
 
 def timing(spec: JobSpec) -> tuple[object, ...]:

@@ -84,6 +84,8 @@ def in_saving_order(
 
 def work_of(spec: JobSpec) -> bytes:
     """Return a key that jobs share if they run the same script in the same way."""
+    if spec.heartbeat:  # only its name says which external job it monitors
+        return msgspec.json.encode(spec.name)
     where = [spec.user, spec.working_directory, spec.target.nodes, spec.target.labels]
     defaults = {it.name: it.default for it in spec.parameters}
     work = [script_sha256(spec.script), spec.container, spec.environment, defaults, where]

@@ -132,7 +132,7 @@ class JobContainer(View, frozen=True, kw_only=True, omit_defaults=True):
 class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     name: str
     script: str = ""
-    """Omitted in lists. Empty for a job that runs `container.command` or its image alone."""
+    """Omitted in lists. Empty for a heartbeat job, and one that runs `container.command` or its image alone."""
     schedule: str | list[str]
     description: str
     owner: str
@@ -181,6 +181,8 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     for_each: JobForEach | None = None
     rollout: JobRollout | None = None
     container: JobContainer | None = None
+    heartbeat: bool = False
+    ping_grace_seconds: int | None = None
 
     @property
     def schedules(self) -> list[str]:

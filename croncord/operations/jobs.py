@@ -230,6 +230,14 @@ class JobProblem(View, frozen=True, kw_only=True):
     label: str
 
 
+class NextPing(View, frozen=True, kw_only=True):
+    """The first success that a heartbeat job has yet to report. Both times can be in the past."""
+
+    at: Time
+    late_at: Time
+    """The end of the grace time."""
+
+
 class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """A job's definition and status."""
 
@@ -261,6 +269,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Omitted unless the mute action applies. The definition can also set `notify.muted`."""
     problems: list[JobProblem] = msgspec.field(default_factory=list)
     """The job's open problems besides its failures. Omitted if there are none."""
+    next_ping: NextPing | None = None
+    """Omitted unless it is a heartbeat job that expects a ping."""
 
     @property
     def exact_state(self) -> str:

@@ -81,7 +81,7 @@ class AwaitedDates:
         self, job: Job, since: datetime, last: date = date.max
     ) -> Iterator[tuple[date, datetime]]:
         """Yield the business dates that have such a time from `since` on, each with that time."""
-        timetable = Timetable(job, self._state.calendars)
+        timetable = Timetable(job, self._state.calendars).with_external_runs()
         for _ in range(_PROBES_MAX):
             tick = timetable.first_after(since - _INSTANT)
             if tick is None or (day := business_date(job.spec, tick, self._state.level)) > last:

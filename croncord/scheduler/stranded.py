@@ -114,6 +114,8 @@ class StrandedRuns:
         names = set(fields_in_conflict(state, run, job.spec)) - {"target"}
         if old.spec.target.every_node != job.spec.target.every_node:
             names.add("target.every_node")
+        if job.spec.heartbeat:
+            names.add("heartbeat")
         if run.group and old.spec.rollout.first:  # its canaries have not tried the new script
             names.update(changed_fields(state, run, job.spec, CODE))
         if run.inherited.request is not None:  # the requester's permissions were for these tags

@@ -19,6 +19,7 @@ from croncord.clock import Clock, to_milliseconds
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
 from croncord.domain.feature_level import Rule
+from croncord.domain.model import JobSpec
 from croncord.errors import (
     Conflict,
     CronCordError,
@@ -43,6 +44,7 @@ from croncord.state.command import Command
 from croncord.state.commands import COMMAND_BYTES_MAX, encode_command
 from croncord.state.port import Replica
 from croncord.state.requests import with_content
+from croncord.state.runs.starting import refuse_start
 from croncord.state.state import ClusterState, Outcome, R_co, Refusal
 
 _Given = ParamSpec("_Given")
@@ -99,6 +101,14 @@ _HINTED: Final[Mapping[str, tuple[type[CronCordError], str]]] = MappingProxyType
                 "`--override REASON`, or `?override=REASON` in the API."
             ),
         ),
+        "heartbeat": (
+            Conflict,
+            (
+                "Start it on the system where it runs, and let it report to a ping URL "
+                "(`croncord webhook create JOB NAME --report`)."
+            ),
+        ),
+        "active_runs": (Conflict, "Wait for the runs to finish, or kill them."),
         "handover": (
             Conflict,
             (
@@ -323,6 +333,12 @@ def require_replicable(command: Command) -> None:
     """Raise Invalid if a command is too large for the Raft log."""
     if len(encode_command(command)) > COMMAND_BYTES_MAX:
         raise Invalid([FieldError("", "the change is too large to replicate")])
+
+
+def require_startable(spec: JobSpec) -> None:
+    """Raise the error that a request for a run would get, before its other inputs are checked."""
+    if (outcome := refuse_start(spec)) and outcome.refusal:
+        raise error_of(outcome.refusal)
 
 
 def error_of(refusal: Refusal) -> CronCordError:

@@ -124,6 +124,8 @@ def script_digest(script: str) -> str:
 
 def code_text(spec: JobSpec) -> str:
     """Describe what a job runs."""
+    if spec.heartbeat:
+        return "heartbeat"
     has_script = not (spec.container.command or spec.runs_image_alone)
     parts = [f"script {script_digest(spec.script)}"] if has_script else []
     return "; ".join(

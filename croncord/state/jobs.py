@@ -67,7 +67,7 @@ _AUDITED_VALUES = frozenset(
         *("name", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at", "user"),
         *("overlap", "delivery", "timeout_seconds", "paused", "calendars", "locks", "secrets"),
         *("pause_after_failures", "jitter_seconds", "working_directory", "expect_within_seconds"),
-        *("must_end_by", "approver", "approve_in_workflow"),
+        *("must_end_by", "approver", "approve_in_workflow", "heartbeat", "ping_grace_seconds"),
     }
 )
 """Job fields whose values are logged. For the others, only the field name is logged."""
@@ -247,10 +247,12 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         return rows
 
     def check_times(self, state: ClusterState) -> Outcome[Never] | None:
-        """Reject a `next_due` that was computed from an earlier state."""
+        """Reject a `next_due` that was computed from an earlier state, or a change that must wait."""
         old = state.jobs.get(self.job_id)
         if not self.is_retiming(old):
             return None
+        if self.spec.heartbeat and state.count_runs(self.job_id):
+            return refuse("active_runs", "a job with active runs cannot become a heartbeat job")
         if (old is not None and _is_behind(old, self)) or _repeats_time(state, self):
             return refuse(
                 "behind",

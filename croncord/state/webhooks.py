@@ -13,6 +13,7 @@ from croncord.domain.runs.record import run_id
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command
 from croncord.state.notifications.outbox import post, route_event
+from croncord.state.runs.starting import refuse_start
 from croncord.state.state import ClusterState, Outcome, refuse
 
 ADDRESSES_OF_JOB_MAX = 50
@@ -32,6 +33,8 @@ class PutJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="PutJobA
             return refuse(
                 "not_found", "the job no longer exists", before="the job was deleted meanwhile"
             )
+        if made.purpose == "start" and (refusal := refuse_start(state.jobs[self.job_id].spec)):
+            return refusal
         known = state.addresses.get(self.job_id, ())
         if any(address.name == made.name for address in known):
             return refuse(

@@ -26,7 +26,8 @@ such as `512M`: `K`, `M`, `G`, `T` and `KiB`, `MiB` and so on are powers of 1,02
 """
 _RETENTION: Final = RetentionLimits()
 _IMPLIED: Final = {
-    "script": "required without `container.image`",
+    "script": "required without `container.image` or `heartbeat`",
+    "ping_grace_seconds": "`1h` with a schedule",
     "container.user": "the image's `USER`",
     "container.args": "the image's `CMD`",
     "container.shm_size": "64 MiB",
@@ -53,6 +54,8 @@ _VALIDATED: Final = {
 """The fields whose limits are in validation or in a pattern."""
 _OTHER_OPTIONS: Final = {"script": ("--script", "--command"), "name": ()}
 _GUIDES: Final = {
+    "heartbeat": "automate/heartbeats",
+    "ping_grace_seconds": "automate/heartbeats",
     "schedule": "jobs/schedules#cron-syntax",
     "timezone": "jobs/schedules#time-zones",
     "tags": "secure/roles",

@@ -157,9 +157,9 @@ def has_args(fields: Mapping[str, Any]) -> bool:
 
 
 def needs_no_script(fields: Mapping[str, Any]) -> bool:
-    """Return whether a job in its API form runs a command or its image instead of a script."""
+    """Return whether a job in its API form is a heartbeat job, or runs a command or its image."""
     script = fields.get("script", "")
-    if has_command(fields) or has_args(fields):
+    if _excludes_script(fields):
         return not str(script).strip()
     # A job from a list only omits its script, and must not lose it when it is saved.
     is_listed = "script" not in fields and bool(fields.get("script_bytes"))
@@ -168,7 +168,11 @@ def needs_no_script(fields: Mapping[str, Any]) -> bool:
 
 def with_placeholder_script(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return a job in its API form with the shortest script that is valid for it."""
-    return {**fields, "script": "" if has_command(fields) or has_args(fields) else ":"}
+    return {**fields, "script": "" if _excludes_script(fields) else ":"}
+
+
+def _excludes_script(fields: Mapping[str, Any]) -> bool:
+    return has_command(fields) or has_args(fields) or fields.get("heartbeat") is True
 
 
 def command_warnings(container: Container) -> Iterator[str]:

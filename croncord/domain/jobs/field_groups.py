@@ -40,7 +40,7 @@ GROUPS: Final = (
     Group("basics", "Basics", (
         Section(
             "script", "Schedule and script", "name, schedule, time zone, script", "jobs/scripts",
-            "name schedule timezone script",
+            "name schedule timezone script heartbeat ping_grace_seconds",
         ),
         Section(
             "what", "Description and tags", "description, tags, owner", "reference/job-fields",

@@ -64,6 +64,10 @@ class JobField(NamedTuple):
         return _typed(self.name)
 
     @property
+    def applies_to_heartbeats(self) -> bool:
+        return self.name.partition(".")[0] in _OF_HEARTBEATS and self.name != "exit_codes.no_retry"
+
+    @property
     def level(self) -> int:
         """The cluster feature level that the field needs."""
         return _level(self.name)
@@ -78,6 +82,13 @@ class Typed(NamedTuple):
     """Minimum value."""
 
 
+_OF_HEARTBEATS: Final = frozenset(
+    {"name", "description", "owner", "tags", "paused", "heartbeat", "ping_grace_seconds"}
+    | {"schedule", "timezone", "dst", "start_at", "end_at", "calendars", "business_days"}
+    | {"notify", "expect_within_seconds", "must_end_by", "timeout_seconds", "exit_codes"}
+    | {"recovery", "retention", "day_starts_at"}
+)
+
 ARGUMENT_LISTS: Final = ("container.command", "container.args")
 """The lists that users read and write as one line, quoted as in a shell."""
 
@@ -85,6 +96,15 @@ FIELDS: Final = (
     JobField("name", "Name", about="unique name of the job"),
     JobField("description", "Description", "--description", "TEXT", "what the job does"),
     JobField("script", "Script", about="text of the script"),
+    JobField(
+        "heartbeat", "Heartbeat job", "--heartbeat",
+        about="monitor a job that runs elsewhere and reports to a ping URL; it has no script",
+    ),
+    JobField(
+        "ping_grace_seconds", "Grace time", "--ping-grace", "DURATION",
+        "how long the success ping of a heartbeat job may be overdue before it is late",
+        "How long a success may be overdue. Default: 1h with a schedule.",
+    ),
     JobField(
         "container.image", "Image", "--image", "IMAGE",
         "run the job in a container of this image, such as registry.example.com/report:1.4",

@@ -17,6 +17,10 @@ _REF: Final = "#/$defs/{name}"
 
 Schema = dict[str, Any]
 
+_HEARTBEAT: Final[Schema] = {
+    "required": ["heartbeat"],
+    "properties": {"heartbeat": {"const": True}},
+}
 _WITH_CONTAINER: Final[Schema] = {
     "required": ["container"],
     "properties": {"container": {"anyOf": [{"type": "object"}, {"type": "string"}]}},
@@ -105,7 +109,7 @@ def job_schema() -> Schema:
     container = defs["Container"]["properties"]
     for name, short in (("command", "string"), ("args", "string"), ("user", "integer")):
         container[name] = _or(container[name], {"type": short})
-    job |= {"required": ["name"], "anyOf": [{"required": ["script"]}, _WITH_CONTAINER]}
+    job |= {"required": ["name"], "anyOf": [{"required": ["script"]}, _WITH_CONTAINER, _HEARTBEAT]}
     properties |= {
         "container": _or(properties["container"], {"type": "string"}),
         "for_each": _or(properties["for_each"], items),

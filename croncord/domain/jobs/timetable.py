@@ -140,8 +140,15 @@ class Timetable:
 
     @cached_property
     def schedule(self) -> Schedule:
-        """All expressions of the job, without `start_at` and `end_at`."""
-        return self._compile(self.job.spec.schedule)
+        """All expressions of the job, without `start_at` and `end_at`. A heartbeat job has none."""
+        spec = self.job.spec
+        return self._compile(("@manual",) if spec.heartbeat else spec.schedule)
+
+    def with_external_runs(self) -> Self:
+        """Return the timetable in which a heartbeat job has the times of its expected pings."""
+        if not self.job.spec.heartbeat:
+            return self
+        return self._with(moved=None, spec=replace(self.job.spec, heartbeat=False))
 
     @property
     def key(self) -> Hashable:

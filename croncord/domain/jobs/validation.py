@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.calendars import business_calendar
-from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
+from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, write_fields, wrong_fields
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.container_rules import (
     EMPTY_SCRIPT_HINT,
@@ -24,6 +24,7 @@ from croncord.domain.jobs.container_rules import (
     needs_no_script,
 )
 from croncord.domain.jobs.fan_out import fan_out_errors
+from croncord.domain.jobs.field_table import FIELDS, value_of
 from croncord.domain.jobs.input_fields import explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.jobs.parameters import (
@@ -39,6 +40,7 @@ from croncord.domain.runs.business_date import day_start_errors
 from croncord.domain.runs.exit_codes import exit_code_errors
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import MONDAY_TO_FRIDAY, check_schedule
+from croncord.schedule.compile import is_spread
 from croncord.schedule.english import reject_english
 from croncord.text.files import decode_text
 from croncord.text.parsing import BOM
@@ -56,6 +58,7 @@ READ_ONLY = frozenset(
         "id",
         "version",
         "next_run",
+        "next_ping",
         "last_run",
         "running",
         "state",
@@ -342,6 +345,11 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
         yield FieldError("end_at", "must be after start_at")
     if both := next((name for name in spec.secrets if name in spec.environment), None):
         yield FieldError("secrets", f"{both} is also defined in `environment`")
+    if spec.heartbeat:
+        yield from _unused_by_heartbeat(spec)
+        yield from _expected_ping_errors(spec)
+    elif spec.ping_grace_seconds:
+        yield FieldError("ping_grace_seconds", "applies only to a heartbeat job")
     yield from declaration_errors(spec, check_pattern)
     yield from fan_out_errors(spec)
     yield from container_conflicts(spec)
@@ -357,6 +365,39 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
         yield FieldError(
             "retries.max_delay_seconds",
             f"{retries.max_delay_seconds} is less than retries.delay_seconds ({retries.delay_seconds}), the delay before the first retry",
+        )
+
+
+def _unused_by_heartbeat(spec: JobSpec) -> Iterator[FieldError]:
+    fields = write_fields(spec)
+    for name in (it.name for it in FIELDS if not it.applies_to_heartbeats):
+        if value_of(fields, name) == value_of({}, name):
+            continue
+        advice = "remove it"
+        if name == "kill_grace_seconds":
+            advice = "for late pings, use ping_grace_seconds (--ping-grace)"
+        yield FieldError(
+            name, f"does not apply to a heartbeat job, which CronCord never runs; {advice}"
+        )
+
+
+def _expected_ping_errors(spec: JobSpec) -> Iterator[FieldError]:
+    if not spec.has_ping_schedule:
+        for name in ("calendars", "start_at", "end_at"):
+            if getattr(spec, name):
+                yield FieldError(name, "applies to a heartbeat job only if it has a schedule")
+        if spec.ping_grace_seconds and not spec.expect_within_seconds:
+            yield FieldError("ping_grace_seconds", "needs a schedule or expect_within_seconds")
+    elif spec.expect_within_seconds:
+        yield FieldError(
+            "expect_within_seconds",
+            "cannot be combined with the schedule of a heartbeat job; remove it, or set the schedule to @manual",
+        )
+    if any(is_spread(it) or it.lower().startswith(("@every", "@after")) for it in spec.schedule):
+        yield FieldError(
+            "schedule",
+            "H, @every and @after-end do not say when an external job runs; give its exact times, "
+            "or a period in expect_within_seconds (--expect-within)",
         )
 
 

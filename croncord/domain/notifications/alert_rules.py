@@ -194,7 +194,7 @@ def _judge_success(
     if is_current and run.did_work:
         was_alerted |= watch.is_late and "late" in wanted
         since = watch.since
-        if job.spec.expect_within_seconds is not None:
+        if job.spec.late_after_seconds is not None:
             finished_at = run.finished_at or run.decided_at
             since = max(since or finished_at, finished_at)
         watch = msgspec.structs.replace(watch, since=since, is_late=False)

@@ -117,12 +117,12 @@ def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> AlertD
 
 
 def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
-    """Return whether a job has exceeded `expect_within_seconds` without an alert so far.
+    """Return whether a job has exceeded `late_after_seconds` without an alert so far.
 
     A paused job is exempt. A cluster-wide pause is not, because this alert should reveal a
     forgotten one.
     """
-    limit = job.spec.expect_within_seconds
+    limit = job.spec.late_after_seconds
     if limit is None or watch.since is None or watch.is_late or job.spec.paused:
         return False
     return now - watch.since > timedelta(seconds=limit)
@@ -130,7 +130,7 @@ def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
 
 def late_since(job: Job, watch: Watch, now: datetime) -> datetime | None:
     """Return when the job became late, unless it was paused or got a higher limit since."""
-    limit = job.spec.expect_within_seconds
+    limit = job.spec.late_after_seconds
     if not watch.is_late or watch.since is None or limit is None or job.spec.paused:
         return None
     since = watch.since + timedelta(seconds=limit)
@@ -184,7 +184,7 @@ def watch_after_job_change(job: Job, watch: Watch, at: datetime, *, resumed: boo
         last_deadline=watch.last_deadline if has_deadline else None,
         missed_deadline=watch.missed_deadline if has_deadline else None,
     )
-    if job.spec.expect_within_seconds is None:
+    if job.spec.late_after_seconds is None:
         return msgspec.structs.replace(watch, trouble=trouble, since=None, is_late=False)
     if watch.since is None or resumed:
         return msgspec.structs.replace(watch, trouble=trouble, since=at, is_late=False)

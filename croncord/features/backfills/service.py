@@ -26,6 +26,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
+from croncord.service.state_client import require_startable
 from croncord.state.failures.backfill_results import BACKFILLS
 from croncord.state.runs.backfills import TICKS_MAX, Backfill, CancelBackfill, runs_of_backfill
 from croncord.state.state import ClusterState
@@ -142,6 +143,7 @@ class BackfillService:
         self, job: Job, since: datetime, until: datetime, max_parallel: int
     ) -> tuple[datetime, ...]:
         """Validate a request and return its scheduled times."""
+        require_startable(job.spec)
         errors = []
         if until > self._state_client.now():
             errors.append(

@@ -272,7 +272,7 @@ class JobCheck:
                 description="; ".join(explain(expr, key) for expr in spec.schedule),
                 notes=list(dict.fromkeys(notes)),
             )
-        if "target" not in invalid_fields:
+        if "target" not in invalid_fields and not spec.heartbeat:
             where = placement(
                 state, self._node_reports(), without_hidden_secrets(state, caller, spec, old), old
             )

@@ -64,7 +64,12 @@ class KeptViews:
             key = ("job", job.id)
             quiet = pauses.get(job.id), mutes.get(job.id)
             problems = self._problems.of_job(job.id)
-            stamp = (seen, quiet, problems, next_run, managed, failures, run_stamp(state, job.id))
+            due = (
+                (state.watches.stamp(job.id), state.calendars.digest)
+                if job.spec.heartbeat
+                else next_run
+            )
+            stamp = (seen, quiet, problems, due, managed, failures, run_stamp(state, job.id))
             view: JobAnswer | None = self._cache.find(key, stamp)
             if view is None:
                 definition = self.definition(seen)

@@ -15,6 +15,7 @@ from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import Obstacle, obstacle_for
 from croncord.service.adoption_status import handover_text
 from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.heartbeats import next_ping_text
 from croncord.service.jobs.matching_nodes import placement, user_warnings
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
@@ -31,6 +32,8 @@ def next_view(state: ClusterState, job: Job, node_reports: Sequence[NodeReport] 
     due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
     if manual_at is not None and (due is None or manual_at <= due):
         due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
+    elif job.spec.heartbeat:
+        text = next_ping_text(state, job)
     elif handover := handover_text(state, job):
         text = handover
     elif due is None and (awaited := next_run_awaits(state, job)):
@@ -98,6 +101,8 @@ def node_obstacle(
     state: ClusterState, job: Job, leader: str | None, node_reports: Sequence[NodeReport]
 ) -> Obstacle | None:
     """Return why no node can run the job, unless the job's own runs fill its nodes."""
+    if job.spec.heartbeat:
+        return None
     admission = Admission.from_reports(state, node_reports, leader or "")
     obstacle = obstacle_for(admission, Requirements.of(state, job))
     if obstacle and obstacle.reason is Reason.NO_CAPACITY and state.active_runs(job.id):
@@ -117,6 +122,9 @@ def _rules(
             text = "The job failed too many times in a row and has been paused automatically"
         since = f" since {when(job.paused_at)}" if job.paused_at else ""
         yield Step(at=job.paused_at, text=f"{text}{since}.", rule="paused")
+    if job.spec.heartbeat:
+        yield from _external_status(state, job)
+        return
     failures = user_warnings(
         Admission.from_reports(state, node_reports), Requirements.of(state, job)
     )
@@ -125,6 +133,14 @@ def _rules(
         yield _plain("The cluster is paused.", "cluster pause")
     elif obstacle := node_obstacle(state, job, leader, node_reports):
         yield _plain(obstacle.sentence, RULES[obstacle.reason])
+
+
+def _external_status(state: ClusterState, job: Job) -> Iterator[Step]:
+    yield _plain("This is a heartbeat job: it runs elsewhere, and CronCord only records its pings.")
+    for url in state.addresses.get(job.id, ()):
+        if url.begun_at:
+            text = f"A run reported its start at {when(url.begun_at)}, and no result yet."
+            yield Step(at=url.begun_at, text=text)
 
 
 def _running(run: Run) -> Step:

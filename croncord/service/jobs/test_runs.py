@@ -83,6 +83,8 @@ class JobTestService:
 
 def _unscheduled(fields: Json) -> Json:
     """Return the definition without the fields that apply only to automatic runs."""
+    if fields.get("heartbeat") is True:
+        return fields  # `TryJob` rejects it
     if isinstance(for_each := fields.get("for_each"), dict) and for_each.get("from"):
         message = "a test run has no upstream job; set for_each.items to a sample item instead"
         raise Invalid([FieldError("for_each.from", message)])

@@ -22,8 +22,10 @@ from croncord.operations.jobs import (
     LastRun,
     ManagedBy,
     MuteView,
+    NextPing,
     PlacementView,
 )
+from croncord.service.jobs.heartbeats import next_ping
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.service.problems.kinds import JOB_STATE_KINDS, Problem, label_of
 from croncord.state.failures.reading import unacknowledged_count
@@ -136,6 +138,7 @@ def job_view(
     """Add the job's status to its definition."""
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
     pause, mute = pause_details(state, job.id), MUTES.of(state).get(job.id)
+    ping = next_ping(state, job)
     return JobAnswer(
         **msgspec.structs.asdict(definition),
         id=job.id,
@@ -158,6 +161,7 @@ def job_view(
             for it in problems
             if it.kind in JOB_STATE_KINDS
         ],
+        next_ping=NextPing(at=iso_utc(ping.at), late_at=iso_utc(ping.late_at)) if ping else None,
         pause_note=pause.note,
         paused_until=iso_or_none(pause.until),
         mute=MuteView.of(mute) if mute else None,

@@ -29,6 +29,7 @@ from croncord.scheduler.admission import Admission
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
+from croncord.service.jobs.heartbeats import heartbeat_warnings
 from croncord.service.jobs.matching_nodes import (
     node_warnings,
     requirements,
@@ -103,6 +104,7 @@ class JobWarnings:
         found += misplaced_field_warnings(spec)
         found += misread_warnings(spec, old.spec if old else None)
         found += fan_out_warnings(spec)
+        found += () if invalid_fields else heartbeat_warnings(self._state, spec, old)
         found += command_warnings(spec.container)
         found += user_warnings(spec)
         if old and not invalid_fields:
@@ -139,7 +141,7 @@ class JobWarnings:
         return times
 
     def _timetable(self, spec: JobSpec, old: Job | None) -> Timetable:
-        return Timetable.if_saved(spec, old, self._state.calendars, self._now)
+        return Timetable.if_saved(spec, old, self._state.calendars, self._now).with_external_runs()
 
     async def _schedule(self, spec: JobSpec, old: Job | None) -> list[str]:
         if after_end_delay(spec):
@@ -182,6 +184,8 @@ class JobWarnings:
             )
 
     def about_nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        if spec.heartbeat:
+            return iter(())
         digest = self._state.nodes.digest
         if self._admission is None or self._admission[0] != digest:
             self._admission = digest, Admission.from_reports(self._state, self._node_reports)

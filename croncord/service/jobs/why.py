@@ -91,7 +91,7 @@ def _timetable_at(state: ClusterState, job: Job, at: datetime) -> Timetable:
     then = state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
     return Timetable(
         job if timing(then.spec) == timing(job.spec) and job.moved else then, state.calendars
-    )
+    ).with_external_runs()
 
 
 def _ledger_rows(ledger: RunHistory, job_id: str, at: datetime) -> list[Run]:
@@ -230,9 +230,15 @@ class _Explainer:
         if row_time is not None and (
             self._any_row
             or tick is None
+            or self._is_ping_for(tick, row_time)
             or abs(row_time - self._requested_time) <= abs(tick - self._requested_time)
         ):
             return self._of_rows(row_time)
+        if self._job.spec.heartbeat:
+            text = "No run has been reported."
+            if tick is not None and not self._any_row:
+                text = f"No run has been reported for {when(tick)}."
+            return _Explanation(None, "none", [_step(text)])
         if tick is None:
             return _Explanation(None, "none", [_step("No run is scheduled near this time.")])
         return _Explanation(tick, *self._without_row(tick))
@@ -247,13 +253,21 @@ class _Explainer:
             explanation += self._run_steps(run)
         return _Explanation(change.instant, "clock_change", explanation, rows, reason)
 
+    def _is_ping_for(self, tick: datetime, reported: datetime) -> bool:
+        spec = self._job.spec
+        return spec.heartbeat and abs(reported - tick).total_seconds() <= (
+            spec.late_after_seconds or 0
+        )
+
     def _scheduled(self) -> datetime | None:
         around = [t for t in (self._near.before, self._near.after) if t is not None]
         return min(around, key=lambda t: abs(t - self._requested_time), default=None)
 
     def _of_rows(self, tick: datetime) -> _Explanation:
         explanation: list[Step] = []
-        if abs(tick - self._requested_time) > _NEAR and not self._any_row:
+        if abs(tick - self._requested_time) > _NEAR and not (
+            self._any_row or self._job.spec.heartbeat
+        ):
             explanation.append(self._no_such_tick(tick))
         for run in (shown := _explained(self._near.rows)):
             explanation += self._run_steps(run)

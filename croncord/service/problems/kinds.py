@@ -26,6 +26,7 @@ from croncord.domain.runs.explanation import span
 from croncord.domain.runs.status import status
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
+from croncord.service.jobs.heartbeats import next_ping
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
@@ -137,8 +138,12 @@ def _late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     since = late_since(job, state.watches.get(job.id, _NOTHING), now)
     if since is None:
         return None
-    limit = span(job.spec.expect_within_seconds or 0)
+    limit = span(job.spec.late_after_seconds or 0)
     summary = f"is late: no successful run for more than {limit}"
+    if job.spec.has_ping_schedule:
+        summary = "is late: an expected success ping has not arrived"
+        if (ping := next_ping(state, job)) and ping.late_at <= now:
+            since = ping.late_at
     return msgspec.structs.replace(_of_job(state, job, "late", "late", summary), since=since)
 
 

@@ -63,7 +63,7 @@ def _stamp(state: ClusterState, job: Job, now: datetime) -> object:
         return object()
     spec, acknowledged = job.spec, ACKNOWLEDGED.of(state)
     kinds = JOB_STATE_KINDS if acknowledged.digest else ()
-    is_timed = spec.expect_within_seconds or spec.notify.too_long_seconds
+    is_timed = spec.late_after_seconds or spec.notify.too_long_seconds
     may_expire = job.id in state.failures.acknowledged_counts
     return (
         state.level,

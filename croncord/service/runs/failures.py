@@ -11,7 +11,7 @@ from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
-from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.status import status
 from croncord.domain.runs.status_style import reason_words
 from croncord.errors import NotFound
@@ -215,7 +215,12 @@ class FailureService:
                 f"This entry counts {plural(failure.count, 'failure')} beyond the limit of the "
                 "list. Find them in the job's run history, then acknowledge it."
             )
-        if self._state_client.state.run(failure.run.id) or self._ledger.get(failure.run.id):
+        state = self._state_client.state
+        job = state.jobs.get(failure.job_id)
+        run = state.run(failure.run.id) or self._ledger.get(failure.run.id)
+        if (job and job.spec.heartbeat) or (run and run.trigger is Trigger.ELSEWHERE):
+            return "The job runs outside CronCord. Run it again there, or acknowledge this."
+        if run:
             return ""
         return (
             "The run record was deleted with its inputs. Start the job again, or acknowledge this."

@@ -12,7 +12,7 @@ from itertools import chain, count
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.model import Instant, Job
+from croncord.domain.model import Instant, Job, timing
 from croncord.domain.notifications.alert_rules import (
     Owed,
     is_outdated,
@@ -422,6 +422,8 @@ def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -
     """Update missed-run monitoring after a job was saved, paused or resumed."""
     before = state.watches.get(job.id, _EMPTY_WATCH)
     resumed = old is not None and old.spec.paused and not job.spec.paused
+    if old is not None and job.spec.has_ping_schedule and timing(old.spec) != timing(job.spec):
+        resumed = True  # the past times of a new schedule were never expected
     store_watch(state, job.id, before, watch_after_job_change(job, before, at, resumed=resumed))
 
 

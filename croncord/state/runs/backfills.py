@@ -3,12 +3,12 @@
 
 from collections.abc import Iterable
 from datetime import date
-from typing import Annotated
+from typing import Annotated, Never
 
 import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
-from croncord.domain.model import Instant
+from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, backfill_key, run_id
@@ -19,7 +19,7 @@ from croncord.state.groups.members import NO_LIST
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
-from croncord.state.runs.starting import fan_out, new_run, size_error
+from croncord.state.runs.starting import fan_out, new_run, refuse_start, size_error
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import with_wait
 from croncord.state.workflows.inheritance import as_first_step
@@ -46,12 +46,8 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
         job = state.jobs.get(self.job_id)
         if job is None:
             return refuse("not_found", "no such job")
-        if job.spec.approver != "none" and GATES[Source.BACKFILL].approval == "refused":
-            return refuse(
-                "conflict",
-                "a job that requires approval cannot be backfilled; start each run manually",
-                before="each run of the job needs an approval: start them one by one",
-            )
+        if refusal := refuse_start(job.spec) or _refuse_unapproved(job):
+            return refusal
         key = f"{job.id}/backfill:{self.backfill_id}"
         if key in state.keys:
             return Outcome(0)
@@ -112,6 +108,16 @@ def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list
     key = backfill_key(job_id, backfill_id)
     steps = (it for it in state.open_runs.values() if key and it.inherited.backfill == key)
     return state.in_order(own) + [run for run in steps if not run.backfill]
+
+
+def _refuse_unapproved(job: Job) -> Outcome[Never] | None:
+    if job.spec.approver != "none" and GATES[Source.BACKFILL].approval == "refused":
+        return refuse(
+            "conflict",
+            "a job that requires approval cannot be backfilled; start each run manually",
+            before="each run of the job needs an approval: start them one by one",
+        )
+    return None
 
 
 class CancelBackfill(Command[int], frozen=True, kw_only=True, tag="CancelBackfill"):

@@ -28,6 +28,7 @@ from croncord.state.runs.starting import (
     is_delayed_limit_reached,
     is_queue_full,
     new_run,
+    refuse_start,
     size_error,
 )
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -96,7 +97,7 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
             run = as_later(run, self.run_at, self.environment)
         if self.is_released:
             run = with_wait_ended(with_wait(state, job, run), "released", self.at, self.by)
-        if refusal := refuse_request(state, job, run):
+        if refusal := refuse_start(job.spec) or refuse_request(state, job, run):
             return refusal
         run = as_requested(state, as_first_step(state, job, run, self.environment), requested_by)
         runs = admit(state, job, run, requested_by)

@@ -2,12 +2,13 @@
 """New runs that do not come from a schedule, and the gates that they pass when they are created."""
 
 from datetime import datetime
+from typing import Never
 
 import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import expected_nodes, job_exclusions, may_run
-from croncord.domain.model import Job, script_sha256
+from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Handover, Run, run_id
@@ -15,7 +16,7 @@ from croncord.state.command import Command
 from croncord.state.groups.members import NO_LIST, members_of
 from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
 from croncord.state.runs.holds import held
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import is_wait_limit_reached, with_wait
 
 LATER_MAX = 100
@@ -24,6 +25,13 @@ INPUTS_MAX = 100_000
 """Maximum `upstream_members` in all runs that one trigger creates."""
 APPROVALS_MAX = 100
 """Requests of one user, token or webhook that may wait for approval of one job."""
+
+
+def refuse_start(spec: JobSpec) -> Outcome[Never] | None:
+    """Reject any request to run a heartbeat job. Its definition allows no automatic starts."""
+    if spec.heartbeat:
+        return refuse("heartbeat", f"{spec.name!r} is a heartbeat job, which CronCord cannot run")
+    return None
 
 
 def new_run(
@@ -50,6 +58,8 @@ def new_run(
 
 def with_version(run: Run, job: Job) -> Run:
     """Return a run without a node as one of that job version."""
+    if job.spec.heartbeat:  # a lost run can return after the job has given up its script
+        return run
     return msgspec.structs.replace(
         run,
         job=job.name,

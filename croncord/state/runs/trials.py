@@ -13,7 +13,7 @@ from croncord.domain.runs.record import Run
 from croncord.state.audit import code_text
 from croncord.state.command import AuditText, Command
 from croncord.state.jobs import secret_reference_error
-from croncord.state.runs.starting import new_run
+from croncord.state.runs.starting import new_run, refuse_start
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -32,6 +32,8 @@ class TryJob(Command[Run], frozen=True, kw_only=True, tag="TryJob"):
         job_id = self.job_id
         if job_id in state.jobs or job_id in state.versions or state.run(self.run_id) is not None:
             return refuse("conflict", "a job or a run has that id")
+        if refusal := refuse_start(self.spec):
+            return refusal
         if error := secret_reference_error(state, self.spec):
             return refuse("invalid", error, "secrets")
         job = Job(

@@ -28,7 +28,7 @@ from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import describe_inputs, refuse_request
-from croncord.state.runs.starting import admit, new_run
+from croncord.state.runs.starting import admit, new_run, refuse_start
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.file_conditions import with_same_file
 from croncord.state.workflows.joins import (
@@ -96,7 +96,9 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
             if earlier.is_open or is_done:
                 return refuse("conflict", f"the run is {earlier.state}")
         run = as_requested(state, _repetition(state, job, self, new_id), self.by)
-        if refusal := refuse_request(state, job, run, has_list=self.listed is not None):
+        if refusal := refuse_start(job.spec) or refuse_request(
+            state, job, run, has_list=self.listed is not None
+        ):
             return refusal
         if obstacle := _obstacle(state, run):
             return refuse("conflict", obstacle)

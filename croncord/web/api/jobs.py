@@ -39,7 +39,9 @@ async def list_jobs(call: Call[ops.JobsQuery]) -> web.Response:
 def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
     """Omit the fields that an old CLI would take for a part of the definition."""
     if _is_old_cli(call, _CLI_BEFORE_0_6):
-        job = msgspec.structs.replace(job, pause_note="", paused_until=None, mute=None, problems=[])
+        job = msgspec.structs.replace(
+            job, pause_note="", paused_until=None, mute=None, problems=[], next_ping=None
+        )
     if job.managed_by and _is_old_cli(call):
         return msgspec.structs.replace(job, managed_by=None)
     return job

@@ -113,7 +113,7 @@ INTEGERS = (
 BOOLEANS = (
     *("paused", "approve_in_workflow", "retries.other_node", "parameters.required", "wait_for.new"),
     *("target.every_node", "target.on_join", "target.on_boot"),
-    *("notify.muted", "notify.ignore_unusual", "container.use_entrypoint"),
+    *("notify.muted", "notify.ignore_unusual", "container.use_entrypoint", "heartbeat"),
 )
 CONVERSIONS = {
     **dict.fromkeys(INTEGERS, check_type_int),

@@ -14,6 +14,7 @@ from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
+from croncord.service.jobs.heartbeats import next_ping
 from croncord.state.state import ClusterState
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
@@ -35,6 +36,8 @@ class Expectations:
 
     def is_late(self, state: ClusterState, job: Job, since: datetime, now: datetime) -> bool:
         """Check whether a job that last succeeded at `since` is overdue."""
+        if job.spec.heartbeat:
+            return self._ping_deadline(state, job, since) < now
         timetable = Timetable(job, state.calendars)
         key = (job.version, since, timetable.key)
         known, expected = self._known.get(job.id, (None, _Expected(since, is_found=False)))
@@ -44,6 +47,13 @@ class Expectations:
             expected = _find_expected(timetable, since, expected.at)
             self._known[job.id] = key, expected
         return expected.is_found and expected.at < now
+
+    def _ping_deadline(self, state: ClusterState, job: Job, since: datetime) -> datetime:
+        key = (job.version, since, state.calendars.digest)
+        if job.id not in self._known or self._known[job.id][0] != key:
+            ping = next_ping(state, job)
+            self._known[job.id] = key, _Expected(ping.late_at if ping else _NEVER)
+        return self._known[job.id][1].at
 
     def keep(self, jobs: Container[str]) -> None:
         """Drop the cache entries of all other jobs."""

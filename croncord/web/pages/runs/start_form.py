@@ -17,6 +17,7 @@ from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import find_job
 from croncord.service.runs.input_files import Files
+from croncord.service.state_client import require_startable
 from croncord.web import auth
 from croncord.web.forms import files_of, form_of
 from croncord.web.pages.auth.resubmit import LACKS, SECRET
@@ -51,6 +52,7 @@ class StartFormPage:
         caller, query = auth.caller(request), request.query
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
         caller.require_job("run", job.tags)
+        require_startable(find_job(self._frame.services.replica.state, caller, job.id).spec)
         given, part = dict(query), query.get("continue", "")
         no_dependents, day = False, ""
         if earlier := part or query.get("run", ""):
