@@ -18,11 +18,16 @@ _FILLERS: Final = frozenset(
 _BLOCK: Final = re.compile(r"^ *```.*?^ *```$|^(#+) ([^\n]+)$", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"!?\[([^\]]*)\]\([^)]*\)")
 _MARKUP: Final = re.compile(r"```\w*|[`|]|\*\*|:?-{3,}:?")
-_LOOKED_UP: Final = ("reference/api", "reference/cli", "changelog")
-"""Pages that name everything. They rank below the guides that explain it."""
+_WEIGHTS: Final = {"reference/api": 0.5, "reference/cli": 0.5, "changelog": 0.5, "reference/": 0.8}
+"""Pages that name everything rank below the guides that explain it. The first prefix applies."""
+_GLOSSARY: Final = "reference/glossary"
+_OTHER_WORDS: Final = re.compile(
+    r"^\| ([^|]+) \| \[[^\]]+\]\(([^)#]+)(#[^)]+)?\) \|$", re.MULTILINE
+)
+"""A row of the glossary with the words that readers use for a section."""
 _QUERY: Final = """
     SELECT link, page, heading, snippet(sections, 4, char(2), char(3), '…', 28) FROM sections
-    WHERE sections MATCH ? ORDER BY weight * bm25(sections, 0, 0, 3, 6, 1) LIMIT ?
+    WHERE sections MATCH ? ORDER BY weight * bm25(sections, 0, 0, 3, 6, 1, 10) LIMIT ?
 """
 
 
@@ -46,12 +51,13 @@ class Index:
         weakref.finalize(self, self._database.close)
         self._database.execute(
             "CREATE VIRTUAL TABLE sections"
-            " USING fts5(link UNINDEXED, weight UNINDEXED, page, heading, text, tokenize=porter)"
+            " USING fts5(link UNINDEXED, weight UNINDEXED, page, heading, text, words, tokenize=porter)"
         )
+        words = dict(_other_words(sources))
         for name, source in sources.pages.items():
             if name != INDEX:
-                rows = _sections(name, source)
-                self._database.executemany("INSERT INTO sections VALUES (?, ?, ?, ?, ?)", rows)
+                rows = [(*it, words.get(it[0], "")) for it in _sections(name, source)]
+                self._database.executemany("INSERT INTO sections VALUES (?, ?, ?, ?, ?, ?)", rows)
 
     def search(self, typed: str, limit: int) -> list[Match]:
         """Return the sections that best fit some words or a question."""
@@ -78,13 +84,22 @@ def _marked(excerpt: str) -> Markup:
     return escape(excerpt).replace("\2", Markup("<mark>")).replace("\3", Markup("</mark>"))
 
 
+def _other_words(sources: Sources) -> Iterator[tuple[str, str]]:
+    glossary = sources.pages[_GLOSSARY]
+    for words, path, anchor in _OTHER_WORDS.findall(glossary.text):
+        yield f"{PREFIX}{sources.linked(glossary, path)}{anchor}", words
+
+
 def _sections(name: str, source: Source) -> Iterator[tuple[str, float, str, str, str]]:
     """Split a page at its headings. The Markdown parser would take seconds for all pages."""
-    weight = 0.5 if name.startswith(_LOOKED_UP) else 1.0
+    weight = next((it for prefix, it in _WEIGHTS.items() if name.startswith(prefix)), 1.0)
     headings = [it for it in _BLOCK.finditer(source.text) if it[1]]
     ends = [*(it.start() for it in headings[1:]), len(source.text)]
     for found, end in zip(headings, ends, strict=True):
         heading = "" if found[1] == "#" else found[2].replace("`", "")
         link = f"{PREFIX}{name}#{anchor_of(heading)}".removesuffix("#")
-        text = _MARKUP.sub("", _LINK.sub(r"\1", source.text[found.end() : end]))
+        text = source.text[found.end() : end]
+        if name == _GLOSSARY:
+            text = _OTHER_WORDS.sub("", text)
+        text = _MARKUP.sub("", _LINK.sub(r"\1", text))
         yield link, weight, source.title, heading, " ".join(text.split())

@@ -167,6 +167,18 @@ async def test_a_question_finds_its_guide_among_the_first_results(page_client, q
     assert f"/docs/{page}" in [it.partition("#")[0] for it in links_in(article(found))[:3]]
 
 
+def test_words_that_a_section_does_not_use_find_it_first():
+    index = Index(SOURCES)
+    expected = {
+        "how long is history kept": "/docs/jobs/logs#retention",
+        "maintenance window": "/docs/jobs/calendars",
+        "snooze": "/docs/jobs/pausing#muting",
+        "alert after N failures": "/docs/jobs/messages#getting-fewer-messages",
+        "reminders": "/docs/jobs/messages#changes",
+    }
+    assert {it: index.search(it, 1)[0].link for it in expected} == expected
+
+
 @pytest.mark.parametrize("typed", ['"', "a AND", "NEAR(", "*", "page:", "\0", "<b>x", "é " * 500])
 async def test_search_text_stays_text(page_client, typed):
     page = await page_client.text(str(URL("/docs/search").with_query(q=typed)))
