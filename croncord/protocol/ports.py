@@ -15,6 +15,7 @@ import msgspec
 
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.model import Container
+from croncord.domain.retention import Cutoffs
 from croncord.domain.runs.record import (
     FILES_FROM,
     NO_FILES,
@@ -236,6 +237,8 @@ class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
 
 class RunHistory(Protocol):
     """The run history on this node's disk: the records of all finished runs."""
+
+    cutoffs: Cutoffs
 
     def sync_revision(self) -> int | None:
         """Return a number that changes when missing records are copied from other members.

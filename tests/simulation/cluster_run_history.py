@@ -13,6 +13,7 @@ from itertools import pairwise
 
 import msgspec
 
+from croncord.domain.retention import Cutoffs
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.logs.history.keys import day_of_id, matches
@@ -39,6 +40,7 @@ class SimulatedLedger:
         self.revision = self._revisions.of
         self.is_filling = False
         self.copied_count = 0
+        self.cutoffs = Cutoffs()
         self.lacks_rows = asyncio.Event()
 
     def put(self, rows) -> None:

@@ -6,6 +6,7 @@ Tables (fields of index keys are separated by a zero byte):
 - `job_id`, `state`, `reason`, `node`, `trigger`, `flow`: value, run ID -> empty
 - `job_state`: job, state, run ID -> empty; a single zero byte marks this index as complete
 - `counts`: see `CountUpdate`
+- `cutoffs`: job ID -> see `Cutoffs`
 - `changes`: see `ChangeLog`
 
 `Query` searches these indexes for the records of a page.
@@ -38,6 +39,7 @@ from croncord.logs.history.counts import (
     stored_days,
     stored_parts,
 )
+from croncord.logs.history.cutoffs import CUTOFFS, load_cutoffs, store_cutoffs
 from croncord.logs.history.day_store import DayStore
 from croncord.logs.history.job_retention import excess_records
 from croncord.logs.history.keys import (
@@ -85,6 +87,7 @@ class RunHistoryStore(DayStore[Run | None]):
     def __init__(self, store: Store) -> None:
         super().__init__(store)
         self.changes = ChangeLog(store)
+        self.cutoffs = self._read(load_cutoffs)
         self.copied_count = 0
         """The number of records that were copied from other members."""
         self._changed_jobs: set[str] = set()
@@ -94,7 +97,7 @@ class RunHistoryStore(DayStore[Run | None]):
 
     @classmethod
     def _open(cls, path: Path) -> Store:
-        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CHANGES])
+        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CUTOFFS, CHANGES])
         _complete_pairs(store)
         return store
 
@@ -244,6 +247,22 @@ class RunHistoryStore(DayStore[Run | None]):
     def _read(self, work: Callable[[Reading], _Result]) -> _Result:
         with self._store.read() as reading:
             return work(reading)
+
+    async def inspect(self, work: Callable[[Reading], _Result]) -> _Result:
+        """Read the tables on disk in another thread."""
+        return await asyncio.to_thread(self._read, work)
+
+    async def save_cutoffs(self) -> None:
+        """Write the changed cutoffs, which must not change meanwhile. Raises StoreError."""
+        changed = {job_id: self.cutoffs.by_job.get(job_id) for job_id in self.cutoffs.unsaved}
+
+        def save() -> None:
+            with self._change() as (writing, _):
+                store_cutoffs(writing, changed)
+
+        if changed:
+            await self._writer.between_batches(save)
+            self.cutoffs.unsaved.clear()
 
     def take_changed_jobs(self) -> set[str]:
         """Return the jobs whose records were written to disk since the last call."""
