@@ -10,7 +10,8 @@ from pathlib import Path
 from croncord.client.http import Transport
 from croncord.features.backfills import operations as backfills
 from croncord.features.calendars.operations import PUT_CALENDAR, CalendarDefinition
-from croncord.operations import Json, jobs
+from croncord.features.heartbeats.operations import GET_PING, Ping
+from croncord.operations import Json, jobs, webhooks
 
 _DAY = timedelta(days=1)
 _CRM_SCHEDULES = {"crm-contacts": "10 0 * * *", "crm-leads": "40 1 * * *", "crm-deals": "5 3 * * *"}
@@ -62,8 +63,15 @@ async def fill(client: Transport, requester: Transport, directory: Path) -> None
     (directory / "outage").unlink()
 
     await client.call(jobs.RUN_JOB, jobs.JobStart(job="slow-import"))
+    await _report_external_run(client, "mainframe-dump")
     refund = jobs.RunBody(parameters={"ORDER": "10482", "REASON": "damaged"})
     await requester.call(jobs.RUN_JOB, jobs.JobStart(job="refund-order"), body=refund)
+
+
+async def _report_external_run(client: Transport, job: str) -> None:
+    wanted = webhooks.WebhookDefinition(job=job, body={"name": "mainframe", "purpose": "report"})
+    *_, job_id, key = (await client.call(webhooks.CREATE_WEBHOOK, wanted)).value.url.split("/")
+    await client.call(GET_PING, Ping(job_id=job_id, key=key))
 
 
 async def _backfill(

@@ -28,6 +28,9 @@ async def run_jobs(client: Transport, args: argparse.Namespace, request: Json) -
     items = [
         Item(job, detail="runs although it is paused" if job["paused"] else "") for job in jobs
     ]
+    for item in items:
+        if item.job.get("heartbeat"):
+            item.result, item.detail = "skipped", "a heartbeat job runs outside CronCord"
     workflows = set() if args.no_dependents else await _leave_downstream_jobs(client, items)
     if args.wait_workflow:
         workflows = {item.name for item in items}
@@ -54,7 +57,7 @@ async def _leave_downstream_jobs(client: Transport, items: Sequence[Item]) -> se
     if not steps:
         return set()
     after = {job["name"]: [it["job"] for it in job["after"]] for job in await listed_jobs(client)}
-    selected = {item.name for item in items}
+    selected = {item.name for item in items if item.result == "planned"}
     found: set[str] = set()
     for item in steps:
         *upstream, _ = upstream_first([item.name], lambda name: after.get(name, ()))

@@ -116,7 +116,7 @@ async def list_jobs(client: Transport, args: argparse.Namespace) -> None:
         Column("SCHEDULE", _schedule),
         Column("TIME ZONE", lambda j: fmt.cell(j.timezone), priority="low"),
         Column("STATE", _state, colour=state_colour),
-        Column("NEXT RUN", lambda j: fmt.relative(j.next_run, now)),
+        Column("NEXT RUN", lambda j: _next_run(j, now)),
         Column("LAST RUN", lambda j: _last_run(j, now)),
         Column("TAGS", lambda j: fmt.cell(j.tags), priority="low"),
     ]
@@ -159,7 +159,16 @@ def _state(job: ops.JobAnswer) -> str:
     return look(job.exact_state).word.lower()
 
 
+def _next_run(job: ops.JobAnswer, now: datetime) -> str:
+    if job.next_ping:
+        return f"ping due {fmt.relative(job.next_ping.at, now)}"
+    return fmt.relative(job.next_run, now)
+
+
 def _schedule(job: ops.JobAnswer) -> str:
+    if job.heartbeat and job.schedule == "@manual":
+        period = job.expect_within_seconds
+        return f"ping every {fmt.span(period)}" if period else "heartbeat"
     schedule = fmt.cell(job.schedule)
     if not job.target.on_boot:
         return schedule
@@ -179,7 +188,8 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
     job = reply.value
     if args.script and not args.json:
         if not job.script:
-            note(f"{fmt.cell(job.name)} has no script: it runs a program of its image.")
+            why = "is a heartbeat job" if job.heartbeat else "runs a program of its image"
+            note(f"{fmt.cell(job.name)} has no script: it {why}.")
         print_bytes(job.script.encode())
         return
     remarks = await remarks_of(client, job.id)
@@ -202,7 +212,8 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
                     f"It has adopted an entry in {remarks.adopted_from}. To undo that: {command}"
                 )
             )
-        print_fields(_facts(job, datetime.now(UTC)))
+        unused = _OF_SCRIPTS if job.heartbeat else _OF_HEARTBEATS
+        print_fields([it for it in _facts(job, datetime.now(UTC)) if it[0] not in unused])
         if job.managed_by and job.managed_by.diff:
             echo("\nDifferences between the repository (-) and the cluster (+):")
             print_diff(job.managed_by.diff)
@@ -213,15 +224,16 @@ def _summary(job: ops.JobAnswer, now: datetime) -> str:
     name = fmt.cell(job.name)
     if job.paused:
         return f"{name} is paused."
+    if job.heartbeat:
+        return f"{name} is a heartbeat job: it runs elsewhere and reports to a ping URL."
     if job.running:
         return f"{name} has {fmt.plural(job.running, 'active run')}."
     if job.next_run:
         return f"{name} runs next {fmt.relative(job.next_run, now)}."
     if job.target.on_boot:
         return f"{name} runs when its host boots."
-    if job.after:
-        return f"{name} runs after {fmt.upstream(job)}."
-    return f"{name} has no upcoming scheduled run."
+    then = f"runs after {fmt.upstream(job)}" if job.after else "has no upcoming scheduled run"
+    return f"{name} {then}."
 
 
 _SHOWN = frozenset(
@@ -230,12 +242,18 @@ _SHOWN = frozenset(
     | {"misfire.policy", "misfire.window_seconds", "delivery", "timeout_seconds", "retries.count"}
     | {"expect_within_seconds", "notify.on", "notify.channels", "notify.muted", "user"}
     | {"working_directory", "environment", "parameters", "script", "paused", "after", "after_mode"}
+    | {"heartbeat"}
 )
 """Fields that have their own line in `_facts`. Others are shown only if not at their default."""
+_OF_HEARTBEATS = frozenset({"ping due", "late after"})
+_OF_SCRIPTS = frozenset(
+    {"next run", "nodes", "concurrency policy", "misfire policy", "delivery guarantee", "retries"}
+    | {"missed-run alert", "user", "working directory", "environment"}
+)
 
 
 def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
-    target, retries = job.target, job.retries
+    target, retries, ping = job.target, job.retries, job.next_ping
     script = (
         f"{fmt.size(len(job.script.encode()))}; print it with `croncord job show NAME --script`"
     )
@@ -244,12 +262,14 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
         ("description", fmt.cell(job.description)),
         ("owner", fmt.cell(job.owner)),
         ("tags", fmt.cell(job.tags)),
-        ("schedule", fmt.cell(job.schedule)),
+        ("schedule", _schedule(job) if job.heartbeat else fmt.cell(job.schedule)),
         *((("runs after", fmt.upstream(job)),) if job.after else ()),
         ("time zone", f"{job.timezone}, DST policy: {job.dst}"),
         ("start at", fmt.absolute(job.start_at, now)),
         ("end at", fmt.absolute(job.end_at, now)),
         ("next run", fmt.absolute(job.next_run, now)),
+        ("ping due", fmt.absolute(ping.at if ping else None, now)),
+        ("late after", fmt.absolute(ping.late_at if ping else None, now)),
         ("last run", _last_run(job, now)),
         ("nodes", _describe_target(target)),
         ("concurrency policy", job.overlap),

@@ -87,10 +87,11 @@ def add_verbs(verbs: Verbs[Any]) -> None:
             "croncord job create backup --schedule '0 3 * * *' --command 'pg_dump shop > /srv/shop.sql'\n"
             "croncord job create sweep --schedule '30 2 * * *' --tz Europe/Berlin --script sweep.sh\n"
             "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -\n"
-            "croncord job create report --image registry.example.com/report:1.4 --command 'report -v'"
+            "croncord job create report --image registry.example.com/report:1.4 --command 'report -v'\n"
+            "croncord job create dump --heartbeat --schedule '0 3 * * *' --ping-grace 30m"
         ),
     )
-    create.usage = "%(prog)s NAME (--command COMMAND | --script FILE | --image IMAGE) [OPTION...]"
+    create.usage = "%(prog)s NAME (--command COMMAND | --script FILE | --image IMAGE | --heartbeat) [OPTION...]"
     create.add_argument("name", metavar="NAME", help="job name")
     add_field_options(create, new=True)
     add_old_name(verbs, "add", of="create")
@@ -130,7 +131,30 @@ async def create_job(client: Transport, args: argparse.Namespace) -> None:
             hint="Add `--command 'COMMAND'` for a command line, or `--script FILE` for a script.",
         )
     job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
+    url = await _create_ping_url(client, job.value) if job.value.heartbeat else ""
+    if url:
+        job = Reply({**job.json, "ping_url": url}, ops.JobAnswer)
     await print_saved(client, job, "Created", as_json=args.json)
+    if url and not args.json:
+        echo(f"Its ping URL will not be shown again:\n  {url}")
+        echo("On the host that runs the job, report each exit code:")
+        echo(
+            f'  YOUR_COMMAND; curl -fsS --max-time 10 --retry 3 --retry-all-errors -X POST "{url}/$?"'
+        )
+
+
+async def _create_ping_url(client: Transport, job: ops.JobAnswer) -> str:
+    from croncord.operations import webhooks  # noqa: PLC0415  # slow to import
+
+    wanted = webhooks.WebhookDefinition(job=job.id, body={"name": job.name, "purpose": "report"})
+    try:
+        return (await client.call(webhooks.CREATE_WEBHOOK, wanted)).value.url
+    except CronCordError:
+        note(
+            "The job was created without a ping URL. To add one: "
+            f"croncord webhook create {fmt.printable(shlex.quote(job.name))} ping --report"
+        )
+        raise
 
 
 async def edit_job(client: Transport, args: argparse.Namespace) -> int:

@@ -42,7 +42,7 @@ _FIELDS: Final = tuple(it for it in FIELDS if it.option and it.name != "containe
 """The fields that have their own option. What `--command` sets depends on the job."""
 _COMMON: Final = (
     *("schedule", "timezone", "timeout_seconds", "retries.count"),
-    *("environment", "user", "target.nodes", "tags"),
+    *("environment", "user", "target.nodes", "tags", "heartbeat", "ping_grace_seconds"),
 )
 _ALIASES: Final = MappingProxyType({"schedule": ("--cron",), "timezone": ("--timezone",)})
 _NO_LIMIT: Final = "none"
@@ -209,6 +209,7 @@ def replace_code(fields: dict[str, Any], job: Mapping[str, Any], command: str | 
     if command and command.strip() and fields.get("script", "").strip():
         hint = "Use --command for one command line, or --script for a file."
         raise Invalid([FieldError("--command", "cannot be combined with --script")], hint=hint)
+    _switch_heartbeat(fields, job, command)
     if "args" in (fields.get("container") or {}):
         _replace_with_args(fields, job, command)
     elif uses_container(fields, job):
@@ -221,6 +222,24 @@ def replace_code(fields: dict[str, Any], job: Mapping[str, Any], command: str | 
     elif has_image(job) and not job.get("script") and "script" not in fields:
         message = "would leave the job with nothing to run; add --command or --script"
         raise Invalid([FieldError("--no-container", message)])
+
+
+def _switch_heartbeat(fields: dict[str, Any], job: Mapping[str, Any], command: str | None) -> None:
+    """Remove what `--heartbeat` or `--no-heartbeat` replaces.
+
+    The schedule and the period of a heartbeat job also replace each other.
+    """
+    if fields.get("heartbeat"):
+        fields.setdefault("script", "")
+    if fields.get("heartbeat", job.get("heartbeat")):
+        if fields.get("expect_within_seconds"):
+            fields.setdefault("schedule", ["@manual"])
+        elif fields.get("schedule", ["@manual"]) != ["@manual"]:
+            fields["expect_within_seconds"] = None
+    elif job.get("heartbeat"):
+        if not (command or "script" in fields or has_image(fields)):
+            raise Invalid([FieldError("--no-heartbeat", "needs --command, --script or --image")])
+        fields.setdefault("ping_grace_seconds", None)
 
 
 def _replace_with_args(fields: dict[str, Any], job: Mapping[str, Any], command: str | None) -> None:

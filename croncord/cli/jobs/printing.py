@@ -23,8 +23,16 @@ async def print_saved(
     if as_json:
         print_with_warnings(reply, warnings)
         return
+    echo(f"{done} {fmt.cell(job.name)}. {_outlook(job, warnings)}")
+
+
+def _outlook(job: ops.JobAnswer, warnings: list[str]) -> str:
     if job.paused_until:
         then = f"It is paused until {fmt.absolute(job.paused_until, datetime.now(UTC))}."
+    elif ping := job.next_ping:
+        then = f"Next ping expected: {fmt.absolute(ping.at, datetime.now(UTC))}."
+    elif job.heartbeat:
+        then = "No ping is expected while it is paused." if job.paused else "No ping is expected."
     elif due := job.next_run:
         then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
     elif any(it.startswith(RUNS_TWICE) for it in warnings):
@@ -41,7 +49,7 @@ async def print_saved(
         then = f"It runs after {fmt.upstream(job)}."
     else:
         then = "It has no upcoming scheduled run."
-    echo(f"{done} {fmt.cell(job.name)}. {then}")
+    return then
 
 
 def print_diff(diff: list[ops.FieldChange]) -> None:

@@ -103,7 +103,6 @@ FIELDS: Final = (
     JobField(
         "ping_grace_seconds", "Grace time", "--ping-grace", "DURATION",
         "how long the success ping of a heartbeat job may be overdue before it is late",
-        "How long a success may be overdue. Default: 1h with a schedule.",
     ),
     JobField(
         "container.image", "Image", "--image", "IMAGE",

@@ -59,6 +59,7 @@ READ_ONLY = frozenset(
         "version",
         "next_run",
         "next_ping",
+        "ping_url",
         "last_run",
         "running",
         "state",

@@ -137,7 +137,9 @@ def _path(job: JobAnswer) -> str:
     return f"{job_path(job.name, job.id)}/backfill"
 
 
-async def _job_link(_frame: Frame, _request: web.Request, job: JobAnswer) -> Part:
+async def _job_link(_frame: Frame, _request: web.Request, job: JobAnswer) -> Part | None:
+    if job.heartbeat:
+        return None
     return "backfill_link.html", {"href": _path(job)}
 
 

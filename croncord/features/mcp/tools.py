@@ -46,7 +46,7 @@ _REPEATED: Final = {
     "repeated": "This call started nothing. The result is the run that you started earlier with "
     "this key. To start another run, use a new key."
 }
-_JOB_ROW: Final = "name state problems paused schedule timezone tags next_run last_run"
+_JOB_ROW: Final = "name state problems paused schedule timezone tags next_run next_ping last_run"
 _RUN_ROW: Final = "id job state reason trigger nominal_time node attempt exit_code duration_ms"
 
 

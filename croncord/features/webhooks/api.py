@@ -11,18 +11,18 @@ from aiohttp import web
 
 from croncord.domain.model import Parameter
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, Malformed, TooLarge
-from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.form_fields import form_fields
-from croncord.features.webhooks.operations import (
+from croncord.features.webhooks.repository_deliveries import read_delivery, sender_of
+from croncord.features.webhooks.repository_events import FORGE_NAMES
+from croncord.features.webhooks.repository_filters import why_ignored
+from croncord.features.webhooks.service import Started, Webhook, WebhookService
+from croncord.operations import webhooks as ops
+from croncord.operations.webhooks import (
     IgnoredDelivery,
     ResultQuery,
     RunOutcome,
     StartBody,
 )
-from croncord.features.webhooks.repository_deliveries import read_delivery, sender_of
-from croncord.features.webhooks.repository_events import FORGE_NAMES
-from croncord.features.webhooks.repository_filters import why_ignored
-from croncord.features.webhooks.service import Started, Webhook, WebhookService
 from croncord.service.runs.input_files import Files, InputFile
 from croncord.web import auth
 from croncord.web.api.body import read_bytes

@@ -10,7 +10,7 @@ from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
 from croncord.errors import NotFound
-from croncord.features.webhooks import operations as ops
+from croncord.operations import webhooks as ops
 
 _TYPES = {"generic": "webhook", "github": "GitHub webhook", "gitlab": "GitLab webhook"}
 

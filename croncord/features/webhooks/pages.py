@@ -4,10 +4,10 @@ from aiohttp import web
 
 from croncord.domain.feature_level import Rule
 from croncord.errors import Conflict, CronCordError, Invalid
-from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.repository_events import FORGE_NAMES
 from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Json
+from croncord.operations import webhooks as ops
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -40,6 +40,8 @@ class WebhooksPage:
         caller, ref = auth.caller(request), request.match_info["job"]
         post = await form_of(request)
         typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
+        if post.get("heartbeat"):  # also in the form of a new job, which is redirected here
+            typed["purpose"] = "report"
         try:
             created = await self._webhooks.create(caller, ref, _request(typed), site_of(request))
         except (Invalid, Conflict) as error:

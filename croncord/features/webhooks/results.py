@@ -5,7 +5,7 @@ from typing import NamedTuple
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.runs.record import Run
-from croncord.features.webhooks.operations import NodeResult, RunOutcome, StepState
+from croncord.operations.webhooks import NodeResult, RunOutcome, StepState
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.state.state import ClusterState

@@ -23,7 +23,6 @@ from croncord.domain.repository_webhook import EVENT_VARIABLES, RepositoryHook
 from croncord.domain.runs.gates import GATES, Source, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
-from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.rate_limits import WebhookLimits
 from croncord.features.webhooks.repository_events import PAYLOAD_PARAMETER, RepositoryEvent
 from croncord.features.webhooks.repository_filters import (
@@ -34,6 +33,7 @@ from croncord.features.webhooks.repository_filters import (
 )
 from croncord.features.webhooks.results import Links, webhook_result
 from croncord.operations import Json
+from croncord.operations import webhooks as ops
 from croncord.service import Services
 from croncord.service.auth.approval_permissions import require_ping_url
 from croncord.service.auth.job_permissions import webhook_problem

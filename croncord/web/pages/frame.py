@@ -287,6 +287,9 @@ class Frame:
             "relative": lambda when: format.relative(when, now),
             "caller": caller,
             "visibility": caller and visibility_key(caller),
+            "is_heartbeat_job": lambda job_id: (
+                (job := self.services.replica.state.jobs.get(job_id)) and job.spec.heartbeat
+            ),
             "may_run": lambda job_id: caller and self.services.runs.may_start(caller, job_id),
             "may_kill": lambda run_id: caller and self.services.runs.may_kill(caller, run_id),
             "has_hidden_upstream": lambda job_id: (
@@ -414,6 +417,9 @@ def schedule_words(
     if isinstance(job, NextJob):
         return _words(tuple(job.schedule), job.id, on_boot=False)
     schedule, on_boot = tuple(job.schedules), job.target.on_boot
+    if schedule == ("@manual",) and job.heartbeat:
+        period = job.expect_within_seconds
+        return f"A ping at least every {format.duration(period)}" if period else "Pings at any time"
     if schedule == ("@manual",) and not on_boot:
         if job.after:
             return _upstream_words(job)

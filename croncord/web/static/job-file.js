@@ -61,6 +61,7 @@ function jobOf(form, fields) {
     holder[key] = !text && nullable ? null : (BY_NAME[name] ?? BY_KIND[kind] ?? String)(text);
   }
   if (job.script?.trim() === form.elements.script.dataset.template.trim()) delete job.script;
+  delete job[job.heartbeat ? "script" : "ping_grace_seconds"];
   const rows = (selector) => [...form.querySelectorAll(selector)].map((row) => rowOf(row, data)).filter((it) => !it.remove);
   const parameters = rows(".parameter").filter((it) => Object.keys(it).length > 1);
   const conditions = rows(".condition").filter((it) => it.job || it.file);

@@ -12,7 +12,7 @@ const WAIT_MS = 150;
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
-  const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|business|after|tags|secrets|container\.image)/.test(name);
+  const isRelevant = (name) => /^(heartbeat|schedule|timezone|dst|target|calendars|business|after|tags|secrets|container\.image)/.test(name);
   const box = document.getElementById("preview");
   const reading = document.getElementById("reading");
   const preview = debounce(WAIT_MS, async (signal) => {
@@ -49,6 +49,17 @@ function startScheduleSwitch(form) {
     setValue(schedule, "@manual");
     note.textContent = "The hourly schedule was changed to @manual, so this job runs only after its upstream jobs.";
   });
+}
+
+// A heartbeat job has its period next to the schedule, which the period replaces.
+function startHeartbeat(form) {
+  const { heartbeat, expect_within_seconds: period, schedule } = form.elements;
+  const field = period.closest(".field");
+  const home = field.previousSibling;
+  const place = () => (heartbeat.value ? form.querySelector("[data-for-heartbeats]").prepend(field) : home.after(field));
+  for (const it of heartbeat) it.addEventListener("input", place);
+  addEventListener("pageshow", place);
+  period.addEventListener("input", () => heartbeat.value && period.value && setValue(schedule, "@manual"));
 }
 
 function startSummaries(form) {
@@ -138,6 +149,7 @@ function startActions(form) {
 const form = document.querySelector("[data-job-form]");
 startPreview(form);
 startScheduleSwitch(form);
+startHeartbeat(form);
 startSummaries(form);
 startScript(form);
 startScriptBox(form);

@@ -13,8 +13,8 @@ from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
-from croncord.features.webhooks.operations import JobWebhooks
 from croncord.operations.runs import RunRef
+from croncord.operations.webhooks import JobWebhooks
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs import starting
 from tests.support.backend.services import (

@@ -10,9 +10,9 @@ from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import ProviderUser
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.features.audit.service import AuditFilter
-from croncord.features.webhooks.operations import JobWebhooks
 from croncord.features.webhooks.service import WebhookService
 from croncord.operations.auth import Creation, CreatorQuery, PageQuery, TokenRef
+from croncord.operations.webhooks import JobWebhooks
 from croncord.service.auth import authentication as access_module
 from croncord.service.auth.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,

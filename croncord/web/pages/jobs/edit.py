@@ -168,6 +168,11 @@ class JobEditor:
             job = await self._frame.services.jobs.create(caller, fields)
         except CronCordError as error:
             return await self._show_error(request, typed, error)
+        if job.heartbeat and caller.may_job("run", job.tags):
+            # The browser posts the form there again, which creates the ping URL and shows it once.
+            response = see_other(f"{job_path(job.name, job.id)}/addresses")
+            response.set_status(web.HTTPTemporaryRedirect.status_code)
+            return response
         if (await form_of(request)).get("then") == "run":
             warnings = (
                 await self._frame.services.jobs.checks.warnings(caller, JobQuery(job=job.id))
@@ -228,6 +233,7 @@ class JobEditor:
             "errors": {},
             "verdict": verdict,
             "paused": after["paused"],
+            "is_heartbeat": after["heartbeat"],
             "is_after_end": "@after-end" in f"{job.schedule} {after['schedule']}".lower(),
             "comparison": compare(
                 to_builtins(job), {**after, "script": tidy_script(after["script"])}
@@ -459,7 +465,8 @@ class JobEditor:
             "where": await self._frame.services.jobs.checks.validate(
                 caller, JobFields(body=_placement_fields(fields))
             ),
-            "crowd": await self._busy_minute(caller, answers),
+            "crowd": None if fields["heartbeat"] else await self._busy_minute(caller, answers),
+            "is_heartbeat": fields["heartbeat"],
             "preview_warnings": await self._dependency_warnings(caller, fields),
         }
 

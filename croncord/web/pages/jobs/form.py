@@ -176,6 +176,8 @@ def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
 
 def apply_templates(typed: Typed) -> None:
     """Settle the script as the browser does if it runs JavaScript."""
+    if typed.ticked("heartbeat"):
+        return
     script, template = typed.get("script"), NEW_SCRIPT.strip()
     rest = script.removeprefix(template).lstrip()
     # A stored script stays as it is.
@@ -228,7 +230,13 @@ def fields_from(typed: Typed) -> dict[str, Any]:
     for name in ARGUMENT_LISTS:
         if name in get:
             _arguments(typed, fields, name)
-    return fields
+    return _without_hidden_input(fields)
+
+
+def _without_hidden_input(fields: dict[str, Any]) -> dict[str, Any]:
+    if fields["heartbeat"]:
+        return fields | {"script": "", "schedule": fields["schedule"] or "@manual"}
+    return fields | {"ping_grace_seconds": None}
 
 
 def _script(typed: Typed) -> str:

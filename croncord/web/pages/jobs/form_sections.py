@@ -19,6 +19,11 @@ def summaries(typed: Typed) -> dict[str, str]:
     return {part.key: _summary_of(part.fields, typed) for part in parts}
 
 
+def is_for_scripts(fields: list[JobField], typed: Typed) -> bool:
+    """Whether the form hides these fields for a heartbeat job. A value to remove stays visible."""
+    return not (any(it.applies_to_heartbeats for it in fields) or _summary_of(fields, typed))
+
+
 def _summary_of(fields: list[JobField], typed: Typed) -> str:
     return " · ".join(filter(None, (_summary(field, typed) for field in fields)))
 

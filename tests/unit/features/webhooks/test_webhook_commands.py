@@ -6,7 +6,7 @@ import pytest
 
 from croncord.client.typed import Reply
 from croncord.features.webhooks.cli import _type
-from croncord.features.webhooks.operations import JobAddressView
+from croncord.operations.webhooks import JobAddressView
 
 
 def post(url):

@@ -1,0 +1,36 @@
+"""Heartbeat jobs since feature level 6."""
+
+from croncord.domain.model import JobSpec
+from croncord.state.heartbeats import RecordPing
+from croncord.state.jobs import PutJob
+from croncord.state.notifications.timed_alerts import RaiseAlarms
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_since_4_pings import _ping_url
+
+
+@scene
+def heartbeat_job_is_late_and_never_runs() -> Scene:
+    """A conversion waits for active runs. A ping or a new schedule ends the late alert."""
+    cluster = listened("chat")
+    job = cluster.job("dump")
+
+    def save(schedule: str) -> None:
+        spec = JobSpec(name="dump", script="", heartbeat=True, schedule=(schedule,))
+        cluster.do(PutJob, job_id=job.id, spec=spec, next_due=None)
+
+    def become_late() -> None:
+        for _ in range(2):
+            cluster.wait(3600)
+            cluster.do(RaiseAlarms, late=(job.id,))
+
+    run = cluster.run(job)
+    save("5 * * * *")
+    cluster.finish(cluster.start(run))
+    save("5 * * * *")
+    cluster.run(job, "refused")
+    become_late()
+    cluster.do(RecordPing, **_ping_url(cluster, job), event="success")
+    become_late()
+    save("6 * * * *")
+    return cluster
