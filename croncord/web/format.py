@@ -13,6 +13,7 @@ from types import MappingProxyType
 
 from markupsafe import Markup
 
+from croncord.domain.runs import status_style
 from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.status import BROKEN_STATES as BROKEN_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES as UNSUCCESSFUL_STATES  # noqa: PLC0414 - for templates
@@ -59,7 +60,6 @@ REASONS = MappingProxyType(
         "dst_gap": "a daylight saving change skipped that time",
         "dst_repeat": "a daylight saving change repeated that time",
         "lock_held": "another run held the lock",
-        "no_quorum": "the cluster had no quorum",
         "dependency_failed": "an upstream job did not succeed",
         "warning": "succeeded with a warning",
         "nothing_to_do": "there was nothing to do",
@@ -157,7 +157,7 @@ def extent(state: str, summary: str) -> str:
 
 def reason_words(reason: str | None) -> str:
     """Return a reason as a lowercase clause; empty for None."""
-    return REASONS.get(reason, reason.replace("_", " ")) if reason else ""
+    return REASONS.get(reason, status_style.reason_words(reason)) if reason else ""
 
 
 def hold_words(run: RunView) -> str:

@@ -32,7 +32,7 @@ _PAGE_OF_KIND = {
     "channel": "/settings/notifications#channels",
     "nodes": "/nodes",
     "source": "/sources",
-    "calendar": "/calendar",
+    "calendar": "/calendars",
 }
 """Where a message leads if all its problems have this kind."""
 _ENDED = {

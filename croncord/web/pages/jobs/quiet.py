@@ -3,6 +3,7 @@
 from aiohttp import web
 
 from croncord.domain.fields import read_fields
+from croncord.domain.model import SECONDS_MAX
 from croncord.errors import FieldError, Invalid
 from croncord.operations import Json, QuietBody
 from croncord.schedule import instant_in
@@ -21,6 +22,8 @@ def read_quiet(form: Form) -> QuietBody:
             fields["for_seconds"] = parse_seconds(duration)
         except ValueError as error:
             raise Invalid([FieldError("duration", str(error))]) from None
+        if not 1 <= fields["for_seconds"] <= SECONDS_MAX:
+            raise Invalid([FieldError("duration", "must be between 1 second and 366 days")])
     if until := str(form.get("until", "")):
         fields["until"] = instant_in(until, str(form.get("zone", "UTC")), field="until").isoformat()
     return read_fields(QuietBody, fields)

@@ -138,3 +138,19 @@ async def test_a_team_sees_only_its_part_of_a_combined_message(backend):
     assert await history(ADMIN, "web") == [headline(notice)]
     assert await history(team("web"), "web") == await history(team("web")) == ["web failed"]
     assert await history(team("other")) == []
+
+
+@pytest.mark.parametrize(
+    ("keys", "path"),
+    [(["channel/a"], "/settings/notifications#channels"), (["channel/a", "source/b"], "/")],
+)
+def test_a_message_links_to_the_page_of_its_problems(keys, path):
+    changes = (ProblemChange(status="new", key=it, name=it, summary="", since=AT) for it in keys)
+    notice = Notice(kind="problems", at=AT, problems=tuple(changes))
+    assert link_to("https://cron", notice) == f"https://cron{path}"
+
+
+def test_a_run_missed_in_an_outage_names_the_misfire_window_and_no_quorum():
+    message = text(Notice(kind="missed", at=AT, job="a", state="missed", reason="no_quorum"))
+    assert "--misfire-window" in message
+    assert "quorum" not in message

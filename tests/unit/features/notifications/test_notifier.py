@@ -7,6 +7,7 @@ import pytest
 
 from croncord.domain.notifications.model import Notify
 from croncord.features.notifications.channels.webhook import DeliveryError
+from croncord.state.notifications.deliveries import SendTest
 from tests.support.builders import NOON
 from tests.support.state.notifier_cluster import DOWN, HURRIED, REFUSED
 
@@ -224,3 +225,19 @@ async def test_silence_and_long_runs_are_noticed_by_the_leader(harness):
     await harness.ends(await harness.starts("quiet"), "succeeded")
     await harness.settle()
     assert harness.sink.kinds()[2:] == ["recovery", "recovery"]
+
+
+async def test_a_channel_test_does_not_wait_for_the_next_retry(harness):
+    async def send_test(key):
+        await harness.do(SendTest(at=harness.clock.now(), by="ada", delivery_id=key, channel="ops"))
+        await harness.settle()
+
+    harness.join("n1", leads=True)
+    harness.sink.fault = DOWN
+    await harness.fails()
+    await harness.settle()
+    await send_test("test-1")
+    assert harness.sink.calls == 2
+    harness.sink.fault = None
+    await send_test("test-2")
+    assert harness.sink.kinds() == ["test", "failure", "test"]
