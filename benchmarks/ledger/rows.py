@@ -23,8 +23,8 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
+from croncord.domain import model
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.logs.history.run_history import RunHistoryStore
@@ -32,6 +32,7 @@ from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import RunFilter
 from croncord.service.jobs.why import nearest
+from croncord.state.cluster.retention import SetDefaultRetention
 from croncord.state.state import ClusterState
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
@@ -258,13 +259,15 @@ async def compare(ledger: RunHistoryStore) -> None:
 async def delete(ledger: RunHistoryStore, logs: LogStore, count: int) -> None:
     """Retention: first by number per job, then by age."""
     limit = count // JOBS * 4 // 5
+    state = ClusterState()
     for what, keep in (
-        (f"delete: over {limit} rows a job", RetentionLimits(runs_per_job=limit, days=10_000)),
-        ("delete: older than 40 days", RetentionLimits(runs_per_job=10**9, days=DAYS // 2)),
-        ("delete: nothing to do", RetentionLimits(runs_per_job=10**9, days=DAYS // 2)),
+        (f"delete: over {limit} rows a job", model.Retention(runs=limit, days=10_000)),
+        ("delete: older than 40 days", model.Retention(runs=10**9, days=DAYS // 2)),
+        ("delete: nothing to do", model.Retention(runs=10**9, days=DAYS // 2)),
     ):
         before = sum(n for n, _ in (await ledger.days()).values())
-        retention = Retention(logs.local, ledger, ManualClock(NOW), keep)
+        SetDefaultRetention(at=NOW, retention=keep).apply(state)
+        retention = Retention(logs.local, ledger, ManualClock(NOW), lambda: state)
         async with watched() as watch:
             begun = time.perf_counter()
             await retention.apply()

@@ -18,7 +18,7 @@ from croncord.logs.replication.rejoined_node import RejoinReconciler
 from croncord.logs.replication.replicator import Replicator
 from croncord.logs.replication.required_copies import RequiredCopies
 from croncord.logs.replication.survey import Survey
-from croncord.logs.retention import Retention, overrides_of
+from croncord.logs.retention import Retention
 from croncord.logs.scrub import Scrub
 from croncord.metrics import Family, Sample, counter, gauge
 from croncord.node.peers.client import HttpPeers
@@ -72,9 +72,8 @@ class LogMaintenance:
             local,
             ledger,
             ages,
-            overrides=lambda: overrides_of(replica.state.jobs.values()),
+            lambda: replica.state,
             stop_copying=self._replicator.drop,
-            active_runs=lambda: replica.state.open_runs.values(),  # noqa: PLW0108 - a snapshot replaces the state
         )
         self._filler = RunHistorySync(
             ledger,
@@ -82,6 +81,7 @@ class LogMaintenance:
             clock=clock,
             addresses=other_addresses,
             oldest=self._retention.oldest,
+            unexpired=self._retention.unexpired,
         )
         self._taken_back = RetractedRecords(ledger, clock, replica)
         self._scrub = Scrub(local, ledger, clock=clock)

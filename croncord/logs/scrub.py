@@ -23,7 +23,7 @@ from croncord.logs.check import OUTPUT
 from croncord.logs.file_integrity import CHECK, shows_damage
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.output.days import DAMAGED
-from croncord.logs.output.keys import day_of, day_start, unpack
+from croncord.logs.output.keys import unpack
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.start_check import NEWEST_DAYS
 from croncord.storage.lock_table import lock_tables
@@ -134,14 +134,7 @@ class Scrub:
 
     async def _days(self) -> list[str]:
         """Return the days in the index or on disk, newest first."""
-        disk = self._local.disk
-        days = set(disk.days.names())
-        first = b""
-        while rows := await self._local.in_thread(partial(disk.outputs, first, 1)):
-            day = day_of(rows[0][0])
-            days.add(day)
-            first = day_start(day, days_later=1)
-        return sorted(days, reverse=True)
+        return (await self._local.days())[::-1]
 
 
 def _due(days: Iterable[str], share: int) -> list[str]:

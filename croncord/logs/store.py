@@ -55,6 +55,11 @@ class Reading:
         count: int = self._transaction.stat(db=self._tables[table])["entries"]
         return count
 
+    def used_bytes(self, table: str) -> int:
+        """Return the size of the pages that a table occupies."""
+        stat: dict[str, int] = self._transaction.stat(db=self._tables[table])
+        return stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
+
     def below(self, table: str, key: bytes) -> tuple[bytes, bytes] | None:
         """Return the greatest key below `key` and its value."""
         cursor = self._transaction.cursor(db=self._tables[table])
@@ -108,8 +113,8 @@ class Store:
                 path, tables, map_bytes=map_bytes, readers_max=READERS_MAX, read_only=read_only
             )
             if is_new:
-                _sync_directory(path)
-                _sync_directory(path.parent)
+                sync_directory(path)
+                sync_directory(path.parent)
             self._size_seen = self._file_size()
         except (LmdbError, OSError) as error:
             if is_new:  # the next attempt would report the remains as corrupted
@@ -186,7 +191,7 @@ def _store_error(error: Exception, path: Path) -> StoreError:
     return StoreError(f"{path} {problem}", hint=next_step(error, path))
 
 
-def _sync_directory(path: Path) -> None:
+def sync_directory(path: Path) -> None:
     """Make a new directory entry durable; LMDB syncs its file but not the directory."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:

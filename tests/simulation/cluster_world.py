@@ -17,8 +17,8 @@ from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
+from croncord.logs.history.job_retention import oldest_kept
 from croncord.logs.history.run_sync import RunHistorySync
-from croncord.logs.retention import oldest_kept
 from croncord.node.agent.agent import Agent
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.node_reports import NodeReports

@@ -1,4 +1,4 @@
-"""Finds the run records that exceed a job's limits on runs and bytes.
+"""Finds the run records that exceed a job's retention limits.
 
 A job keeps its newest runs as long as they fit both limits, and always the newest one. Of the older
 runs it keeps those that are among its newest failures and still fit the byte limit. Records of runs
@@ -11,21 +11,92 @@ excess records and the retained failures.
 
 import heapq
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from datetime import UTC, datetime, timedelta
+from itertools import islice, takewhile
 from typing import Final
 
-from croncord.domain.retention import RetentionLimits, stored_bytes
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.retention import LAST_RUNS, Cutoff, RetentionLimits, stored_bytes
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.logs.history.counts import ROWS, job_counts
-from croncord.logs.history.keys import PAIR, index_prefix, unpack_run
+from croncord.logs.history.keys import PAIR, first_id, index_prefix, unpack_run
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.store import Reading
 
+BEGINNING: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
 _TIME_CHARACTERS: Final = 9
 """This much of a run ID depends only on the scheduled time."""
 _NEVER_STARTED: Final = (RunState.SKIPPED, RunState.MISSED)
-_STARTED: Final = tuple(state for state in RunState if state not in _NEVER_STARTED)
+_STARTED: Final = tuple(state for state in RunState if state not in {*_NEVER_STARTED, *OPEN_STATES})
+
+
+def oldest_kept(now: datetime, days: int) -> datetime:
+    """Return the age cutoff: the start of a UTC day, since logs are stored by day."""
+    day = now.astimezone(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
+    return day - timedelta(days=days)
+
+
+def last_runs_since(reading: Reading, job_id: str, now: datetime) -> datetime:
+    """Return the scheduled time of the oldest of a job's last runs; `BEGINNING` if it has fewer."""
+    index, since = _JobIndex(reading, job_id), now + _MILLISECOND
+    for _ in range(LAST_RUNS):
+        if not (key := index.newest_below(_STARTED, first_id(since))):
+            return BEGINNING
+        since = _time_of(key)
+    return since
+
+
+def age_cutoff(reading: Reading, job_id: str, keep: RetentionLimits, now: datetime) -> datetime:
+    """Return the time before which a job's records are too old."""
+    by_days = oldest_kept(now, keep.days)
+    if not keep.has_age_exemptions:
+        return by_days
+    return min(by_days, last_runs_since(reading, job_id, now))
+
+
+def records_before(reading: Reading, job_id: str, cutoff: datetime) -> Iterator[bytes]:
+    """Yield the keys of a job's records that are scheduled before `cutoff`."""
+    prefix = index_prefix(job_id)
+    end = prefix + first_id(cutoff)
+    for entry, _ in takewhile(lambda it: it[0] < end, reading.from_key("job_id", prefix)):
+        if reading.get(ROWS, key := entry[len(prefix) :]) is not None:
+            yield key
+
+
+def cutoff_after(reading: Reading, run: Run, keep: RetentionLimits) -> Cutoff:
+    """Return the cutoff that the deletion of an excess record causes."""
+    index, after = _JobIndex(reading, run.job_id), run.nominal_time + _MILLISECOND
+    later = index.oldest_first(_NEVER_STARTED if run.never_started else _STARTED, first_id(after))
+    at = next((_time_of(key) for key, _ in later), after)
+    if not run.never_started and job_counts(reading, run.job_id).size > keep.bytes_per_job:
+        return Cutoff(at, "bytes", keep.bytes_per_job)
+    return Cutoff(at, "runs", keep.runs_per_job)
+
+
+def presumed_cutoffs(
+    reading: Reading, job_id: str, keep: RetentionLimits, created_at: datetime, now: datetime
+) -> Iterator[tuple[Iterable[RunState], Cutoff]]:
+    """Yield a cutoff for each limit that a job has reached, with the states that it applies to."""
+    has_aged = created_at < oldest_kept(now, keep.days)
+    if has_aged and created_at < (at := age_cutoff(reading, job_id, keep, now)):
+        yield _STARTED + _NEVER_STARTED, Cutoff(at, "days", keep.days)
+    index, counts = _JobIndex(reading, job_id), job_counts(reading, job_id)
+    spared = BROKEN_STATES if counts.failures < keep.failures_per_job else ()
+    for states, count in ((_STARTED, counts.runs), (_NEVER_STARTED, counts.never_started)):
+        if (surplus := count - keep.runs_per_job) >= 0:
+            for key, _ in islice(index.oldest_first(states), surplus, surplus + 1):
+                affected = [it for it in states if it not in spared]
+                yield affected, Cutoff(_time_of(key), "runs", keep.runs_per_job)
+    if counts.runs and counts.size + counts.size / counts.runs > keep.bytes_per_job:
+        for key, _ in islice(index.oldest_first(_STARTED), 1):
+            yield _STARTED, Cutoff(_time_of(key), "bytes", keep.bytes_per_job)
+
+
+def _time_of(key: bytes) -> datetime:
+    """Return the scheduled time, which is the first 48 of the 120 bits of a run ID."""
+    return BEGINNING + (int(key, 32) >> 72) * _MILLISECOND
 
 
 def excess_records(
@@ -91,6 +162,16 @@ class _JobIndex:
             if not entry.startswith(prefix):
                 return
             yield entry[len(prefix) :], is_failure
+
+    def newest_below(self, states: Iterable[RunState], end: bytes) -> bytes:
+        """Return the greatest record key below `end`, or an empty one."""
+        newest = b""
+        for state in states:
+            prefix = self._prefix + index_prefix(state)
+            found = self._reading.below(PAIR, prefix + end)
+            if found and found[0].startswith(prefix):
+                newest = max(newest, found[0][len(prefix) :])
+        return newest
 
     def has_record(self, key: bytes) -> bool:
         """Check that the record exists: deleting a corrupted one leaves its index entries."""

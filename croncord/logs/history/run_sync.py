@@ -4,7 +4,7 @@ Only the differing parts of a day are fetched. A record in the state `lost` is r
 a known result.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from itertools import groupby
 from typing import Final
@@ -33,7 +33,9 @@ class RunHistorySync(PeerSync):
         clock: Clock,
         addresses: Callable[[], Mapping[str, str]],
         oldest: Callable[[], datetime],
+        unexpired: Callable[[Sequence[Run]], Awaitable[Sequence[Run]]] | None = None,
     ) -> None:
+        """`unexpired` selects the records to copy from those since `oldest`."""
         super().__init__(
             ledger,
             clock=clock,
@@ -43,6 +45,7 @@ class RunHistorySync(PeerSync):
         )
         self._ledger = ledger
         self._peers = peers
+        self._unexpired = unexpired
 
     async def _days_at(self, address: str) -> dict[str, tuple[int, int]]:
         return await self._peers.ledger_days(address)
@@ -66,7 +69,8 @@ class RunHistorySync(PeerSync):
     async def _fill_range(self, address: str, first: str, last: str) -> int:
         taken = 0
         while rows := await self._peers.ledger_rows(address, first, last):
-            lacking = [run for run in rows if self._is_newer(run)]
+            wanted = await self._unexpired(rows) if self._unexpired else rows
+            lacking = [run for run in wanted if self._is_newer(run)]
             self._ledger.put(lacking)
             self._ledger.copied_count += len(lacking)
             await self._ledger.flush()

@@ -1,27 +1,30 @@
 """LMDB environments for log blocks: one per UTC day of the run ID, opened on demand.
 
-LMDB files never shrink, so an expired day is deleted by removing its directory. A day with a
-corrupted file is moved aside, and its logs are fetched from other nodes. Files that were moved
-aside are never deleted automatically.
+LMDB files never shrink, so an expired day is deleted by removing its directory, and a day of which
+few logs are left is replaced with a compact copy. A day with a corrupted file is moved aside, and
+its logs are fetched from other nodes. Files that were moved aside are never deleted automatically.
 
 A day can be removed and created again under the same name. Its generation counts the removals, so
 that corruption found in one file never moves aside the file that replaced it.
 """
 
 import logging
+import os
 import shutil
 import threading
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from itertools import count
+from contextlib import closing, contextmanager
+from itertools import count, islice
 from pathlib import Path
 from typing import Final
 
+from croncord.errors import StoreError
 from croncord.logs.file_integrity import is_damaged, is_short
 from croncord.logs.output.blocks import DAMAGED_HINT, DamagedError, DamagedFileError
 from croncord.logs.output.keys import is_day
-from croncord.logs.store import Store
+from croncord.logs.store import Store, sync_directory
+from croncord.storage.lock_table import DATA_FILE
 
 BLOCKS: Final = "blocks"
 OPEN_MAX: Final = 16
@@ -29,6 +32,10 @@ OPEN_MAX: Final = 16
 DAMAGED: Final = "damaged-"
 """Name prefix for the directory of a corrupted environment."""
 _DROPPED = "dropped-"
+_COMPACTED = "compacted-"
+"""Name prefix of a complete copy that is about to replace its day."""
+_SLACK_BYTES = 256 * 1024
+_PIECES_AT_ONCE = 2000
 _MAP_BYTES = 1 << 38
 
 _log = logging.getLogger(__name__)
@@ -46,12 +53,18 @@ class Days:
         self._generations: Counter[str] = Counter()
         self.on_loss: Callable[[], object] = lambda: None
         """Called, in any thread, when a day was moved aside or its directory has disappeared."""
+        for copy in root.glob(f"{_COMPACTED}*"):
+            day = root / copy.name.removeprefix(_COMPACTED)
+            if day.is_dir():
+                shutil.rmtree(copy, ignore_errors=True)
+            else:
+                copy.rename(day)
         for left in root.glob(f"{_DROPPED}*"):
             shutil.rmtree(left, ignore_errors=True)
 
     def names(self) -> list[str]:
         """Return the names of the days on disk, oldest first."""
-        return sorted(path.name for path in self._root.iterdir() if is_day(path.name))
+        return sorted(filter(is_day, os.listdir(self._root)))  # noqa: PTH208 - paths are slow
 
     @contextmanager
     def existing(self, name: str) -> Iterator[Store | None]:
@@ -139,6 +152,47 @@ class Days:
             self._remove(name, path)
         shutil.rmtree(path, ignore_errors=True)
 
+    def compact(self, name: str, is_stopping: Callable[[], bool]) -> bool:
+        """Replace a day that is mostly free space with a copy. Raises StoreError.
+
+        Return False if that must be tried again, because the day is in use or the disk is too full.
+        """
+        copy, old = self._root / f"{_DROPPED}copy-{name}", self._root / f"{_DROPPED}{name}"
+        try:
+            with self.existing(name) as store:
+                if store is None:
+                    return True
+                with store.read() as reading:
+                    version, used = reading.id, reading.used_bytes(BLOCKS)
+                if disk_bytes(store.path) <= 2 * used + _SLACK_BYTES:
+                    return True
+                if shutil.disk_usage(self._root).free < 2 * used + _SLACK_BYTES:
+                    return False
+                return _copy(store, copy, is_stopping) and self._swap(store, version, copy, old)
+        except OSError as error:
+            raise StoreError(f"cannot compact {self._root / name}: {error}") from error
+        finally:
+            shutil.rmtree(copy, ignore_errors=True)
+            shutil.rmtree(old, ignore_errors=True)
+
+    def _swap(self, store: Store, version: int, copy: Path, old: Path) -> bool:
+        """Put the copy in the place of a day that has not changed and has no other user."""
+        name = store.path.name
+        with self._lock:
+            if self._stores.get(name) is not store or self._users[store] > 1:
+                return False
+            with store.read() as reading:
+                if reading.id != version:
+                    return False
+            complete = self._root / f"{_COMPACTED}{name}"
+            shutil.rmtree(complete, ignore_errors=True)
+            copy.rename(complete)
+            sync_directory(self._root)
+            self._remove(name, old)
+            complete.rename(store.path)
+            sync_directory(self._root)
+        return True
+
     def _remove(self, name: str, target: Path) -> None:
         """Close a day and rename its directory. Requires the lock."""
         self._generations[name] += 1
@@ -151,7 +205,7 @@ class Days:
 
     def disk_bytes(self) -> dict[str, int]:
         """Return each day's disk usage in bytes, oldest first."""
-        return {name: disk_bytes(self._root / name) for name in self.names()}
+        return {name: disk_bytes(f"{self._root}/{name}") for name in self.names()}
 
     def free_dead_readers(self) -> None:
         """Release the reader slots of killed processes, and detect removed days."""
@@ -173,6 +227,22 @@ def _open(path: Path) -> Store:
     return Store(path, [BLOCKS], map_bytes=_MAP_BYTES)
 
 
+def _copy(source: Store, path: Path, is_stopping: Callable[[], bool]) -> bool:
+    """Copy a day's blocks to a new environment. Return whether the copy is complete."""
+    first = b""
+    with closing(Store(path, [BLOCKS], map_bytes=_MAP_BYTES)) as target:
+        while not is_stopping():
+            with source.read() as reading:
+                pieces = list(islice(reading.from_key(BLOCKS, first), _PIECES_AT_ONCE))
+            if not pieces:
+                return True
+            with target.write() as writing:
+                for key, piece in pieces:
+                    writing.put(BLOCKS, key, piece)
+            first = pieces[-1][0] + b"\0"
+    return False
+
+
 def name_aside(path: Path) -> Path:
     """Return an unused name for the directory of a corrupted environment."""
     target = path.with_name(f"{DAMAGED}{path.name}")
@@ -183,12 +253,9 @@ def name_aside(path: Path) -> Path:
     raise AssertionError("unreachable: the numbers do not end")
 
 
-def disk_bytes(directory: Path) -> int:
-    """Return the disk usage of the files in a directory."""
-    total = 0
-    for path in directory.iterdir():
-        try:
-            total += path.stat().st_blocks * 512
-        except FileNotFoundError:
-            continue  # removed concurrently
-    return total
+def disk_bytes(directory: Path | str) -> int:
+    """Return the disk usage of an environment. The budget asks for every day once a second."""
+    try:
+        return os.stat(f"{directory}/{DATA_FILE}").st_blocks * 512  # noqa: PTH116 - paths are slow
+    except FileNotFoundError:
+        return 0  # removed concurrently

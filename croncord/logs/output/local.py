@@ -5,7 +5,8 @@ This is the write side: begin, append, seal and delete. `HeldLogs` is the read s
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -404,16 +405,39 @@ class LocalLogs(HeldLogs):
 
     async def drop_day(self, name: str) -> int:
         """Delete a day in small batches and free its space; return the number of its logs."""
-        first, count = day_start(name), 0
-        while True:
-            rows = await self.in_thread(lambda: self._disk.outputs(first, DELETED_AT_ONCE))
-            keys = [raw_key for raw_key, _ in rows if day_of(raw_key) == name]
-            if not keys:
-                break
-            await self._delete([unpack(raw_key) for raw_key in keys], with_day=True)
+        count = 0
+        async for keys in self.logs_of_day(name):
+            await self._delete(keys, with_day=True)
             count += len(keys)
         await self.in_thread(lambda: self._disk.days.drop(name))
         return count
+
+    async def logs_of_day(self, name: str) -> AsyncIterator[list[LogKey]]:
+        """Yield the keys of a day's logs in small batches."""
+        first = day_start(name)
+        while True:
+            rows = await self.in_thread(partial(self._disk.outputs, first, DELETED_AT_ONCE))
+            keys = [unpack(raw_key) for raw_key, _ in rows if day_of(raw_key) == name]
+            if not keys:
+                return
+            yield keys
+            first = rows[-1][0] + b"\0"
+
+    async def days(self) -> list[str]:
+        """Return the days in the index or on disk, oldest first."""
+        days, first = set(self._disk.days.names()), b""
+        while rows := await self.in_thread(partial(self._disk.outputs, first, 1)):
+            days.add(day := day_of(rows[0][0]))
+            first = day_start(day, days_later=1)
+        return sorted(days)
+
+    async def shrink_day(self, name: str) -> bool:
+        """Free the space of a day's deleted logs. Return False if that must be tried again."""
+        rows = await self.in_thread(partial(self._disk.outputs, day_start(name), 1))
+        if rows and day_of(rows[0][0]) == name:
+            return await self.in_thread(lambda: self._disk.days.compact(name, lambda: self.closing))
+        await self.in_thread(partial(self._disk.days.drop, name))
+        return True
 
     def give_up_before(self, first: bytes) -> None:
         """Stop storing logs before the key `first`, for lack of space. Persists across restarts."""

@@ -7,7 +7,6 @@ import msgspec
 import pytest
 
 from croncord.domain import model
-from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
@@ -16,7 +15,9 @@ from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.output.disk_budget import Budget
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import LogKey, RunFilter
+from croncord.state.cluster.retention import SetDefaultRetention
 from tests.support.backend.artifacts import leave
+from tests.support.builders import Cluster
 from tests.support.log_samples import end, numbered, store_at, text, write
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
@@ -66,6 +67,23 @@ async def keep(store, ledger, rows, *, lines=3):
             await write(store, LogKey(run.id, number), numbered(lines), end())
 
 
+def retention_of(local, ledger, clock, default=None, overrides=dict, active_runs=tuple, **options):
+    """Only the jobs in `overrides` exist, so no other job has exempt runs."""
+    cluster = Cluster()
+    job = cluster.add_job("template")
+    cluster.do(SetDefaultRetention(at=NOW, retention=default or model.Retention()))
+
+    def state():
+        for job_id, retention in overrides().items():
+            spec = msgspec.structs.replace(job.spec, name=job_id, retention=retention)
+            cluster.state.put_job(msgspec.structs.replace(job, id=job_id, spec=spec))
+        cluster.state.open_runs.clear()
+        cluster.state.open_runs.update({run.id: run for run in active_runs()})
+        return cluster.state
+
+    return Retention(local, ledger, clock, state, **options)
+
+
 def kept(ledger, **where):
     return [run.id for run in ledger.page(RunFilter(**where), limit=1000)]
 
@@ -73,7 +91,7 @@ def kept(ledger, **where):
 async def test_days_that_are_too_old_are_removed_with_their_rows(store, ledger, tmp_path):
     old, edge, new = row(12), row(10), row(1)
     await keep(store, ledger, [old, edge, new], lines=3000)
-    retention = Retention(store.local, ledger, ManualClock(NOW), RetentionLimits(days=10))
+    retention = retention_of(store.local, ledger, ManualClock(NOW), model.Retention(days=10))
     await retention.apply()
     assert kept(ledger) == [new.id, edge.id]
     assert store.status(LogKey(old.id, 1)) is None
@@ -85,16 +103,16 @@ async def test_days_that_are_too_old_are_removed_with_their_rows(store, ledger, 
 @pytest.mark.parametrize(
     ("limits", "wishes"),
     [
-        (RetentionLimits(days=10), {}),
-        (RetentionLimits(), {"j1": model.Retention(days=10)}),
-        (RetentionLimits(runs_per_job=1), {}),
+        (model.Retention(days=10), {}),
+        (model.Retention(), {"j1": model.Retention(days=10)}),
+        (model.Retention(runs=1), {}),
     ],
 )
 async def test_the_upstream_run_of_a_queued_step_is_retained(store, ledger, limits, wishes):
     older, upstream, new = row(13), row(12), row(1)
     await keep(store, ledger, [older, upstream, new])
     active = [msgspec.structs.replace(row(12, job="j2"), upstream=upstream.id, flow=upstream.id)]
-    retention = Retention(
+    retention = retention_of(
         store.local, ledger, ManualClock(NOW), limits, lambda: wishes, active_runs=lambda: active
     )
     await retention.apply()
@@ -111,11 +129,11 @@ async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, ledger):
     other = [row(0, job="other", minute=n) for n in range(5)]
     await keep(store, ledger, [*mine, *other])
     not_copied = set()
-    retention = Retention(
+    retention = retention_of(
         store.local,
         ledger,
         ManualClock(NOW),
-        RetentionLimits(runs_per_job=7),
+        model.Retention(runs=7),
         stop_copying=not_copied.add,
     )
     await retention.apply()
@@ -148,9 +166,9 @@ async def test_each_kind_of_row_has_a_limit_of_its_own(store, ledger, history, s
         for n, letter in enumerate(history)
     ]
     await keep(store, ledger, rows, lines=1)
-    limits = RetentionLimits(runs_per_job=3, failures_per_job=2)
+    limits = model.Retention(runs=3, failures=2)
     for _ in range(2):
-        await Retention(store.local, ledger, ManualClock(NOW), limits).apply()
+        await retention_of(store.local, ledger, ManualClock(NOW), limits).apply()
     letters = {state: letter for letter, state in states.items()}
     found = ledger.page(RunFilter(), limit=1000)
     assert "".join(letters[run.state] for run in found) == stays
@@ -159,7 +177,7 @@ async def test_each_kind_of_row_has_a_limit_of_its_own(store, ledger, history, s
 async def test_rows_of_a_time_that_has_not_come_push_out_nothing(store, ledger):
     ran, to_come = [row(0, minute=n) for n in range(3)], [row(-2, minute=n) for n in range(5)]
     await keep(store, ledger, [*ran, *to_come])
-    await Retention(store.local, ledger, ManualClock(NOW), RetentionLimits(runs_per_job=3)).apply()
+    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=3)).apply()
     assert len(kept(ledger)) == 8
 
 
@@ -167,9 +185,7 @@ async def test_a_loud_job_keeps_so_many_bytes_and_at_least_its_last_run(store, l
     loud = [row(0, minute=n, size=400) for n in range(10)]
     huge = [row(0, job="huge", minute=n, size=5000) for n in range(2)]
     await keep(store, ledger, [*loud, *huge])
-    await Retention(
-        store.local, ledger, ManualClock(NOW), RetentionLimits(bytes_per_job=1000)
-    ).apply()
+    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(bytes=1000)).apply()
     assert kept(ledger, job_id="j1") == [run.id for run in loud[:2]]
     assert kept(ledger, job_id="huge") == [huge[0].id]
 
@@ -183,9 +199,7 @@ async def test_files_count_as_output_does_and_go_with_their_run(store, ledger):
     for run in runs:
         for number in (1, 2):
             await leave(store, LogKey(run.id, number), {"report": b"1"})
-    await Retention(
-        store.local, ledger, ManualClock(NOW), RetentionLimits(bytes_per_job=1000)
-    ).apply()
+    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(bytes=1000)).apply()
     assert kept(ledger) == [run.id for run in runs[:2]]
     for n, run in enumerate(runs):
         for number in (1, 2):
@@ -198,7 +212,7 @@ async def test_a_node_without_room_gives_up_its_oldest_days_and_keeps_the_rows(
     rows = [row(days) for days in range(4)]
     await keep(store, ledger, rows, lines=3000)
     store.local.budget = Budget(store.local.disk, 1)
-    await Retention(store.local, ledger, ManualClock(NOW)).apply()
+    await retention_of(store.local, ledger, ManualClock(NOW)).apply()
     assert len(store.local.disk.days.names()) == 1
     assert kept(ledger) == [run.id for run in rows]
     assert [store.local.is_given_up(LogKey(run.id, 1)) for run in rows] == [False, *[True] * 3]
@@ -335,7 +349,7 @@ async def test_a_job_keeps_as_many_runs_days_and_bytes_as_it_says(store, ledger)
     wishes = wishing(few={"runs": 2}, short={"days": 3}, small={"bytes": 1024})
     big = [row(n, job="small", minute=30 + n, size=400) for n in range(6)]
     await keep(store, ledger, big)
-    await Retention(store.local, ledger, ManualClock(NOW), overrides=wishes).apply()
+    await retention_of(store.local, ledger, ManualClock(NOW), overrides=wishes).apply()
     counts = {job: len(kept(ledger, job_id=job)) for job in ("few", "short", "small", "j1")}
     assert counts == {"few": 2, "short": 4, "small": 4, "j1": 6}
     for run in rows:
@@ -349,7 +363,7 @@ async def test_a_job_that_keeps_more_days_than_the_rest_does_so_alone(store, led
     rest = [row(days) for days in (1, 80, 100, 300)]
     await keep(store, ledger, [*mine, *rest], lines=3000)
     wishes = wishing(archive={"days": 365})
-    retention = Retention(store.local, ledger, clock, overrides=wishes)
+    retention = retention_of(store.local, ledger, clock, overrides=wishes)
     await retention.apply()
     assert kept(ledger) == [run.id for run in (mine[0], rest[0], rest[1], mine[1], mine[2])]
     assert store.status(LogKey(rest[2].id, 1)) is None
@@ -364,7 +378,7 @@ async def test_a_job_that_keeps_more_days_than_the_rest_does_so_alone(store, led
 async def test_a_job_that_changes_its_mind_is_trimmed_with_the_next_pass(store, ledger):
     await keep(store, ledger, [row(0, minute=n) for n in range(6)])
     said = {}
-    retention = Retention(store.local, ledger, ManualClock(NOW), overrides=lambda: dict(said))
+    retention = retention_of(store.local, ledger, ManualClock(NOW), overrides=lambda: dict(said))
     await retention.apply()
     said["j1"] = model.Retention(runs=1)
     await retention.apply()

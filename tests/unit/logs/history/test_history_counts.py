@@ -19,13 +19,13 @@ from croncord.logs.history.counts import COUNTS, ROWS, is_complete
 from croncord.logs.history.keys import day_of_id
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.run_sync import RunHistorySync
-from croncord.logs.retention import SOON, Retention
+from croncord.logs.retention import SOON
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.logs.store import Reading, Store
 from croncord.state.groups.members import members_of
 from tests.support.log_samples import store_at
 from tests.support.manual_clock import ManualClock
-from tests.unit.logs.test_log_retention import NOW, OtherLedger, row
+from tests.unit.logs.test_log_retention import NOW, OtherLedger, retention_of, row
 
 pytestmark = pytest.mark.heavy
 
@@ -189,7 +189,7 @@ async def test_the_cost_of_retention_does_not_depend_on_the_limit(tmp_path, loca
             pass
         async with ledger_at(tmp_path / str(limit)) as ledger:
             settings = {"j1": model.Retention(runs=limit, days=30), "j2": model.Retention(days=200)}
-            retention = Retention(local, ledger, ManualClock(NOW), overrides=settings.copy)
+            retention = retention_of(local, ledger, ManualClock(NOW), overrides=settings.copy)
             reads.clear()
             await retention.apply()
             await ledger.days()
@@ -206,7 +206,7 @@ async def test_a_pass_without_changes_reads_nothing_per_job(tmp_path, local, rea
     runs = [row(0, job=f"j{n}") for n in range(100)]
     async with ledger_at(tmp_path / "ledger", runs) as ledger:
         settings = {"j1": model.Retention(days=200)}
-        retention = Retention(local, ledger, ManualClock(NOW), overrides=settings.copy)
+        retention = retention_of(local, ledger, ManualClock(NOW), overrides=settings.copy)
         await retention.apply()
         reads.clear()
         await retention.apply()
