@@ -60,6 +60,7 @@ REASONS = MappingProxyType(
         "dst_gap": "a daylight saving change skipped that time",
         "dst_repeat": "a daylight saving change repeated that time",
         "lock_held": "another run held the lock",
+        "no_quorum": status_style.reason_words("no_quorum"),
         "dependency_failed": "an upstream job did not succeed",
         "warning": "succeeded with a warning",
         "nothing_to_do": "there was nothing to do",
@@ -157,7 +158,7 @@ def extent(state: str, summary: str) -> str:
 
 def reason_words(reason: str | None) -> str:
     """Return a reason as a lowercase clause; empty for None."""
-    return REASONS.get(reason, status_style.reason_words(reason)) if reason else ""
+    return REASONS.get(reason, reason.replace("_", " ")) if reason else ""
 
 
 def hold_words(run: RunView) -> str:
