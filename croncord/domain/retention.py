@@ -1,7 +1,7 @@
 """The limits on a job's run history, and what counts toward them."""
 
 from collections.abc import Collection, Iterable
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -9,6 +9,7 @@ import msgspec
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.text.parsing import size_text
 
 LAST_RUNS: Final = 5
 """The built-in age limit spares this many scheduled times at which a job's runs started."""
@@ -28,7 +29,8 @@ class Cutoffs:
 
     def __init__(self) -> None:
         self.by_job: dict[str, dict[RunState, Cutoff]] = {}
-        self.revision = 0
+        self.newest = datetime.min.replace(tzinfo=UTC)
+        """No cutoff is later."""
         self.unsaved: set[str] = set()
 
     def of(self, job_id: str, states: Collection[RunState]) -> Cutoff | None:
@@ -39,15 +41,12 @@ class Cutoffs:
         known = self.by_job.get(job_id, {})
         if later := {it: cutoff for it in states if it not in known or known[it].at < cutoff.at}:
             self.by_job[job_id] = known | later
-            self._note_change(job_id)
+            self.newest = max(self.newest, cutoff.at)
+            self.unsaved.add(job_id)
 
     def forget(self, job_id: str) -> None:
         del self.by_job[job_id]
-        self._note_change(job_id)
-
-    def _note_change(self, job_id: str) -> None:
         self.unsaved.add(job_id)
-        self.revision += 1
 
 
 class RetentionLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,8 +80,18 @@ class RetentionLimits(msgspec.Struct, frozen=True, kw_only=True):
             ),
         )
 
-    def value(self, limit: Limit) -> int:
-        return {"runs": self.runs_per_job, "days": self.days, "bytes": self.bytes_per_job}[limit]
+    def by_field(self) -> dict[str, int]:
+        """Return the limits by the names of a job's `retention` fields."""
+        return {
+            "days": self.days,
+            "runs": self.runs_per_job,
+            "failures": self.failures_per_job,
+            "bytes": self.bytes_per_job,
+        }
+
+
+def limit_text(field: str, limit: int) -> str:
+    return size_text(limit) if field == "bytes" else f"{limit:,}"
 
 
 def stored_bytes(run: Run) -> int:

@@ -1,7 +1,7 @@
 """API operations for the cluster as a whole."""
 
 from croncord.domain.health import Health, HealthCheck
-from croncord.domain.model import Value
+from croncord.domain.model import Retention, Value
 from croncord.operations import INDEFINITELY, Input, Operation, QuietBody, ReadInput, Time, View
 from croncord.operations.nodes import NodeView
 
@@ -32,6 +32,28 @@ class NodeKeyPolicy(Value, frozen=True, kw_only=True):
     """Request to refuse workers that use the cluster secret, or to accept them again."""
 
     required: bool
+
+
+class RetentionValues(View, frozen=True, kw_only=True):
+    """Retention limits, with the meanings of a job's `retention` fields."""
+
+    days: int | None
+    runs: int | None
+    failures: int | None
+    bytes: int | None
+
+
+class DefaultRetention(View, frozen=True, kw_only=True):
+    """The retention limits of the jobs that do not set their own."""
+
+    configured: RetentionValues
+    """The limits that an administrator has set; the others are null."""
+    effective: RetentionValues
+    """The same, with the built-in limits in place of null."""
+
+
+class DefaultRetentionChange(Input, frozen=True, kw_only=True):
+    body: Retention
 
 
 class LabelLimitsChange(Input, frozen=True, kw_only=True):
@@ -240,6 +262,19 @@ SET_LABEL_LIMITS = Operation(
     LabelLimitsChange,
     LabelLimits,
     "Replace the concurrency limits for node labels",
+    role="admin",
+)
+GET_RETENTION = Operation(
+    "GET /api/v1/cluster/retention",
+    ReadInput,
+    DefaultRetention,
+    "Get the default retention limits",
+)
+SET_RETENTION = Operation(
+    "PUT /api/v1/cluster/retention",
+    DefaultRetentionChange,
+    DefaultRetention,
+    "Replace the default retention limits; a null or omitted field uses the built-in limit",
     role="admin",
 )
 PAUSE_EFFECT = (

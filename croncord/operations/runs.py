@@ -402,6 +402,22 @@ class SeriesView(View, frozen=True, kw_only=True):
     """Set if all runs were skipped for the same reason."""
 
 
+class RetentionNotice(View, frozen=True, kw_only=True):
+    """A query reaches back to a time from which retention has deleted runs, or may have."""
+
+    complete_since: Time
+    """Retention has deleted no matching run that was scheduled at or after this time."""
+    job: str
+    """The name of the job with the shortest history."""
+    jobs: int
+    """The number of matching jobs whose history is incomplete."""
+    field: str
+    """The limit that caused it: `retention.days`, `retention.runs` or `retention.bytes`."""
+    limit: int
+    """The value that the limit had then."""
+    message: str
+
+
 class RunPage(View, frozen=True, kw_only=True):
     """A page of runs, sorted by scheduled time, newest first."""
 
@@ -409,6 +425,8 @@ class RunPage(View, frozen=True, kw_only=True):
     next_cursor: str | None
     skipped: list[SeriesView]
     """Long series of skipped runs, if the `skipped` parameter is `series` or `unpaused`."""
+    retention: RetentionNotice | None = None
+    """Set if this page reaches past the retained history."""
 
 
 class FlowPart(View, frozen=True, kw_only=True):

@@ -59,7 +59,7 @@ def due_ticks(
     assert job.next_due is not None, "only jobs with a next tick are due"
     has_backlog = lateness.is_late(job.next_due) and may_use_backlog(state, job)
     limit = SERIES_MAX if has_backlog else TICKS_PER_JOB
-    batch, launched, next_due = _read(timetable, lateness, until, limit)
+    batch, launched, next_due = _read(state, timetable, lateness, until, limit)
     kinds = _kinds(state, timetable, lateness, batch, launched) if has_backlog else {}
     runs = _runs_per_tick(placer, job)
     # A missed tick skips each step, or starts it.
@@ -92,10 +92,10 @@ def due_ticks(
 
 
 def _read(
-    timetable: Timetable, lateness: Lateness, until: datetime, limit: int
+    state: ClusterState, timetable: Timetable, lateness: Lateness, until: datetime, limit: int
 ) -> tuple[list[datetime], frozenset[datetime], datetime | None]:
     """Return the ticks up to `until`, those of them that are caught up, and the following tick."""
-    ticks = ticks_with_rows(timetable, lateness)
+    ticks = ticks_with_rows(timetable, lateness, state)
     batch, following = [next(ticks)], None
     for tick in ticks:
         if tick > until or len(batch) == limit:

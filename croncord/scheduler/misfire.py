@@ -10,9 +10,10 @@ import msgspec
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, Misfire
-from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
+from croncord.state.cluster.retention import retention_limits
+from croncord.state.state import ClusterState
 
 _RECORDS_MAX: Final = 5000
 """Maximum run records for missed ticks, regardless of retention."""
@@ -68,7 +69,9 @@ def _max_catch_ups(misfire: Misfire) -> int | None:
     return {"skip": 0, "run_once": 1, "run_all": misfire.max_runs}[misfire.policy]
 
 
-def ticks_with_rows(timetable: Timetable, lateness: Lateness) -> Iterator[datetime]:
+def ticks_with_rows(
+    timetable: Timetable, lateness: Lateness, state: ClusterState
+) -> Iterator[datetime]:
     """Yield the undecided ticks that get a run record, and at least one.
 
     A long outage can miss millions of ticks. Only the newest are recorded, up to the job's
@@ -81,7 +84,7 @@ def ticks_with_rows(timetable: Timetable, lateness: Lateness) -> Iterator[dateti
     ticks: Iterator[datetime] = chain([due], following)
     if not lateness.is_late(due):
         return ticks
-    rows = min(RetentionLimits().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
+    rows = min(retention_limits(state, job.id).runs_per_job, _RECORDS_MAX)
     ticks, ahead = tee(ticks)
     late = takewhile(lateness.is_late, ahead)
     if not any(islice(late, rows, None)):  # all fit

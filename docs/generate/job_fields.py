@@ -37,10 +37,10 @@ _IMPLIED: Final = {
     "notify.on": "the cluster's events",
     "notify.channels": "the cluster's channels",
     "wait_until": "`24h`, or none with `@after-end`",
-    "retention.runs": f"{_RETENTION.runs_per_job:,}",
-    "retention.failures": f"{_RETENTION.failures_per_job:,}",
-    "retention.days": f"{_RETENTION.days:,}",
-    "retention.bytes": size_text(_RETENTION.bytes_per_job),
+    "retention.runs": f"the cluster's, or {_RETENTION.runs_per_job:,}",
+    "retention.failures": f"the cluster's, or {_RETENTION.failures_per_job:,}",
+    "retention.days": f"the cluster's, or {_RETENTION.days:,}",
+    "retention.bytes": f"the cluster's, or {size_text(_RETENTION.bytes_per_job)}",
 }
 """What applies to a field that is not set, where its default value does not say so."""
 _VALIDATED: Final = {

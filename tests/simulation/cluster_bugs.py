@@ -381,7 +381,7 @@ def lost_is_launched_again(patch: Patch) -> None:
 def all_late_ticks_are_passed_over(patch: Patch) -> None:
     """After an outage the leader begins with what is due now."""
 
-    def hurried(timetable, lateness):
+    def hurried(timetable, lateness, _state):
         return (tick for tick in timetable.undecided() if not lateness.is_late(tick))
 
     patch(due_ticks, "ticks_with_rows", hurried)

@@ -12,6 +12,7 @@ from croncord.cli.cluster.init_tls import add_init_tls
 from croncord.cli.cluster.join_tokens import add_join_tokens
 from croncord.cli.cluster.node_trust import add_require_node_keys
 from croncord.cli.cluster.nodes import print_nodes
+from croncord.cli.cluster.retention import add_retention
 from croncord.cli.output import Column, echo, note, print_fields, print_json, print_table
 from croncord.cli.parser import (
     Nouns,
@@ -175,6 +176,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     add_join_tokens(verbs)
     add_require_node_keys(verbs)
     add_label_limit(verbs)
+    add_retention(verbs)
     add_init_tls(verbs)
     return verbs
 

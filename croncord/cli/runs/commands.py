@@ -218,12 +218,16 @@ async def find_runs(client: Transport, args: argparse.Namespace) -> Reply[list[R
     filters["skipped"] = args.skipped or ("all" if args.json else "series")
     query = msgspec.convert(filters | await since_and_until(client, args), RunsQuery)
     found: list[Json] = []
+    retention = None
     async for page in client.call_pages(LIST_RUNS, query, at_most=args.limit):
+        retention = page.value.retention
         series = {each.after: _series_row(each) for each in page.value.skipped}
         rows = [{"id": ""}, *page.json["items"]]
         found += [row for run in rows for row in (run, series.get(run["id"])) if row and row["id"]]
     if args.job and not found:
         await require_known_job(client, args.job)
+    if retention:
+        note(f"note: {fmt.printable(retention.message)}")
     return Reply(found, list[Row])
 
 

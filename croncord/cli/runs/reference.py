@@ -56,8 +56,13 @@ async def find_run(client: Transport, ref: str, which: Which) -> str:
     job = await _job(client, ref)
     run_id = await _choose(client, job, which)
     if run_id is None:
+        await _raise_if_expired(client, job)
         raise _no_run(job, f"{which} run".removeprefix("newest "))
-    run = (await client.call(GET_RUN, RunQuery(run=run_id))).value
+    try:
+        run = (await client.call(GET_RUN, RunQuery(run=run_id))).value
+    except NotFound:
+        await _raise_if_expired(client, job)
+        raise
     note(f"Using the {which} run of {fmt.cell(job.name)}: {_describe(run)}")
     if (last := job.last_run) and last.nominal_time > run.nominal_time:
         note(f"A later run exists: {last.id} ({last.state.replace('_', ' ')}).")
@@ -68,6 +73,12 @@ async def find_run(client: Transport, ref: str, which: Which) -> str:
     elif job.running > (run.state in OPEN_STATES):
         note(f"The job has {fmt.plural(job.running, 'active run')}. {_history_hint(job)}")
     return run.id
+
+
+async def _raise_if_expired(client: Transport, job: _Job) -> None:
+    query = RunsQuery(job=job.id, skipped="none")
+    if notice := (await client.call(LIST_RUNS, query)).value.retention:
+        raise NotFound(f"job {job.name!r} has no retained run", hint=notice.message)
 
 
 async def find_active_runs(client: Transport, ref: str, *, several: bool) -> list[str]:

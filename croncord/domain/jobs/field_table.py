@@ -467,15 +467,17 @@ FIELDS: Final = (
     ),
     JobField(
         "retention.runs", "Runs to keep", "--keep-runs", "N", "retention: keep only the newest N runs",
-        "Older runs are deleted. The limit applies separately to runs that started and to skipped or missed runs. "
-        "Default: 1,000.",
+        "Older runs are deleted. The limit applies separately to runs that started and to skipped or missed runs.",
     ),
     JobField(
         "retention.failures", "Failed runs to keep", "--keep-failures", "N",
         "retention: also keep the newest N failed runs",
-        "Number of recent failed runs to keep in addition to “Runs to keep”. Default: 100.",
+        "Number of recent failed runs to keep in addition to “Runs to keep”.",
     ),
-    JobField("retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days"),
+    JobField(
+        "retention.days", "Days to keep", "--keep-days", "N", "retention: delete runs older than N days",
+        "A limit that you enter also deletes the job's last runs and those of open failures.",
+    ),
     JobField(
         "retention.bytes", "Logs to keep", "--keep-bytes", "SIZE",
         "retention: delete the oldest runs when the job's logs exceed this size",

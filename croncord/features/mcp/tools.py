@@ -187,7 +187,7 @@ async def list_runs(call: Call[args.ListRuns]) -> Json:
     if not page.items:
         await _require_jobs(call, call.input.job, call.input.tag)
     runs = Page([_run_row(run) for run in page.items])
-    return {**_UNTRUSTED, "runs": runs, "next_cursor": page.next_cursor}
+    return {**_UNTRUSTED, "runs": runs, "next_cursor": page.next_cursor, **_retention(page)}
 
 
 @_tool(
@@ -246,7 +246,7 @@ async def search_output(call: Call[args.SearchOutput]) -> Json:
     summary = pick(found[-1], "next_cursor runs_searched runs_not_searched nodes_not_answering")
     if not summary["runs_searched"]:
         await _require_jobs(call, call.input.job, call.input.tag)
-    return {**_UNTRUSTED, "matches": Page(matches), **summary}
+    return {**_UNTRUSTED, "matches": Page(matches), **summary, **_retention(found[-1])}
 
 
 @_tool("read", args.PreviewSchedule, "Describe a schedule expression and list its next times.")
@@ -379,3 +379,8 @@ def _run_details(call: Call[Any], run: RunView) -> Json:
         "untrusted_messages": messages or None,
         "untrusted_excerpt": readable(run.excerpt) or None,
     }
+
+
+def _retention(result: object) -> Json:
+    notice = getattr(result, "retention", None)
+    return {"retention": notice.message} if notice else {}

@@ -85,6 +85,8 @@ def _show(hits: list[Hit]) -> None:
 def _print_notes(page: Found) -> None:
     if page.next_cursor:
         note("note: there may be more matches; increase --limit to see them")
+    if page.retention:
+        note(f"note: {fmt.printable(page.retention.message)}")
     if page.nodes_not_answering:
         note(
             f"note: these nodes did not respond to the search: {', '.join(page.nodes_not_answering)}"

@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.operations import Operation, View
-from croncord.operations.runs import JobFilterInput
+from croncord.operations.runs import JobFilterInput, RetentionNotice
 
 NDJSON: Final = "application/x-ndjson"
 
@@ -60,6 +60,8 @@ class Found(View, frozen=True, kw_only=True):
     runs_searched: int
     runs_not_searched: int
     nodes_not_answering: list[str]
+    retention: RetentionNotice | None = None
+    """Set on the last page if the search reaches past the retained history."""
 
 
 SEARCH_LOGS = Operation(

@@ -14,6 +14,7 @@ from croncord.domain.runs.log_replicas import possible_holders
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.search.operations import Hit, SearchQuery
+from croncord.operations.runs import RetentionNotice
 from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter, SearchAnswer, SearchHit
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
@@ -21,6 +22,7 @@ from croncord.service.concurrency_limit import Slots
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import RunScan
 from croncord.service.runs.job_selection import select_jobs
+from croncord.service.runs.retained import STARTED, retention_notice
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
 
@@ -40,6 +42,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     runs_searched: int
     runs_not_searched: int
     nodes_not_answering: list[str]
+    retention: RetentionNotice | None = None
 
 
 Result = Hit | Summary
@@ -91,7 +94,7 @@ class SearchService:
             raise Invalid([FieldError("q", error)])
         position = _parse_cursor(query.cursor)
         state = await self._state_client.read(stale=bool(query.stale))
-        job, job_ids = await select_jobs(state, caller, query)
+        job, job_ids = selection = await select_jobs(state, caller, query)
         where = RunFilter(node=query.node, since=query.since, until=query.until, job_ids=job_ids)
         slot = partial(self._slots.hold, caller.name)
         search = _Search(self, state, _request(query), slot)
@@ -117,7 +120,18 @@ class SearchService:
             if self._state_client.clock.monotonic() > give_up_at:
                 search.end = _Cursor(scan.before, 0, 0)
                 break
-        yield search.summary()
+        notice = None
+        if search.end is None:
+            notice = await retention_notice(
+                self._state_client,
+                self._ledger,
+                caller,
+                selection,
+                STARTED,
+                since=query.since,
+                until=query.until,
+            )
+        yield msgspec.structs.replace(search.summary(), retention=notice)
 
     def holders(self, state: ClusterState, key: LogKey, replicas: Sequence[str]) -> list[str]:
         """Return the nodes to query in order of preference, omitting those that are down."""

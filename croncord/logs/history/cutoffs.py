@@ -28,6 +28,7 @@ def load_cutoffs(reading: Reading) -> Cutoffs:
             }
         except (DamagedError, msgspec.DecodeError, ValueError) as error:
             _log.warning("ignoring the retention cutoffs of job %r: %s", key, error)
+    cutoffs.newest = max((it.at for it in shared), default=cutoffs.newest)
     return cutoffs
 
 

@@ -28,19 +28,24 @@ from croncord.operations import INDEFINITELY, Input, QuietBody, ReadInput
 from croncord.operations.cluster import (
     GET_CLUSTER,
     GET_LABEL_LIMITS,
+    GET_RETENTION,
     PAUSE_CLUSTER,
     RESUME_CLUSTER,
     SET_LABEL_LIMITS,
+    SET_RETENTION,
     TRANSFER_LEADER,
     CatchUp,
     ClusterDelay,
     ClusterFacts,
     ClusterPause,
     ClusterView,
+    DefaultRetention,
+    DefaultRetentionChange,
     LabelLimits,
     LabelLimitsChange,
     Leader,
     Paused,
+    RetentionValues,
 )
 from croncord.operations.health_checks import LAG_WARNING_SECONDS, judge
 from croncord.operations.nodes import (
@@ -71,6 +76,11 @@ from croncord.service.problems.summary import counts_by_kind, failing_jobs, titl
 from croncord.service.runs.overdue import stranded_runs
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import DrainNode, SetLogLevel
+from croncord.state.cluster.retention import (
+    SetDefaultRetention,
+    default_retention,
+    retention_limits,
+)
 from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
 from croncord.state.port import ReplicaStatus
 from croncord.state.quiet.table import CLUSTER, pause_details
@@ -310,6 +320,21 @@ class ClusterService:
     async def resume(self, caller: Caller, _given: Input) -> Paused:
         return await self._set_paused(caller, INDEFINITELY, paused=False)
 
+    @implements(GET_RETENTION)
+    async def retention(self, caller: Caller, given: ReadInput) -> DefaultRetention:
+        caller.require("viewer")
+        return _retention_view(await self._state_client.read(stale=bool(given.stale)))
+
+    @implements(SET_RETENTION)
+    async def set_retention(
+        self, caller: Caller, given: DefaultRetentionChange
+    ) -> DefaultRetention:
+        caller.require("admin")
+        await self._state_client.propose(
+            lambda at: SetDefaultRetention(at=at, by=caller.name, retention=given.body)
+        )
+        return _retention_view(self._state_client.state)
+
     @implements(GET_LABEL_LIMITS)
     async def label_limits(self, caller: Caller, given: ReadInput) -> LabelLimits:
         """Return the concurrency limits by label, each shared by all nodes with that label."""
@@ -468,3 +493,10 @@ class ClusterService:
             )
         )
         return Paused(paused=value, paused_until=iso_or_none(until))
+
+
+def _retention_view(state: ClusterState) -> DefaultRetention:
+    return DefaultRetention(
+        configured=RetentionValues.of(default_retention(state)),
+        effective=RetentionValues(**retention_limits(state).by_field()),
+    )

@@ -54,6 +54,7 @@ from croncord.service.runs.history import (
 from croncord.service.runs.input_files import stored_files
 from croncord.service.runs.job_selection import select_jobs
 from croncord.service.runs.pending_reason import waits_for
+from croncord.service.runs.retained import FINISHED, retention_notice
 from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.runs.waits import wait_view
@@ -106,7 +107,7 @@ class RunService:
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
         cluster_state = await self._state_client.read(stale=bool(query.stale))
-        job, job_ids = await select_jobs(cluster_state, caller, query)
+        job, job_ids = selection = await select_jobs(cluster_state, caller, query)
         # In lifecycle order, so that a run that advances between two reads is not missed.
         states = [it for it in RunState if it in values_of(query.state)]
         filters = [
@@ -147,6 +148,16 @@ class RunService:
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
+        listed = FINISHED.intersection(states or FINISHED)
+        notice = await retention_notice(
+            self._state_client,
+            self._ledger,
+            caller,
+            selection,
+            listed - {RunState.SKIPPED} if skipped == "none" else listed,
+            since=shown[-1].nominal_time if next_cursor and shown else query.since,
+            until=query.until,
+        )
         reported, cache = self._progress(), self._cache_for(job, limit)
         return RunPage(
             items=[
@@ -155,6 +166,7 @@ class RunService:
             ],
             next_cursor=next_cursor,
             skipped=[series_view(each) for each in series],
+            retention=notice,
         )
 
     def list_item(self, state: ClusterState, run: Run) -> RunView:

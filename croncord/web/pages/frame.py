@@ -23,6 +23,7 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.auth.credentials import Role
 from croncord.domain.jobs import field_table
 from croncord.domain.model import Listing
+from croncord.domain.retention import limit_text
 from croncord.domain.runs.approval_text import quoted
 from croncord.domain.runs.status_style import look
 from croncord.errors import ScheduleError, Unauthenticated
@@ -36,6 +37,7 @@ from croncord.service.auth.visibility import visibility_key
 from croncord.service.cluster.service import ClusterService, Peer
 from croncord.service.problems.kinds import KINDS
 from croncord.service.problems.summary import count
+from croncord.state.cluster.retention import retention_limits
 from croncord.text.manual import reason_link
 from croncord.text.printable import printable
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
@@ -300,6 +302,9 @@ class Frame:
             ),
             "csrf": auth.page_token(request, caller),
             "now": now,
+            "retention_default": lambda name: limit_text(
+                name, retention_limits(self.services.replica.state).by_field()[name]
+            ),
             "feature_level": self.services.replica.state.level,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "new_problems": count(problems, acknowledged=False),

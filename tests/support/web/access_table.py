@@ -43,6 +43,7 @@ ROWS = (
         GET /api/v1/cluster/consistency
         GET /api/v1/cluster/job-checks
         GET /api/v1/cluster/label-limits
+        GET /api/v1/cluster/retention
         GET /api/v1/cluster/node-keys
         GET /api/v1/nodes
         GET /api/v1/nodes/{name}
@@ -218,6 +219,7 @@ ROWS = (
         PUT /api/v1/sources/{source}
         DELETE /api/v1/sources/{source}
         PUT /api/v1/cluster/label-limits
+        PUT /api/v1/cluster/retention
         POST /api/v1/cluster/pause
         POST /api/v1/cluster/resume
         POST /api/v1/cluster/hold-level

@@ -93,6 +93,7 @@ FORMS = {
     "POST /settings/secrets": f"{SETTINGS}/secrets | open Add or update a secret | fill Name: API_KEY | fill Value: x1y2z3 | press Save secret | see Secret API_KEY saved",
     "POST /settings/secrets/{name}/check": f"{SETTINGS}/secrets | open Add or update a secret | fill Name: API_KEY | fill From an external store: vault:kv/api#key | press Save secret | press Check: API_KEY | see Check of API_KEY",
     "POST /settings/secrets/{name}/delete": f"{SETTINGS}/secrets | press Delete: API_KEY | press Delete | see Secret API_KEY deleted",
+    "POST /settings/retention": f"{SETTINGS} | fill Days to keep: 400 | press Save retention | see Default retention saved",
     "POST /settings/label-limits": f"{SETTINGS} | fill Limits: gpu=a100 2 | press Save limits | see Limits saved",
     "POST /settings/notifications/channels": f"{NOTIFY} | {CHANNEL} | untick Use for all jobs | press Save and test | see webhook: https://hooks.example.com",
     "POST /settings/notifications/channels/{name}/test": f"{NOTIFY} | press Send test: ops | see this is a test notification",

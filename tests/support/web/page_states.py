@@ -291,6 +291,7 @@ STATES = {
     "POST /settings/secrets": [
         "/settings/secrets | open Add or update a secret | fill Name: not a name | fill Value: x | press Save secret"
     ],
+    "POST /settings/retention": ["/settings | fill Days to keep: many | press Save retention"],
     "POST /settings/label-limits": ["/settings | fill Limits: gpu many | press Save limits"],
     "GET /settings/notifications": [NOTIFY, f"{NOTIFY} | press Delete: chat"],
     "GET /settings/notifications/channels": [f"{NOTIFY}/channels", f"{NOTIFY} | press Edit: chat"],

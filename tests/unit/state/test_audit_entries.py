@@ -5,7 +5,7 @@ import pytest
 
 from croncord.domain.auth.credentials import Account, Grant, Link, Secret, Token, User
 from croncord.domain.calendar_model import CalendarSpec
-from croncord.domain.model import JobSpec, SavedView
+from croncord.domain.model import JobSpec, Retention, SavedView
 from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import audit_entry
@@ -16,6 +16,7 @@ from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.cluster.feature_level import hold_level, release_level
 from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
 from croncord.state.cluster.nodes import DrainNode, FreezeNode, MarkNodes, RemoveNode, SetLogLevel
+from croncord.state.cluster.retention import SetDefaultRetention
 from croncord.state.cluster.settings import InitCluster, PauseCluster, SetLabelLimits
 from croncord.state.command import Command
 from croncord.state.jobs import DeleteJob, PutJob
@@ -196,6 +197,12 @@ ACCESS = [
         "node.log_level",
         "node:n1",
         "reset to the configured log level",
+    ),
+    (
+        SetDefaultRetention(at=NOON, retention=Retention(days=9)),
+        "cluster.retention",
+        "cluster",
+        "days 9",
     ),
     (SetLabelLimits(at=NOON, limits={"gpu=a": 2}), "cluster.label-limits", "cluster", "gpu=a 2"),
     (PutCalendar(at=NOON, calendar=CalendarSpec(name="h")), "calendar.put", "calendar:h", ""),

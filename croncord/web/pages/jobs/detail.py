@@ -51,6 +51,8 @@ _SHOWN = 25
 
 JOB_NOTES = Slot[JobAnswer]()
 """Below the job's heading and buttons."""
+JOB_HISTORY = Slot[JobAnswer]()
+"""Cards between the job's last runs and its trends."""
 JOB_CARDS = Slot[JobAnswer]()
 """Cards between the job's definition and its versions."""
 JOB_LINKS = Slot[JobAnswer]()
@@ -119,10 +121,12 @@ class JobPage:
             "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
             "past": await self._past(request, job.id, page),
             "shown": newest.items,
+            "retention": newest.retention,
             "skipped": newest.skipped,
             "trends": await self._trends(request, kept, find_job(state, caller, job.id), page),
             "waiting": waiting_runs(state, caller, state.runs_of_job(job.id)),
             "recipients": recipients(state, find_job(state, caller, job.id)),
+            "history_cards": await self._frame.slot(request, JOB_HISTORY, job),
             "cards": await self._frame.slot(request, JOB_CARDS, job),
             "warnings": await self._warnings(caller, job.id),
             "versions": await self._versions(caller, kept, job.id, page),
@@ -166,7 +170,12 @@ class JobPage:
         now, query = services.clock.now(), request.query
 
         async def inputs() -> Inputs:
-            return {"at": page, "trends": await trends(services.ledger, job, query, now, zone)}
+            return {
+                "at": page,
+                "trends": await trends(
+                    services.replica.state, services.ledger, job, query, now, zone
+                ),
+            }
 
         # A range of days ends now. The latest runs only name the zone as it is called now.
         days = query.get("days")

@@ -72,6 +72,7 @@ class RunList:
         context = {
             "runs": page.items,
             "skipped": page.skipped,
+            "retention": page.retention,
             "filters": filters,
             "filtered": any(filters.values()) or any(period) or bool(problem),
             "period": period,

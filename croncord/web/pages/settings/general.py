@@ -1,11 +1,15 @@
-"""The first settings page: links to the others, the own account and label limits."""
+"""The first settings page: links to the others, the own account, retention and label limits."""
 
 from aiohttp import web
 
+from croncord.domain.fields import read_fields
+from croncord.domain.model import Retention
+from croncord.domain.retention import LAST_RUNS, RetentionLimits, limit_text
+from croncord.domain.spellings import standard_spelling
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import Input, ReadInput
 from croncord.operations import auth as ops
-from croncord.operations.cluster import LabelLimits, LabelLimitsChange
+from croncord.operations.cluster import DefaultRetentionChange, LabelLimits, LabelLimitsChange
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
 from croncord.web import auth
@@ -27,6 +31,7 @@ class SettingsPages:
             web.get("/settings", self.show),
             web.post("/settings/password", self.change_password),
             settings_form(self.show, "/settings/label-limits", "limits", self.set_limits),
+            settings_form(self.show, "/settings/retention", "retention", self.set_retention),
         ]
 
     async def show(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
@@ -37,6 +42,10 @@ class SettingsPages:
             "me": await self._users.me(caller, Input()),
             "has_password": self._users.has_password(caller),
             "limits": (await self._services.cluster.label_limits(caller, ReadInput())).limits,
+            "retention": await self._services.cluster.retention(caller, ReadInput(stale=True)),
+            "built_in": RetentionLimits().by_field(),
+            "limit_text": limit_text,
+            "last_runs": LAST_RUNS,
         }
         return await self._frame.page(request, "settings.html", context, status=form.status)
 
@@ -54,6 +63,15 @@ class SettingsPages:
         )
         auth.begin_session(request, response, cookie)
         return response
+
+    async def set_retention(self, caller: Caller, post: Form) -> web.Response:
+        caller.require("admin")
+        typed = {
+            name: text for name in Retention.__struct_fields__ if (text := text_of(post, name))
+        }
+        retention = read_fields(Retention, standard_spelling(Retention, typed), from_text=True)
+        await self._services.cluster.set_retention(caller, DefaultRetentionChange(body=retention))
+        return see_other("/settings#retention", "Default retention saved.")
 
     async def set_limits(self, caller: Caller, post: Form) -> web.Response:
         limits: dict[str, int] = {}

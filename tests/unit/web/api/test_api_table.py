@@ -83,6 +83,7 @@ WORKS = {
     ("PUT", "/api/v1/cluster/node-keys"): ({"json": {"required": True}}, 200),
     ("POST", "/api/v1/nodes/{name}/accept"): ({"json": {"labels": {"team": "b"}}}, 200),
     ("PUT", "/api/v1/nodes/{name}/reservation"): ({"json": {"only_for": ["team-a"]}}, 200),
+    ("PUT", "/api/v1/cluster/retention"): ({"json": {"days": 400}}, 200),
     ("PUT", "/api/v1/cluster/label-limits"): ({"json": {"limits": {"disk=n1": 2}}}, 200),
     ("PUT", "/api/v1/nodes/{name}/log-level"): ({"json": {"level": "debug"}}, 200),
     ("POST", "/api/v1/jobs/{job}/addresses"): ({"json": {"name": "gitlab"}}, 201),

@@ -125,7 +125,7 @@ async def test_who_is_no_admin_sees_themselves_and_can_leave_everywhere(backend,
         assert "Sign out everywhere" in page
         assert "API tokens" not in page
         assert ("Secrets" in page) == (role == "operator")
-        for path in ("users", "tokens", "secrets", "label-limits", "users/x/remove"):
+        for path in ("users", "tokens", "secrets", "label-limits", "retention", "users/x/remove"):
             answer = await page_client.post(f"/settings/{path}", name="AB", value="long enough")
             assert answer.status in {403, 422}, path
         assert (await page_client.get("/settings/users/x")).status == 403
@@ -277,3 +277,15 @@ async def test_a_limited_operator_sees_no_other_secrets_or_tags(page_client):
     page = await page_client.text("/settings/secrets")
     assert "SHOP_KEY" in page
     assert "payroll" not in page.lower()
+
+
+async def test_default_retention_is_saved_shown_in_the_job_form_and_unset(page_client):
+    saved = await page_client.post("/settings/retention", runs="4321", failures="0", bytes="2G")
+    await note(page_client, saved)
+    page = await page_client.text("/settings")
+    assert all(f'value="{it}"' in page for it in ("4321", "0", "2 GiB"))
+    assert "Default: 4,321." in await page_client.text("/jobs/new")
+    for wrong in ({"days": "0"}, {"days": "many"}, {"bytes": "1"}):
+        await refused(await page_client.post("/settings/retention", **wrong))
+    await note(page_client, await page_client.post("/settings/retention"))
+    assert "Default: 1,000." in await page_client.text("/jobs/new")

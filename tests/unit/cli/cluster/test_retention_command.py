@@ -1,0 +1,17 @@
+import json
+
+
+def test_limits_are_set_and_unset_one_by_one(croncord):
+    croncord("cluster", "retention", "--keep-days", "400", "--keep-failures", "0")
+    status, out, _ = croncord("cluster", "retention", "--keep-bytes", "2G", "--unset", "days")
+    assert status == 0
+    assert " ".join(out.split()[3:]) == (
+        "days 90 built-in runs 1000 built-in failures 0 cluster bytes 2 GiB cluster"
+    )
+    configured = json.loads(croncord("cluster", "retention", "--json")[1])["configured"]
+    assert configured == {"days": None, "runs": None, "failures": 0, "bytes": 2**31}
+
+
+def test_invalid_limits_are_rejected(croncord):
+    assert croncord("cluster", "retention", "--keep-days", "99999")[0] == 2
+    assert croncord("cluster", "retention", "--keep-days", "9", "--unset", "days")[0] == 2
