@@ -32,6 +32,7 @@ def test_the_failures_can_be_fixed_and_the_waiting_run_approved(tmp_path):
         def text(run, path):
             return node.call("GET", f"/api/v1/runs/{run['id']}/{path}").body.decode()
 
+        assert [it["state"] for it in runs("job=mainframe-dump")] == ["succeeded"]
         week = [it["flow"] for it in runs("job=daily-sales&trigger=backfill")]
         stock = [it for it in runs("job=extract-stock") if it["flow"] in week]
         assert [it["state"] for it in stock] == ["failed", *["succeeded"] * 6]

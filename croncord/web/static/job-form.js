@@ -51,15 +51,15 @@ function startScheduleSwitch(form) {
   });
 }
 
-// A heartbeat job has its period next to the schedule, which the period replaces.
+// A heartbeat job has its period next to the schedule. It replaces a suggested schedule.
 function startHeartbeat(form) {
-  const { heartbeat, expect_within_seconds: period, schedule } = form.elements;
+  const { heartbeat, expect_within_seconds: period, preset, schedule } = form.elements;
   const field = period.closest(".field");
   const home = field.previousSibling;
   const place = () => (heartbeat.value ? form.querySelector("[data-for-heartbeats]").prepend(field) : home.after(field));
   for (const it of heartbeat) it.addEventListener("input", place);
   addEventListener("pageshow", place);
-  period.addEventListener("input", () => heartbeat.value && period.value && setValue(schedule, "@manual"));
+  period.addEventListener("input", () => heartbeat.value && schedule.value === preset?.value && setValue(schedule, "@manual"));
 }
 
 function startSummaries(form) {

@@ -155,6 +155,7 @@ VARIANTS = [
         "schedule": "@manual",
         "parameters": [],
     },
+    {"name": "dump", "heartbeat": True, "schedule": "0 3 * * *", "ping_grace_seconds": 600},
 ]
 """Some fields exclude each other."""
 

@@ -1,0 +1,30 @@
+"""A heartbeat job from the form to its first failure."""
+
+import pytest
+
+from tests.support.web.browser_window import expect
+
+pytestmark = [pytest.mark.browser, pytest.mark.full, pytest.mark.asyncio(loop_scope="session")]
+
+
+async def test_the_form_returns_a_ping_url_and_no_page_offers_a_run(desk_window, backend):
+    page = desk_window.page
+    await desk_window.go("/jobs/new")
+    await page.get_by_label("Name", exact=True).fill("dump")
+    await page.locator("#f-script").fill("echo hidden")
+    await page.get_by_label("Monitor a heartbeat").check()
+    for hidden in ("#f-script", "#f-user", "#section-concurrency", "[data-answer=trial]"):
+        await expect(page.locator(hidden)).to_be_hidden()
+    await page.get_by_label("Missed-run alert after").fill("26h")
+    await page.get_by_role("button", name="Save", exact=True).click()
+    url = await page.locator("#secret").inner_text()
+    spec = backend.replica.state.job_named("dump").spec
+    assert (spec.script, spec.schedule, spec.expect_within_seconds) == ("", ("@manual",), 93600)
+
+    assert await page.evaluate("async (url) => (await fetch(url)).status", f"{url}/3") == 200
+    await page.get_by_role("link", name="Go to the job").click()
+    await expect(page.get_by_text("Ping due")).to_be_visible()
+    await expect(page.get_by_text("Run now")).to_have_count(0)
+    await page.locator("a.big").click()
+    await expect(page.get_by_role("heading", name="Exit code 3")).to_be_visible()
+    await expect(page.get_by_text("Run again")).to_have_count(0)
