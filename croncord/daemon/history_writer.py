@@ -54,6 +54,7 @@ class HistoryWriter:
         self._snapshots.append((self._replica.state.recent.copy_entries(), set()))
         self._restored.set()
         self._ledger.lacks_rows.set()
+        self._ledger.totals.lacks_runs.set()
 
     async def _store_snapshots(self) -> None:
         async with self._comparing:

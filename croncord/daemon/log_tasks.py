@@ -9,6 +9,7 @@ from croncord.logs.health import LogHealth
 from croncord.logs.history.future_records import RetractedRecords
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.run_sync import RunHistorySync
+from croncord.logs.history.totals_sync import TotalsSync
 from croncord.logs.log_store import LogStore
 from croncord.logs.replication.absence import Locator
 from croncord.logs.replication.copying import PeerAccess
@@ -83,6 +84,9 @@ class LogMaintenance:
             oldest=self._retention.oldest,
             unexpired=self._retention.unexpired,
         )
+        self._totals = TotalsSync(
+            ledger.totals, peers, clock=clock, ages=ages, addresses=other_addresses
+        )
         self._taken_back = RetractedRecords(ledger, clock, replica)
         self._scrub = Scrub(local, ledger, clock=clock)
         self.health = LogHealth(local=local, clock=clock)
@@ -136,6 +140,7 @@ class LogMaintenance:
         yield "output-survey", self._when_up_to_date(self._survey.run)
         yield "retention", self._when_up_to_date(self._retention.run)
         yield "ledger-fill", self._filler.run()
+        yield "totals", self._when_up_to_date(self._totals.run)
         yield "taken-back", self._taken_back.run()
         yield "scrub", self._scrub.run()
 

@@ -3,6 +3,7 @@
 - file: CCBACKUP | frames
 - frame: kind (1) | items (4) | length (4) | CRC-32 of those and the body (4) | body (zlib)
 - kinds, in order: header, state, output, rows, audit, end; only header and end are required
+- a rows frame can have a second zlib stream with daily totals, which releases before 0.6 ignore
 
 The end frame has the frame count and the SHA-256 of all preceding bytes, which detects truncated or
 spliced files. `items` counts run records, audit entries or log bytes. Files are streamed in pieces
@@ -19,6 +20,7 @@ from typing import BinaryIO, Final, Literal
 import msgspec
 
 from croncord.domain.model import Instant, Value
+from croncord.domain.totals import TotalsPage
 from croncord.errors import StoreError
 
 MAGIC: Final = b"CCBACKUP"
@@ -98,6 +100,14 @@ class Frame(msgspec.Struct, frozen=True):
     kind: Kind
     items: int
     body: bytes
+    totals: bytes = b""
+
+
+class BackupTotals(msgspec.Struct, frozen=True, kw_only=True):
+    """A part of the daily totals."""
+
+    page: TotalsPage | None = None
+    complete_since_ms: int | None = None
 
 
 class BackupWriter:
@@ -113,9 +123,9 @@ class BackupWriter:
         self._digest.update(MAGIC)
         return MAGIC + self.frame("header", msgspec.msgpack.encode(header))
 
-    def frame(self, kind: Kind, body: bytes, items: int = 0) -> bytes:
+    def frame(self, kind: Kind, body: bytes, items: int = 0, totals: bytes = b"") -> bytes:
         """Encode a frame. Any thread may call this, but not concurrently."""
-        data = _pack(kind, body, items)
+        data = _pack(kind, body, items, totals)
         self._digest.update(data)
         self._frames += 1
         self._items[kind] = self._items.get(kind, 0) + items
@@ -133,8 +143,10 @@ class BackupWriter:
         return _pack("end", msgspec.msgpack.encode(end), 0)
 
 
-def _pack(kind: Kind, body: bytes, items: int) -> bytes:
+def _pack(kind: Kind, body: bytes, items: int, totals: bytes = b"") -> bytes:
     packed = zlib.compress(body, _LEVEL)
+    if totals:
+        packed += zlib.compress(totals, _LEVEL)
     head = _HEAD.pack(KINDS.index(kind), items, len(packed))
     return head + _CRC.pack(zlib.crc32(packed, zlib.crc32(head))) + packed
 
@@ -199,7 +211,8 @@ class BackupReader:
         (crc,) = _CRC.unpack_from(self._buffer, _HEAD.size)
         if crc != zlib.crc32(packed, zlib.crc32(self._buffer[: _HEAD.size])):
             raise self._damaged(f"the data block at byte {self._position} has a wrong checksum")
-        frame = Frame(KINDS[number], items, self._inflated(packed))
+        body, rest = self._inflated(packed)
+        frame = Frame(KINDS[number], items, body, self._inflated(rest)[0] if rest else b"")
         self._check_order(number)
         if frame.kind == "end":
             self._read_end(frame.body)
@@ -208,7 +221,7 @@ class BackupReader:
         if frame.kind == "header":
             self._read_header(frame.body)
         self.items[frame.kind] = self.items.get(frame.kind, 0) + items
-        self.restored_bytes += length if frame.kind == "output" else len(frame.body)
+        self.restored_bytes += length if frame.kind == "output" else len(body) + len(frame.totals)
         return frame
 
     def _take(self, size: int) -> None:
@@ -216,7 +229,8 @@ class BackupReader:
         del self._buffer[:size]
         self._position += size
 
-    def _inflated(self, packed: bytes) -> bytes:
+    def _inflated(self, packed: bytes) -> tuple[bytes, bytes]:
+        """Return the contents of the first zlib stream, and the bytes that follow it."""
         inflater = zlib.decompressobj()
         try:
             body = inflater.decompress(packed, BODY_BYTES_MAX)
@@ -226,7 +240,7 @@ class BackupReader:
             ) from None
         if not inflater.eof:
             raise self._damaged(f"the data block at byte {self._position} is too large")
-        return body
+        return body, inflater.unused_data
 
     def _check_order(self, number: int) -> None:
         if number < self._kind or (number == 0) != (self.frames == 0):

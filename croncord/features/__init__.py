@@ -14,6 +14,7 @@ FEATURES: Final = (
     "artifacts",
     "search",
     "timeline",
+    "totals",
     "backfills",
     "waiting",
     "calendars",

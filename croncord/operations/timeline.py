@@ -36,7 +36,7 @@ class TimelineStep(View, frozen=True, kw_only=True):
 class PastAnswer(View, frozen=True, kw_only=True):
     """Run results of the last 12 hours, grouped into intervals.
 
-    `is_partial` is always false, because all runs are counted.
+    `is_partial` is true only while a new or upgraded member is still counting earlier runs.
     """
 
     since: Time

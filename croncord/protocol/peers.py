@@ -14,6 +14,7 @@ from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.verification import Anchor, ChainReport
 from croncord.domain.node_model import FreezeOrder
 from croncord.domain.runs.record import Run
+from croncord.domain.totals import TotalsIndex, TotalsPage
 from croncord.protocol import host_requests
 from croncord.protocol.host_requests import HostReply, HostRequest
 from croncord.protocol.peer_status import PeerStatus
@@ -143,6 +144,14 @@ class Peers(ABC):
     )
     ledger_rows = PeerCall[[str, str], list[Run]](
         "GET", "ledger/rows", query=("first", "last"), response_bytes_max=64 * _MIB
+    )
+    totals_index = PeerCall[[], TotalsIndex]("GET", "totals/index", read_seconds=_SLOW_SECONDS)
+    totals_page = PeerCall[[tuple[int, str]], TotalsPage](
+        "POST",
+        "totals/page",
+        body="day and job",
+        read_seconds=_SLOW_SECONDS,
+        response_bytes_max=256 * _MIB,
     )
     audit_days = PeerCall[[], Checksums]("GET", "audit/days", read_seconds=_SLOW_SECONDS)
     audit_entries = PeerCall[[str, str], tuple[list[AuditEntry], str]](

@@ -4,8 +4,7 @@ The interface of the replicated state is in `croncord.state.port`, and that of s
 `croncord.domain.auth.identity_provider`. All methods are called on the event loop's thread.
 """
 
-from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
@@ -26,6 +25,7 @@ from croncord.domain.runs.record import (
     RunFiles,
 )
 from croncord.domain.runs.summary import RunSummary
+from croncord.domain.totals import Total, TotalsIndex, TotalsPage
 
 # Logs and history
 
@@ -235,8 +235,53 @@ class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
     """False excludes runs skipped because the job was paused, unless `reason` is set."""
 
 
+class RunTotals(Protocol):
+    """The totals of finished runs by scheduled time, including runs whose records were deleted.
+
+    Times must be quarter-hours for exact totals of jobs with more than 1,500 runs a day.
+    """
+
+    failure_revision: int
+    """Changes whenever a failed run is counted."""
+
+    @property
+    def is_counting(self) -> bool:
+        """Whether totals are still being filled from the history or from other members."""
+
+    def complete_since(self) -> datetime | None:
+        """Return the time before which runs may be missing; None if any may be."""
+
+    def revision(self, until: datetime) -> int:
+        """Return a number that changes with the totals up to that time."""
+
+    async def sum_into(
+        self, totals: Sequence[Total], edges: Sequence[datetime], job_ids: Collection[str] | None
+    ) -> None:
+        """Add the runs of these jobs, or of all, to a total for each period between `edges`."""
+
+    async def by_job(
+        self,
+        since: datetime,
+        until: datetime,
+        job_ids: Collection[str] | None = None,
+        *,
+        only_failures: bool = False,
+    ) -> dict[str, Total]:
+        """Return the total of each job with runs. `only_failures` skips the days without any."""
+
+    async def index(self) -> TotalsIndex:
+        """Save the totals, and return their days."""
+
+    async def page(self, last: tuple[int, str]) -> TotalsPage:
+        """Return the saved cells that follow this day and job ID. There are none at the day's end."""
+
+
 class RunHistory(Protocol):
     """The run history on this node's disk: the records of all finished runs."""
+
+    @property
+    def totals(self) -> RunTotals:
+        """The totals of these records, and of deleted ones."""
 
     cutoffs: Cutoffs
 
@@ -260,11 +305,6 @@ class RunHistory(Protocol):
 
     async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return what `page` returns, without blocking the event loop for long."""
-
-    async def count_states(
-        self, edges: Sequence[datetime], job_ids: frozenset[str] | None
-    ) -> list[Counter[str]]:
-        """Count these jobs' records by state, per interval of scheduled time between `edges`."""
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return summaries of a job's newest runs. Each call reads their records."""

@@ -149,6 +149,8 @@ def peer_routes(
         routes.append(calls.route(Peers.ledger_days, ledger.days))
         routes.append(calls.route(Peers.ledger_parts, ledger.parts))
         routes.append(calls.route(Peers.ledger_rows, ledger.rows_from))
+        routes.append(calls.route(Peers.totals_index, ledger.totals.index))
+        routes.append(calls.route(Peers.totals_page, ledger.totals.page))
     if audit is not None:
         routes.append(calls.route(Peers.audit_days, audit.days))
         routes.append(calls.route(Peers.audit_entries, audit.entries_of))

@@ -6,10 +6,6 @@ need, so filling a ledger from other nodes is the product's own code.
 
 import asyncio
 import zlib
-from collections import Counter
-from collections.abc import Sequence
-from datetime import datetime
-from itertools import pairwise
 
 import msgspec
 
@@ -83,13 +79,6 @@ class SimulatedLedger:
     async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return the same as `page`."""
         return self.page(where, limit=limit, before=before)
-
-    async def count_states(
-        self, edges: Sequence[datetime], job_ids: frozenset[str] | None
-    ) -> list[Counter[str]]:
-        """Count these jobs' records by state, for each interval of nominal times between two edges."""
-        filters = (RunFilter(since=a, until=b, job_ids=job_ids) for a, b in pairwise(edges))
-        return [Counter(str(run.state) for run in self.page(it, limit=10**9)) for it in filters]
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return summaries of a job's newest rows."""

@@ -9,7 +9,14 @@ from typing import BinaryIO, Final
 import msgspec
 
 from croncord.domain.audit.entry import AuditEntry
-from croncord.domain.backup_format import BackupReader, Frame, Header, OutputPiece, read_backup
+from croncord.domain.backup_format import (
+    BackupReader,
+    BackupTotals,
+    Frame,
+    Header,
+    OutputPiece,
+    read_backup,
+)
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.history.audit_log import AuditLog
@@ -27,6 +34,7 @@ _SEALS_AT_ONCE: Final = 200
 
 _rows = msgspec.msgpack.Decoder(list[Run])
 _entries = msgspec.msgpack.Decoder(list[AuditEntry])
+_totals = msgspec.msgpack.Decoder(BackupTotals)
 _piece = msgspec.msgpack.Decoder(OutputPiece)
 
 ProgressCallback = Callable[[float, str], None]
@@ -82,6 +90,8 @@ def _state_parts(frames: Iterable[Frame]) -> Iterator[bytes]:
     for frame in frames:
         if frame.kind == "state":
             yield frame.body
+        elif frame.totals:
+            _totals.decode(frame.totals)
         elif frame.kind == "rows":
             _rows.decode(frame.body)
         elif frame.kind == "audit":
@@ -128,6 +138,8 @@ class Unpacking:
         for frame in _frames(file, reader, on_progress, "writing"):
             if frame.kind == "output":
                 await self._write_log_piece(_piece.decode(frame.body))
+            elif frame.totals:
+                await self._write_totals(_totals.decode(frame.totals))
             elif frame.kind == "rows":
                 await self._sealed()
                 await self.keep(
@@ -137,6 +149,12 @@ class Unpacking:
                 self._audit.put(_entries.decode(frame.body))
                 await self._audit.flush()
         await self._sealed()
+
+    async def _write_totals(self, part: BackupTotals) -> None:
+        if part.page is not None:
+            await self._ledger.totals.put(part.page)
+        if part.complete_since_ms is not None:
+            await self._ledger.totals.declare_complete(part.complete_since_ms)
 
     async def _write_log_piece(self, piece: OutputPiece) -> None:
         key = LogKey(piece.run_id, piece.attempt)

@@ -18,8 +18,17 @@ import msgspec
 from croncord import __version__
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.hash_chain import ChainHead
-from croncord.domain.backup_format import CA_SECRET_NAME, BackupWriter, Header, Kind, OutputPiece
+from croncord.domain.backup_format import (
+    BODY_BYTES_MAX,
+    CA_SECRET_NAME,
+    BackupTotals,
+    BackupWriter,
+    Header,
+    Kind,
+    OutputPiece,
+)
 from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
+from croncord.domain.totals import TotalsPage
 from croncord.errors import CronCordError
 from croncord.features.backups.operations import BackupOrder
 from croncord.protocol.peers import Peers
@@ -32,6 +41,7 @@ from croncord.state.snapshot import StateFields, copy_state
 ROWS_AT_ONCE = 200
 _ENTRIES_PER_FRAME = 500
 _FRAME_BYTES = 256 * 1024
+_NO_ROWS = msgspec.msgpack.encode([])
 _log = logging.getLogger(__name__)
 
 
@@ -104,6 +114,9 @@ class BackupService:
         if header.ledger:
             async for rows in self._pages():
                 yield await _framed(writer, "rows", msgspec.msgpack.encode(rows), len(rows))
+            async for part in self._totals():
+                totals = msgspec.msgpack.encode(part)
+                yield await asyncio.to_thread(writer.frame, "rows", _NO_ROWS, 0, totals)
             async for entries in self._entries(copy.audit_head):
                 body = msgspec.msgpack.encode(entries)
                 yield await _framed(writer, "audit", body, len(entries))
@@ -116,6 +129,18 @@ class BackupService:
             yield rows
             before = rows[-1].id
             await asyncio.sleep(0)
+
+    async def _totals(self) -> AsyncIterator[BackupTotals]:
+        totals = self._ledger.totals
+        for day in (await totals.index()).checksums:
+            after = ""
+            while cells := (await totals.page((day, after))).cells:
+                is_large = sum(len(cell) for _, cell in cells) > BODY_BYTES_MAX // 2
+                for part in [[it] for it in cells] if is_large else [cells]:
+                    yield BackupTotals(page=TotalsPage(day=day, cells=part))
+                after = cells[-1][0]
+        if since := totals.complete_since():
+            yield BackupTotals(complete_since_ms=milliseconds(since))
 
     async def _rows(self) -> AsyncIterator[Run]:
         async for rows in self._pages():

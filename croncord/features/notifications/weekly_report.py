@@ -1,27 +1,26 @@
 """Weekly report of runs, failures and jobs that became slower than the week before.
 
-The leader aggregates its run history and commits the text, which is then delivered like any other
+The leader reads its daily totals and commits the text, which is then delivered like any other
 notification.
 """
 
 import logging
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, time, timedelta
-from typing import Final
-
-import msgspec
+from typing import Final, NamedTuple
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import describe_failures, worst_failure
 from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
 from croncord.domain.runs.explanation import span
-from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import FAILURE_STATES
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.totals import Total
 from croncord.errors import CronCordError
-from croncord.protocol.ports import RunFilter, RunHistory
+from croncord.protocol.ports import RunHistory
 from croncord.schedule.zones import zone_info
 from croncord.service.problems.listing import ProblemList
+from croncord.service.runs.totals import job_name, last_failed_run
 from croncord.state.failures.reading import jobs_with_failures, still_failing
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.deliveries import SendReport
@@ -32,42 +31,26 @@ from croncord.text.format import count
 log = logging.getLogger(__name__)
 
 WEEK: Final = timedelta(days=7)
-ROWS_MAX: Final = 500_000
-"""At most this many runs are counted per week, newest first."""
-_PAGE: Final = 300
 _LINES_MAX: Final = 40
 _LONGER: Final = 1.5
 _LONGER_SECONDS: Final = 10.0
 
 
-class Tally(msgspec.Struct):
-    """Statistics of one job's runs in a week."""
+class Tally(NamedTuple):
+    """One job's runs in a week."""
 
-    runs: int = 0
-    failed: int = 0
-    last_failure: Run | None = None
-    succeeded: int = 0
-    seconds: float = 0.0
-    """Total duration of the successful runs."""
+    name: str
+    total: Total
+    exit_code: int | None = None
+    """Of its last failure, if that still has a record."""
 
     @property
-    def usual_seconds(self) -> float:
-        """Mean duration of the successful runs."""
-        return self.seconds / self.succeeded if self.succeeded else 0.0
-
-    def add(self, row: Run) -> None:
-        """Count a run. Runs must be added newest first."""
-        self.runs += 1
-        if row.state in FAILURE_STATES:
-            self.failed += 1
-            self.last_failure = self.last_failure or row
-        elif row.did_work and row.started_at and row.finished_at:
-            self.succeeded += 1
-            self.seconds += max(0.0, (row.finished_at - row.started_at).total_seconds())
+    def runs(self) -> int:
+        return self.total.states.total() - self.total.states[RunState.SKIPPED]
 
 
 Week = Mapping[str, Tally]
-"""Keyed by job name."""
+"""Keyed by job ID."""
 
 
 def last_due(report: ReportPlan, now: datetime) -> datetime:
@@ -79,16 +62,27 @@ def last_due(report: ReportPlan, now: datetime) -> datetime:
     return (due if due <= now else due - WEEK).astimezone(UTC)
 
 
+async def tallies_of(state: ClusterState, history: RunHistory, until: datetime) -> Week:
+    """Return the jobs that ran in the week before that time."""
+    week = {}
+    async for job_id, total in paced((await history.totals.by_job(until - WEEK, until)).items()):
+        failed = last_failed_run(history, job_id, total) if total.failures else None
+        tally = Tally(job_name(state, history, job_id), total, failed.exit_code if failed else None)
+        if tally.runs:
+            week[job_id] = tally
+    return week
+
+
 def report_text(
     week: Week,
-    before: Week,
+    before: Mapping[str, Total],
     until: datetime,
     failing: Sequence[str] = (),
     problems: Sequence[str] = (),
 ) -> str:
     """Return the report: a summary line, then details by job. `failing` is from `not_recovered`."""
     runs = sum(tally.runs for tally in week.values())
-    failed = sum(tally.failed for tally in week.values())
+    failed = sum(tally.total.failures for tally in week.values())
     counted = f"{count(runs, 'run')} of {count(len(week), 'job')}, {failed or 'none'} failed"
     if failing:
         counted += f", {count(len(failing), 'job')} not recovered"
@@ -97,9 +91,10 @@ def report_text(
     lines = [f"weekly report up to {_time(until)}: {counted}"]
     lines += _section("Not recovered", failing)
     lines += _section("Other problems" if failing else "Open problems", problems)
-    lines += _section("Failed", _failures(week))
+    by_name = sorted(week.values(), key=lambda it: it.name)
+    lines += _section("Failed", _failures(by_name))
     lines += _section("Took longer than the week before", _longer(week, before))
-    lines += _section("Ran", (f"{name}: {_ran(week[name])}" for name in sorted(week)))
+    lines += _section("Ran", map(_ran, by_name))
     return "\n".join(lines)
 
 
@@ -128,26 +123,27 @@ async def other_problems(state: ClusterState, now: datetime) -> list[str]:
     ]
 
 
-def _failures(week: Week) -> Iterator[str]:
-    for name, tally in sorted(week.items(), key=lambda item: (-item[1].failed, item[0])):
-        if (last := tally.last_failure) is not None:
-            how = f"exit code {last.exit_code}" if last.exit_code else str(last.state)
-            at = _time(last.nominal_time)
-            yield f"{name}: {tally.failed} of {count(tally.runs, 'run')}, last {at} ({how})"
+def _failures(tallies: Iterable[Tally]) -> Iterator[str]:
+    for tally in sorted(tallies, key=lambda it: -it.total.failures):
+        if failed := tally.total.failures:
+            how = f"exit code {tally.exit_code}" if tally.exit_code else tally.total.last_failure[1]
+            at = _time(tally.total.last_failure_at)
+            yield f"{tally.name}: {failed} of {count(tally.runs, 'run')}, last {at} ({how})"
 
 
-def _longer(week: Week, before: Week) -> Iterator[str]:
+def _longer(week: Week, before: Mapping[str, Total]) -> Iterator[str]:
     grown = []
-    for name, tally in week.items():
-        now, then = tally.usual_seconds, before.get(name, Tally()).usual_seconds
+    for job_id in week.keys() & before.keys():
+        name, total, _ = week[job_id]
+        now, then = total.mean_ms / 1000, before[job_id].mean_ms / 1000
         if then and now >= then * _LONGER and now - then >= _LONGER_SECONDS:
             grown.append((then - now, f"{name}: {span(round(now))}, was {span(round(then))}"))
     return (line for _, line in sorted(grown))
 
 
 def _ran(tally: Tally) -> str:
-    took = f", {span(round(tally.usual_seconds, 1))} each" if tally.succeeded else ""
-    return f"{count(tally.runs, 'run')}{took}"
+    took = f", {span(round(tally.total.mean_ms / 1000, 1))} each" if tally.total.timed else ""
+    return f"{tally.name}: {count(tally.runs, 'run')}{took}"
 
 
 def _section(title: str, found: Iterable[str]) -> list[str]:
@@ -180,27 +176,21 @@ class WeeklyReport(LeaderTask):
         if not rule.report.channels or rule.reported_at is None:
             return
         due = last_due(rule.report, self._clock.now())
-        if due <= rule.reported_at:
+        totals, state = self._ledger.totals, self._replica.state
+        if due <= rule.reported_at or totals.is_counting:
             return
-        week, before = await self._week(due), await self._week(due - WEEK)
-        problems = await other_problems(self._replica.state, self._clock.now())
-        text = report_text(week, before, due, not_recovered(self._replica.state, due), problems)
+        week = await tallies_of(state, self._ledger, due)
+        before = await totals.by_job(due - 2 * WEEK, due - WEEK)
+        problems = await other_problems(state, self._clock.now())
+        text = report_text(week, before, due, not_recovered(state, due), problems)
+        since = totals.complete_since()
+        if (
+            since
+            and due - WEEK < since
+            and any(it.created_at < since for it in state.jobs.values())
+        ):
+            text += f"\n\nRuns whose records were deleted before {_time(since)} are not counted."
         now = self._clock.now()
         await self._replica.propose(
             SendReport(at=now, by=self._by, term=status.term, due=due, text=text)
         )
-
-    async def _week(self, until: datetime) -> dict[str, Tally]:
-        """Aggregate a week's runs one page at a time, to avoid blocking the event loop."""
-        where = RunFilter(since=until - WEEK, until=until, skipped=False)
-        found: dict[str, Tally] = {}
-        before = ""
-        for _ in range(0, ROWS_MAX, _PAGE):
-            rows = self._ledger.page(where, limit=_PAGE, before=before)
-            for row in rows:
-                found.setdefault(row.job, Tally()).add(row)
-            if len(rows) < _PAGE:
-                break
-            before = rows[-1].id
-            await self._clock.sleep(0.01)
-        return found

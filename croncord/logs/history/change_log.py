@@ -31,15 +31,15 @@ class ChangePosition(NamedTuple):
 
 
 class ChangeLog:
-    """Written in the writer's thread, and read by one reader."""
+    """Written in the writer's thread, and kept until each reader has released it."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._needed_from = 0
+        self._needed_from = {"": 0}
 
     def append(self, writing: Writing, run_ids: Iterable[str]) -> None:
         """Add the entry of this transaction, and delete the released ones."""
-        needed = pack_number(self._needed_from)
+        needed = pack_number(min(self._needed_from.values()))
         for key, _ in list(
             takewhile(lambda item: item[0] < needed, writing.from_key(CHANGES, b""))
         ):
@@ -74,9 +74,13 @@ class ChangeLog:
                 position = ChangePosition(position.transaction + 1, stamp)
         return run_ids, position
 
-    def release(self, position: ChangePosition) -> None:
+    def hold(self, reader: str) -> None:
+        """Add a second reader, before the first transaction."""
+        self._needed_from[reader] = 0
+
+    def release(self, position: ChangePosition, reader: str = "") -> None:
         """Allow the next transaction to delete the entries before this position."""
-        self._needed_from = position.transaction
+        self._needed_from[reader] = position.transaction
 
 
 def _position(reading: Reading, transaction: int) -> ChangePosition:

@@ -71,8 +71,9 @@ class RetractedRecords:
         before = ""
         while rows := self._ledger.page(where, limit=_AT_ONCE, before=before):
             before = rows[-1].id
-            if retracted := [row.id for row in rows if _is_taken_back(job, row)]:
-                await self._ledger.delete(retracted)
+            if retracted := [row for row in rows if _is_taken_back(job, row)]:
+                await self._ledger.totals.retract(retracted)
+                await self._ledger.delete([row.id for row in retracted])
             await asyncio.sleep(0)
 
 

@@ -8,20 +8,20 @@ Tables (fields of index keys are separated by a zero byte):
 - `counts`: see `CountUpdate`
 - `cutoffs`: job ID -> see `Cutoffs`
 - `changes`: see `ChangeLog`
+- `totals`: see `TotalsStore`
 
 `Query` searches these indexes for the records of a page.
 """
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from itertools import chain, islice
 from operator import attrgetter
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, Self, TypeVar
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.retention import RetentionLimits
@@ -57,7 +57,8 @@ from croncord.logs.history.keys import (
 )
 from croncord.logs.history.query import Query
 from croncord.logs.history.revisions import Revisions
-from croncord.logs.history.state_counts import count_states
+from croncord.logs.history.totals import TotalsStore
+from croncord.logs.history.totals_table import TOTALS
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.store import Reading, Store, Writing
 from croncord.protocol.ports import RunFilter
@@ -88,6 +89,7 @@ class RunHistoryStore(DayStore[Run | None]):
         super().__init__(store)
         self.changes = ChangeLog(store)
         self.cutoffs = self._read(load_cutoffs)
+        self.totals = TotalsStore(store, self.changes, self._transact)
         self.copied_count = 0
         """The number of records that were copied from other members."""
         self._changed_jobs: set[str] = set()
@@ -97,9 +99,19 @@ class RunHistoryStore(DayStore[Run | None]):
 
     @classmethod
     def _open(cls, path: Path) -> Store:
-        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CUTOFFS, CHANGES])
+        store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CUTOFFS, CHANGES, TOTALS])
         _complete_pairs(store)
         return store
+
+    @classmethod
+    async def start(cls, path: Path) -> Self:
+        history = await super().start(path)
+        await history.totals.load()
+        return history
+
+    async def stop(self) -> None:
+        await self.totals.close()
+        await super().stop()
 
     def sync_revision(self) -> int | None:
         return None if self.is_filling or self.lacks_rows.is_set() else self.copied_count
@@ -111,6 +123,7 @@ class RunHistoryStore(DayStore[Run | None]):
         """Insert or replace records. They are durable within the commit window."""
         for run in rows:
             self._revisions.change(run)
+        self.totals.add(rows)
         self._write({run.id.encode(): run for run in rows})
         buffered = len(self._waiting)
         self._let_go()
@@ -126,6 +139,7 @@ class RunHistoryStore(DayStore[Run | None]):
                 self._revisions.change(run)
         self._write({run_id.encode(): None for run_id in run_ids})
         await self._writer.flush_relief()
+        self.totals.note_changes(len(run_ids))
 
     def get(self, run_id: str) -> Run | None:
         key = run_id.encode()
@@ -186,13 +200,6 @@ class RunHistoryStore(DayStore[Run | None]):
                 batch = list(islice((run for run in runs if run is not None), limit))
             limit -= len(batch)
             yield batch
-
-    async def count_states(
-        self, edges: Sequence[datetime], job_ids: frozenset[str] | None
-    ) -> list[Counter[str]]:
-        """Count these jobs' records by state, per scheduled time interval between `edges`."""
-        unwritten = {**self._in_flight, **self._waiting}
-        return await count_states(self._store, unwritten, edges, job_ids)
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         return [summary_of(run) for run in self.page(RunFilter(job_id=job_id), limit=limit)]
@@ -303,6 +310,13 @@ class RunHistoryStore(DayStore[Run | None]):
 
         await self._writer.between_batches(discard)
 
+    async def _transact(self, work: Callable[[Writing], _Result]) -> _Result:
+        def write() -> _Result:
+            with self._change() as (writing, _):
+                return work(writing)
+
+        return await self._writer.between_batches(write)
+
     @contextmanager
     def _change(self, keys: Iterable[bytes] = ()) -> Iterator[tuple[Writing, CountUpdate]]:
         """Begin a write transaction that changes these records.
@@ -335,8 +349,12 @@ class RunHistoryStore(DayStore[Run | None]):
 
     def _commit(self, batch: Mapping[bytes, Run | None]) -> None:
         with self._change(batch) as (writing, counts):
+            deleted = []
             for key, run in batch.items():
-                _replace(writing, counts, key, run)
+                replaced = _replace(writing, counts, key, run)
+                if run is None and replaced is not None:
+                    deleted.append(replaced)
+            self.totals.before_deletion(writing, deleted)
 
     def _settle(self, batch: Mapping[bytes, Run | None]) -> None:
         super()._settle(batch)
@@ -367,11 +385,13 @@ def _complete_pairs(store: Store) -> None:
         first = rows[-1][0] + b"\0"
 
 
-def _replace(writing: Writing, counts: CountUpdate, key: bytes, run: Run | None) -> None:
+def _replace(writing: Writing, counts: CountUpdate, key: bytes, run: Run | None) -> Run | None:
+    """Write or delete a record, and return the one that was there."""
     stored = writing.get(ROWS, key)
     value = b"" if run is None else pack_run(run)
     if run is not None and value == stored:
-        return
+        return run
+    replaced = None
     old: set[tuple[str, bytes]] = set()
     new: set[tuple[str, bytes]] = set()
     if stored is not None:
@@ -392,3 +412,4 @@ def _replace(writing: Writing, counts: CountUpdate, key: bytes, run: Run | None)
         writing.delete(field, entry)
     for field, entry in new - old:
         writing.put(field, entry, _NOTHING)
+    return replaced

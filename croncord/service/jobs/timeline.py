@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Generic, TypeVar
 
+from croncord.domain.totals import Total
 from croncord.operations import timeline as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
@@ -30,6 +31,8 @@ FRESH_SECONDS = (5.0, 60.0)
 PAST_HOURS = 12
 STEP_MINUTES = 30
 _COUNTS_BYTES = 100_000
+_FEW_JOBS = 500
+"""With more, counting again after each failure would cost too much."""
 
 T = TypeVar("T")
 
@@ -79,6 +82,14 @@ class TimelineService:
         job_ids = job_ids_with_tags(self._state_client.state, caller, values_of(query.tag))
         return await self._counted(self._count_past, caller, query, job_ids)
 
+    async def failed_jobs(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Total]:
+        """Return the failures of the last 24 hours by job ID, latest first."""
+        caller.require("viewer")
+        state, now = self._state_client.state, self._state_client.now()
+        revision = self._ledger.totals.failure_revision if len(state.jobs) <= _FEW_JOBS else None
+        stamp = (job_ids_with_tags(state, caller, tags), _floor(now, 15), revision)
+        return await self._counted(self._count_failed, caller, ops.TimelineQuery(tag=tags), stamp)
+
     @implements(ops.COUNT_PLANNED_RUNS)
     async def ahead(self, caller: Caller, query: ops.TimelineQuery) -> ops.AheadAnswer:
         """Count 25 hours from the last full hour, without paused jobs and times blocked by calendars."""
@@ -123,14 +134,22 @@ class TimelineService:
         since = end - timedelta(hours=PAST_HOURS)
         edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
         job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
-        counts = await self._ledger.count_states(edges, job_ids)
+        totals, is_partial = [Total() for _ in edges[1:]], self._ledger.totals.is_counting
+        await self._ledger.totals.sum_into(totals, edges, job_ids)
         steps = [
-            ops.TimelineStep(at=iso_utc(since + index * step), states=dict(count))
-            for index, count in enumerate(counts)
+            ops.TimelineStep(at=iso_utc(since + index * step), states=dict(total.states))
+            for index, total in enumerate(totals)
         ]
         return ops.PastAnswer(
-            since=iso_utc(since), step_minutes=STEP_MINUTES, steps=steps, is_partial=False
+            since=iso_utc(since), step_minutes=STEP_MINUTES, steps=steps, is_partial=is_partial
         )
+
+    async def _count_failed(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Total]:
+        now = self._state_client.now()
+        job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
+        since, until = now - timedelta(hours=24), now + timedelta(minutes=STEP_MINUTES)
+        found = await self._ledger.totals.by_job(since, until, job_ids, only_failures=True)
+        return dict(sorted(found.items(), key=lambda it: it[1].last_failure, reverse=True))
 
     async def _count_ahead(self, caller: Caller, tags: tuple[str, ...]) -> ops.AheadAnswer:
         state, now = self._state_client.state, self._state_client.now()

@@ -1,17 +1,17 @@
-"""A job's durations and `::metric` values over time, from this node's run history."""
+"""A job's durations and `::metric` values over time, from this node's history and totals."""
 
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import Final, Literal, NamedTuple
+from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
-from croncord.domain.retention import RetentionLimits, stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
+from croncord.domain.totals import SampledTotal
 from croncord.protocol.ports import RunFilter, RunHistory
 
 RECORDS_MAX: Final = 30_000
@@ -37,14 +37,8 @@ class Bucket:
     succeeded: dict[str, list[float]] = field(default_factory=dict)
     failed: dict[str, list[float]] = field(default_factory=dict)
     """The values by series."""
-
-
-class Cutoff(NamedTuple):
-    """The time before which runs are missing, and the limit that causes it."""
-
-    at: datetime
-    cause: Literal["runs", "days", "bytes", "request"]
-    limit: int
+    longest_seconds: float = 0.0
+    """Of the successful runs. The durations of a very busy job are samples, which may lack it."""
 
 
 class Trend:
@@ -56,16 +50,22 @@ class Trend:
         self.charted = [first_metric] if first_metric else []
         self.names: set[str] = set()
         self.has_more_names = False
-        self.cutoff: Cutoff | None = None
+        self.read_since: datetime | None = None
+        """Set if there were too many records to read the earlier ones."""
 
     def add(self, bucket: Bucket, run: Run) -> None:
         is_failure = run.state in BROKEN_STATES
-        bucket.runs, bucket.run_id = bucket.runs + 1, run.id
+        bucket.runs += 1
         bucket.failures += is_failure
-        values, metrics = bucket.failed if is_failure else bucket.succeeded, run.messages.metrics
+        values = bucket.failed if is_failure else bucket.succeeded
         if run.started_at and run.finished_at and not run.had_no_work:
             seconds = max(0.0, (run.finished_at - run.started_at).total_seconds())
             values.setdefault(DURATION, []).append(seconds)
+        self.add_metrics(bucket, run)
+
+    def add_metrics(self, bucket: Bucket, run: Run) -> None:
+        values = bucket.failed if run.state in BROKEN_STATES else bucket.succeeded
+        bucket.run_id, metrics = run.id, run.messages.metrics
         if not (self.has_more_names or self.names.issuperset(metrics)):
             self._add_names(sorted(metrics.keys() - self.names))
         for name in self.charted:
@@ -96,30 +96,30 @@ async def latest_trend(history: RunHistory, job: Job, first_metric: str = "") ->
 
 
 async def trend_between(
-    history: RunHistory, job: Job, edges: Sequence[datetime], now: datetime, first_metric: str = ""
+    history: RunHistory, job: Job, edges: Sequence[datetime], first_metric: str = ""
 ) -> Trend:
-    """Return the runs in the buckets between the ascending `edges`."""
-    trend, keep = Trend(first_metric), RetentionLimits().of(job.spec.retention)
+    """Return the runs in the buckets between the ascending `edges`.
+
+    Counts and durations come from the daily totals. Only the run records have the metrics.
+    """
+    trend = Trend(first_metric)
     trend.buckets = [*map(Bucket, edges, edges[1:])]
     where = RunFilter(job_id=job.id, since=edges[0], until=edges[-1], skipped=False)
-    cutoffs: dict[str, Cutoff] = {}
-    kept_since = now - timedelta(days=keep.days)
-    if max(edges[0], job.created_at) < kept_since:
-        cutoffs["days"] = Cutoff(kept_since, "days", keep.days)
-    records = started = size = 0
+    records = 0
     async for run in _newest_first(history, where, RECORDS_MAX):
         records += 1
-        started += not run.never_started
-        size += (own_size := stored_bytes(run))
-        if started == keep.runs_per_job:
-            cutoffs.setdefault("runs", Cutoff(run.nominal_time, "runs", started))
-        if size + own_size > keep.bytes_per_job:  # another run like this one would not fit
-            cutoffs.setdefault("bytes", Cutoff(run.nominal_time, "bytes", keep.bytes_per_job))
         if records == RECORDS_MAX:
-            cutoffs["request"] = Cutoff(run.nominal_time, "request", records)
+            trend.read_since = run.nominal_time
         if _is_charted(run):
-            trend.add(trend.buckets[bisect_right(edges, run.nominal_time) - 1], run)
-    trend.cutoff = max(cutoffs.values(), default=None)
+            trend.add_metrics(trend.buckets[bisect_right(edges, run.nominal_time) - 1], run)
+    totals = [SampledTotal() for _ in trend.buckets]
+    await history.totals.sum_into(totals, edges, [job.id])
+    async for bucket, total in paced(zip(trend.buckets, totals, strict=True)):
+        bucket.failures = sum(total.states[state] for state in BROKEN_STATES)
+        bucket.runs = bucket.failures + total.states[RunState.SUCCEEDED]
+        bucket.succeeded[DURATION] = [it / 1000 for it in total.succeeded_ms]
+        bucket.failed[DURATION] = [it / 1000 for it in total.failed_ms]
+        bucket.longest_seconds = total.max_ms / 1000
     return trend
 
 

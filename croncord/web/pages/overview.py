@@ -1,6 +1,6 @@
 """The overview page: open problems, active runs and upcoming runs."""
 
-from collections.abc import Iterable
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
@@ -11,7 +11,7 @@ from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import FAILURE_STATES
+from croncord.domain.totals import Total
 from croncord.operations import ReadInput
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.health_checks import judge, voters_in
@@ -20,13 +20,14 @@ from croncord.operations.nodes import NodeView
 from croncord.operations.problems import ProblemsQuery
 from croncord.operations.runs import RunsQuery
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineQuery
-from croncord.protocol.ports import RunFilter
+from croncord.protocol.ports import RunHistory
 from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
 from croncord.service.problems.summary import count, title
+from croncord.service.runs.totals import job_name, last_failed_run
 from croncord.state.state import ClusterState
 from croncord.web import auth
 from croncord.web.charts import Quorum
@@ -38,18 +39,24 @@ from croncord.web.pages.jobs.history import strip_of
 from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.pages.tag_bar import tag_bar
 
-_LIMIT = 200
-_LAST_DAY = timedelta(hours=24)
 _GROUPS, _PROBLEMS, _RUNNING, _LATEST = 6, 10, 8, 8
 _LOOKED_AT = 50
 """Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
 
 
 class Failures(NamedTuple):
-    """A job's failed runs in the last 24 hours."""
+    """A job's failed runs in the last 24 hours. Records are read only for the jobs on the page."""
 
-    latest: Run
-    runs: int
+    state: ClusterState
+    history: RunHistory
+    job_id: str
+    total: Total
+
+    def name(self) -> str:
+        return job_name(self.state, self.history, self.job_id)
+
+    def latest(self) -> Run | None:
+        return last_failed_run(self.history, self.job_id, self.total)
 
 
 class Overview:
@@ -96,18 +103,11 @@ class Overview:
     async def _attention(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Any]:
         services, state = self._services, self._services.replica.state
         job_ids = job_ids_with_tags(state, caller, tags)
-        since = services.clock.now() - _LAST_DAY
-        whole_hour = since.replace(minute=0, second=0, microsecond=0)  # so that it can be cached
-        runs: list[Run] = []
-        async for run_state in paced(FAILURE_STATES):
-            where = RunFilter(state=run_state, since=whole_hour, job_ids=job_ids)
-            rows = await services.runs.rows(state, caller, where, limit=_LIMIT)
-            runs += (run for run in rows if run.nominal_time >= since)
-        failed = _failures_by_job(runs)
+        failed = await services.timeline.failed_jobs(caller, tags)
         current = await services.failures.current(caller, tags, stale=True)
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
         listed = {it.job.id for it in current}
-        others = [it for job_id, it in failed.items() if job_id not in listed]
+        others = {job_id: it for job_id, it in failed.items() if job_id not in listed}
         problems = await services.problems.find(caller, ProblemsQuery(tag=tags, stale="allow"))
         ungrouped = {group: it for group, it in problems.items() if group.kind != "failure"}
         failing = count(problems, "failure")
@@ -121,9 +121,8 @@ class Overview:
             "acknowledged": count(problems, "failure", acknowledged=True),
             "has_acknowledged": any(it.entry.acknowledgment for it in current),
             "failed_jobs": len(failed),
-            "failed_runs": len(runs),
-            "recovered": [it for it in others if _has_recovered(state, it.latest)],
-            "partly_failed": [it for it in others if not _has_recovered(state, it.latest)],
+            "failed_runs": sum(it.failures for it in failed.values()),
+            **_closed_failures(state, services.ledger, others),
             "waiting": waiting_runs(state, caller, open_runs_of(state, job_ids)),
             "approvals": [
                 (run, services.approvals.may_approve(caller, run.id))
@@ -167,17 +166,26 @@ class Overview:
         }
 
 
-def _failures_by_job(failed: Iterable[Run]) -> dict[str, Failures]:
-    """Group failed runs by job ID, newest first."""
-    groups: dict[str, list[Run]] = {}
-    for run in sorted(failed, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
-        groups.setdefault(run.job_id, []).append(run)
-    return {job_id: Failures(runs[0], len(runs)) for job_id, runs in groups.items()}
+def _closed_failures(
+    state: ClusterState, history: RunHistory, failed: Mapping[str, Total]
+) -> dict[str, list[Failures]]:
+    """Sort the jobs that have failed, but have no open failure, by the reason for that."""
+    found: dict[str, list[Failures]] = {"recovered": [], "partly_failed": [], "deleted": []}
+    for job_id, total in failed.items():
+        it = Failures(state, history, job_id, total)
+        if job_id not in state.jobs:
+            found["deleted"].append(it)
+        elif _has_recovered(state, it):
+            found["recovered"].append(it)
+        else:
+            found["partly_failed"].append(it)
+    return found
 
 
-def _has_recovered(state: ClusterState, failed: Run) -> bool:
+def _has_recovered(state: ClusterState, failures: Failures) -> bool:
     """Return False for a member of a group that is active, or whose failures were tolerated."""
-    if state.has(Rule.OPEN_FAILURES):  # each member has an open failure of its own
+    # With that rule, each member has an open failure of its own.
+    if state.has(Rule.OPEN_FAILURES) or (failed := failures.latest()) is None:
         return True
     last = state.result_of(failed.job_id).worst
     is_tolerated = last is not None and last.reason is Reason.WARNING

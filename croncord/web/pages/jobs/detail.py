@@ -170,12 +170,7 @@ class JobPage:
         now, query = services.clock.now(), request.query
 
         async def inputs() -> Inputs:
-            return {
-                "at": page,
-                "trends": await trends(
-                    services.replica.state, services.ledger, job, query, now, zone
-                ),
-            }
+            return {"at": page, "trends": await trends(services, job, query, now, zone)}
 
         # A range of days ends now. The latest runs only name the zone as it is called now.
         days = query.get("days")

@@ -8,9 +8,13 @@ from typing import Any, Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
+from croncord.domain.retention import Cutoff
 from croncord.protocol.ports import RunHistory
 from croncord.schedule import zone_info
+from croncord.service import Services
+from croncord.service.runs.retained import STARTED, complete_since
 from croncord.service.runs.trends import DURATION, Bucket, Trend, latest_trend, trend_between
+from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
 from croncord.web import bar_chart
 from croncord.web.bar_chart import Bar, Plot
@@ -51,13 +55,18 @@ class Chart(NamedTuple):
 
 
 async def trends(
-    history: RunHistory, job: Job, query: Mapping[str, str], now: datetime, zone: str
+    services: Services,
+    job: Job,
+    query: Mapping[str, str],
+    now: datetime,
+    zone: str,
 ) -> dict[str, Any] | None:
     """Return the data of `job_trends.html`; None for a job that has no history to compare."""
+    state, history = services.replica.state, services.ledger
     span, metric = _RANGES.get(query.get("days", "")), query.get("metric", "")
     if span:
         edges = _edges(span, now, zone)
-        trend = await trend_between(history, job, edges, now, metric)
+        trend = await trend_between(history, job, edges, metric)
         labels = _day_labels(trend.buckets, span, zone)
     else:
         trend = await latest_trend(history, job, metric)
@@ -81,8 +90,7 @@ async def trends(
         "zone": letters(now.astimezone(zone_info(zone))),
         "other_metrics": sorted(trend.names.difference(trend.charted)),
         "has_more_metrics": trend.has_more_names,
-        "cutoff": trend.cutoff,
-        **_missing(trend, now),
+        "gaps": _gaps(state, history, job, trend, now) if span else None,
     }
 
 
@@ -124,22 +132,42 @@ def _column(job: Job, bucket: Bucket, x: float, span: Range | None, zone: str) -
         hours = f" {since:%H:%M}–{until:%H:%M}" if span.bucket_hours < 24 else ""
         when = f"{since:%a} {_day(since)}{hours}"
     href = f"/runs/{bucket.run_id}"
-    if bucket.runs > 1:
+    if bucket.runs > 1 or not bucket.run_id:
         times = {"since": iso_utc(bucket.since), "until": iso_utc(bucket.until)}
         href = address("/runs", times, job=job.name)
     return Column(x, when, bucket.runs, bucket.failures, href)
 
 
-def _missing(trend: Trend, now: datetime) -> dict[str, float]:
-    """Return the width of the part without a complete history, and the runs that would fill it."""
-    if trend.cutoff is None:
-        return {"missing_width": 0, "runs_needed": 0}
-    first, last = trend.buckets[0].since, trend.buckets[-1].until
-    runs = trend.cutoff.limit * (last - first) / max(now - trend.cutoff.at, timedelta(seconds=1))
-    unit = 10 ** max(0, len(str(int(runs))) - 2)
+def _width_before(at: datetime | None, buckets: Sequence[Bucket]) -> float:
+    first, last = buckets[0].since, buckets[-1].until
+    return round(bar_chart.WIDTH * ((at - first) / (last - first)), 1) if at else 0
+
+
+def _runs_needed(cutoff: Cutoff, buckets: Sequence[Bucket], now: datetime) -> int:
+    """Estimate the limit on runs with which the records would fill the charts."""
+    shown = buckets[-1].until - buckets[0].since
+    runs = cutoff.limit * (shown / max(now - cutoff.at, timedelta(seconds=1)))
+    unit: int = 10 ** max(0, len(str(int(runs))) - 2)
+    return math.ceil(runs / unit) * unit
+
+
+def _gaps(
+    state: ClusterState, history: RunHistory, job: Job, trend: Trend, now: datetime
+) -> dict[str, Any]:
+    """Return the times before which durations and metrics are incomplete, if they are in range."""
+    first = trend.buckets[0].since
+    counted = history.totals.complete_since() or now
+    counted_since = counted if max(first, job.created_at) < counted else None
+    cutoff = complete_since(state, history, job.id, now, STARTED)
+    if not trend.names or trend.read_since or (cutoff and cutoff.at <= first):
+        cutoff = None
+    read_since = trend.read_since if trend.names else None
     return {
-        "missing_width": round(bar_chart.WIDTH * ((trend.cutoff.at - first) / (last - first)), 1),
-        "runs_needed": math.ceil(runs / unit) * unit,
+        "counted_since": counted_since,
+        "cutoff": cutoff,
+        "read_since": read_since,
+        "missing_width": _width_before(cutoff.at if cutoff else read_since, trend.buckets),
+        "runs_needed": cutoff and _runs_needed(cutoff, trend.buckets, now),
     }
 
 
@@ -149,6 +177,10 @@ def _chart(buckets: Sequence[Bucket], name: str) -> Chart | None:
         return None
     words: Callable[[float], str]
     if name == DURATION:
+        bars = [
+            bar and bar._replace(maximum=max(bar.maximum, it.longest_seconds))
+            for bar, it in zip(bars, buckets, strict=True)
+        ]
         words, plot = duration, bar_chart.plot(bars, _short_duration, [*_TIME_UNITS])
     else:
         words, plot = _number, bar_chart.plot(bars, _short_number)

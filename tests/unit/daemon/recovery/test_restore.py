@@ -7,7 +7,7 @@ import shlex
 import socket
 import subprocess
 import sys
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -22,6 +22,7 @@ from croncord.daemon.setup import stopped_node
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.node_model import Node
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError, Forbidden
 from croncord.features.backups.operations import BackupOrder
 from croncord.features.notifications.operations import ChannelDefinition
@@ -34,6 +35,7 @@ from croncord.protocol.ports import LogKey, RunFilter
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import read_snapshot
 from croncord.state.image import decode_image
+from tests.support.backend.many_jobs import row
 from tests.support.backend.services import ADMIN, OPERATOR, Backend, fast_directory
 from tests.support.backend.workers import join, send_secret
 from tests.support.state.adoption_records import set_adoption
@@ -157,6 +159,25 @@ async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
     assert "job.create" in actions
     for store in (audit, logs, ledger):
         await store.stop()
+
+
+async def test_daily_totals_of_deleted_records_are_restored(here):
+    (here / "office").mkdir()
+    backend = await Backend.open(here / "office")
+    job, now = backend.replica.state.jobs[(await backend.job()).id], backend.clock.now()
+    runs = [row(job, now - timedelta(days=it), RunState.SUCCEEDED, None) for it in (100, 200)]
+    backend.ledger.put(runs)
+    await backend.ledger.flush()
+    await backend.ledger.delete([runs[1].id])
+    await backend.ledger.totals.declare_complete(0)
+    pieces = [piece async for piece in await backend.backup.begin(ADMIN, BackupOrder(ledger=True))]
+    await backend.close()
+    (here / "b.backup").write_bytes(b"".join(pieces))
+    assert await _in_thread(restore, here, here / "b.backup") == 0
+    ledger = await RunHistoryStore.start(here / "data" / "ledger")
+    found = await ledger.totals.by_job(now - timedelta(days=300), now - timedelta(days=1))
+    assert (found[job.id].states, ledger.totals.complete_since().year) == ({"succeeded": 2}, 1970)
+    await ledger.stop()
 
 
 async def test_without_history_the_last_rows_are_there_and_say_nothing_of_output(here):

@@ -8,25 +8,16 @@ import pytest
 from croncord.domain.notifications.model import Channel, NotifySettings, ReportPlan
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
-from croncord.features.notifications.weekly_report import Tally, WeeklyReport, last_due, report_text
+from croncord.features.notifications.weekly_report import (
+    WEEK,
+    WeeklyReport,
+    last_due,
+    report_text,
+    tallies_of,
+)
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from tests.support.builders import NOON
 from tests.support.state.notifier_cluster import open_harness
-
-
-class Rows:
-    """A ledger of rows that were put in by hand."""
-
-    def __init__(self):
-        self.rows = []
-
-    def page(self, where, *, limit, before=""):
-        found = [
-            row
-            for row in sorted(self.rows, key=lambda row: row.id, reverse=True)
-            if where.since <= row.nominal_time < where.until and (not before or row.id < before)
-        ]
-        return found[:limit]
 
 
 def row(name, at, state="succeeded", seconds=60):
@@ -63,17 +54,19 @@ def test_a_report_is_due_at_its_hour_where_its_readers_are(now, zone, due):
     assert (found, found.tzinfo) == (due, UTC)
 
 
-def test_a_report_says_what_failed_and_what_took_longer():
-    week = {name: Tally() for name in ("load", "backup", "mail")}
-    before = {"load": Tally(), "backup": Tally()}
+async def test_a_report_says_what_failed_and_what_took_longer_although_records_are_deleted(backend):
+    history, until = backend.ledger, NOON + timedelta(minutes=1)
+    runs = [row("mail", NOON, "missed"), row("paused", NOON, "skipped")]
     for number in range(3):
         at = NOON - timedelta(hours=number)
-        week["load"].add(row("load", at, seconds=600))
-        before["load"].add(row("load", at, seconds=60))
-        week["backup"].add(row("backup", at, "failed" if number == 1 else "succeeded"))
-        before["backup"].add(row("backup", at))
-    week["mail"].add(row("mail", NOON, "missed"))
-    report = report_text(week, before, NOON).splitlines()
+        runs += [row("load", at, seconds=600), row("load", at - WEEK), row("backup", at - WEEK)]
+        runs.append(row("backup", at, "failed" if number == 1 else "succeeded"))
+    history.put(runs)
+    await history.flush()
+    await history.delete([it.id for it in runs if it.nominal_time < NOON - timedelta(hours=1)])
+    week = await tallies_of(backend.replica.state, history, until)
+    before = await history.totals.by_job(until - 2 * WEEK, until - WEEK)
+    report = report_text(week, before, until).splitlines()
     assert report[0].endswith(": 7 runs of 3 jobs, 2 failed")
     assert [line.strip() for line in report[2:] if line] == [
         "Failed",
@@ -89,10 +82,10 @@ def test_a_report_says_what_failed_and_what_took_longer():
     assert report_text({}, {}, NOON).endswith(": 0 runs of 0 jobs, none failed")
 
 
-async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wished():
+async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wished(backend):
     async with open_harness() as harness:
         seat = harness.join("n1", leads=True)
-        ledger = Rows()
+        ledger = backend.ledger
         report = WeeklyReport(name="n1", replica=seat, clock=harness.clock, ledger=ledger)
         mail = Channel(
             name="mail", kind="email", shown="", to=("a@x.example",), updated_at=NOON, updated_by=""
@@ -105,7 +98,7 @@ async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wishe
         for _ in range(2):
             await harness.clock.advance(7 * 86400)
             now = harness.clock.now()
-            ledger.rows = [row("job", now - timedelta(days=8, minutes=n)) for n in range(700)]
+            ledger.put([row("job", now - timedelta(days=8, minutes=n)) for n in range(700)])
             for _ in range(2):
                 await asyncio.gather(report.run_once(), harness.passes(2))
         assert harness.sink.kinds() == ["report", "report"]

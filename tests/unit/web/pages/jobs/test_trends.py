@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, Messages
+from croncord.logs.retention import Retention
 from croncord.service.runs import trends as service
 from croncord.web.bar_chart import Bar, plot
 from croncord.web.pages.jobs.trends import trends
@@ -30,7 +31,7 @@ async def job_with(backend, runs, *, now=NOW, **fields):
 
 
 async def shown(backend, job, zone="UTC", **query):
-    return await trends(backend.ledger, job, query, NOW, zone)
+    return await trends(backend.services, job, query, NOW, zone)
 
 
 def metrics(**values):
@@ -57,7 +58,7 @@ async def test_slowdown_of_a_monthly_job_is_stated(backend, days):
     job = await job_with(backend, [(DAY, 90, {}), (31 * DAY, 70, {}), (61 * DAY, 60, {})])
     found = await shown(backend, job, days=days)
     assert found["charts"][0].summary == "Median from 1 min to 1 min 30 s (+50%)"
-    assert found["cutoff"] is None
+    assert not (found["gaps"] and found["gaps"]["cutoff"])
 
 
 async def test_days_are_those_of_the_time_zone_also_after_a_clock_change(backend):
@@ -79,23 +80,27 @@ async def test_days_are_those_of_the_time_zone_also_after_a_clock_change(backend
         ({}, ""),
     ],
 )
-async def test_page_names_the_setting_that_shortens_the_history(page_client, retention, words):
+async def test_page_names_the_setting_that_shortens_the_metrics(page_client, retention, words):
     backend = page_client.backend
-    runs = [(n * (DAY + HOUR / 60), 1, {"log": LogInfo(bytes=1000)}) for n in range(1, 5)]
+    more = {"log": LogInfo(bytes=1000), **metrics(rows=1)}
+    runs = [(n * (DAY + HOUR / 60), 1, more) for n in range(1, 9)]
     job = await job_with(backend, runs, now=backend.clock.now(), retention=retention)
     backend.replica.state.put_job(job)
+    stores = (backend.logs.local, backend.ledger)
+    await Retention(*stores, backend.clock, lambda: backend.replica.state).apply()
     await page_client.sign_in("viewer")
     page = await page_client.text("/jobs/backup?days=30")
     assert words in page
+    assert page.count("<td>1 s</td>") == 8
     assert ("complete only since" in page) == bool(words)
 
 
 async def test_request_reads_a_limited_number_of_records_and_says_so(backend, monkeypatch):
     monkeypatch.setattr(service, "RECORDS_MAX", 150)
-    job = await job_with(backend, [(n * HOUR, 1, {}) for n in range(1, 200)])
+    job = await job_with(backend, [(n * HOUR, 1, metrics(rows=1)) for n in range(1, 200)])
     found = await shown(backend, job, days="30")
-    assert sum(it.runs for it in found["columns"]) == 150
-    assert found["cutoff"] == (NOW - 150 * HOUR, "request", 150)
+    assert sum(it.runs for it in found["columns"]) == 199
+    assert found["gaps"]["read_since"] == NOW - 150 * HOUR
     assert len((await shown(backend, job))["columns"]) == service.LATEST_TIMES
 
 

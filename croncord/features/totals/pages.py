@@ -1,0 +1,125 @@
+"""The calendar on a job's page, its table, and the page of one day."""
+
+from datetime import date
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from aiohttp import web
+
+from croncord.domain.runs.status import FAILURE_STATES
+from croncord.errors import NotFound
+from croncord.features.totals.operations import DayCounts, JobTotals, TotalsQuery
+from croncord.features.totals.service import DAY, TotalsService, start_of
+from croncord.operations.jobs import JobAnswer
+from croncord.operations.runs import RunsQuery
+from croncord.schedule import zone_info
+from croncord.text.timestamps import iso_utc
+from croncord.web import auth
+from croncord.web.pages.frame import Frame, Part
+from croncord.web.pages.jobs.detail import JOB_HISTORY
+from croncord.web.pages.kept import Inputs
+from croncord.web.query import job_path
+
+_RUNS_SHOWN: Final = 50
+_LEGEND: Final = (
+    ("ok", "succeeded"),
+    ("mixed", "some failed or missed"),
+    ("bad", "failed or missed"),
+    ("warn", "warning or killed"),
+    ("skipped", "only skipped"),
+    ("none", "no runs"),
+    ("unknown", "unknown"),
+)
+
+
+class Month(NamedTuple):
+    first: date
+    days: list[DayCounts | None]
+    """None before the job existed."""
+
+
+class TotalsPages:
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get("/jobs/{job}/days", self.table),
+            web.get("/jobs/{job}/days/{date}", self.day),
+        ]
+
+    async def table(self, request: web.Request) -> web.Response:
+        job = await self._frame.services.jobs.get(auth.caller(request), request.match_info["job"])
+        context = {"job": job, "totals": await _totals(self._frame, request, job), "kind": kind_of}
+        return await self._frame.page(request, "job_days.html", context)
+
+    async def day(self, request: web.Request) -> web.Response:
+        services, caller = self._frame.services, auth.caller(request)
+        job = await services.jobs.get(caller, request.match_info["job"])
+        zone = zone_info(job.timezone)
+        try:
+            day = date.fromisoformat(request.match_info["date"])
+            previous, since, until = day - DAY, start_of(day, zone), start_of(day + DAY, zone)
+        except (ValueError, OverflowError):
+            raise NotFound(f"{request.match_info['date']!r} is not a date") from None
+        period = {"since": iso_utc(since), "until": iso_utc(until)}
+        query = RunsQuery(job=job.id, since=since, until=until, limit=_RUNS_SHOWN, stale="allow")
+        context = {
+            "job": job,
+            "day": day,
+            "previous": previous,
+            "following": day + DAY if until <= services.clock.now() else None,
+            "totals": await _totals(self._frame, request, job, **period),
+            "runs": await services.runs.list(caller, query),
+            "period": period,
+        }
+        return await self._frame.page(request, "job_day.html", context)
+
+
+def kind_of(day: DayCounts) -> str:
+    """Return the CSS class of a day. It is green only if no run went wrong."""
+    if any(getattr(day, state) for state in FAILURE_STATES):
+        return "mixed" if day.succeeded else "bad"
+    if day.warnings or day.killed:
+        return "warn"
+    if day.succeeded:
+        return "ok"
+    if not day.is_complete:
+        return "unknown"
+    return "skipped" if day.skipped else "none"
+
+
+async def _totals(
+    frame: Frame, request: web.Request, job: JobAnswer, since: str = "", until: str = ""
+) -> JobTotals:
+    query = TotalsQuery(job=job.id, since=since, until=until, stale="allow")
+    return await frame.services.get(TotalsService).get(auth.caller(request), query)
+
+
+async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
+    history, page = frame.services.ledger, job_path(job.name, job.id)
+    today = frame.services.clock.now().astimezone(zone_info(job.timezone)).date()
+
+    async def inputs() -> Inputs:
+        first = date(today.year - 1, today.month, 1)
+        totals = await _totals(frame, request, job, since=first.isoformat())
+        by_date = {it.date: it for it in totals.items}
+        dates = (first + number * DAY for number in range((today - first).days + 1))
+        months = groupby(dates, key=lambda it: it.replace(day=1))
+        kinds = {*map(kind_of, totals.items)}
+        return {
+            "at": page,
+            "totals": totals,
+            "months": [Month(month, [*map(by_date.get, days)]) for month, days in months],
+            "kind": kind_of,
+            "legend": [it for it in _LEGEND if it[0] in kinds],
+        }
+
+    counted = (history.totals.failure_revision, history.totals.complete_since())
+    stamp = (page, job.timezone, today, history.revision(job.id), counted)
+    card = await frame.kept(request).by_stamp("year_calendar.html", job.id, stamp, inputs)
+    return "year_card.html", {"card": card}
+
+
+PAGES = (TotalsPages,)
+SLOTS = {JOB_HISTORY: _calendar}
