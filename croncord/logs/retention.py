@@ -75,7 +75,7 @@ class Retention:
         self._inputs: tuple[object, ...] = ()
         """The date and the cluster's default with which all jobs and days were last checked."""
         self._needed = BEGINNING
-        self._job_inputs: dict[str, object] = {}
+        self._job_inputs: Mapping[str, object] = {}
         """Each job's settings and open failures at the last pass."""
         self._unchecked: set[str] = set()
         """Jobs with changes that no pass has handled yet."""
@@ -178,7 +178,9 @@ class Retention:
             job.id: (job.spec.retention, stamps.get(job.id))
             async for job in paced(list(state.jobs.values()))
         }
-        self._unchecked.update(it for it in before | current if before.get(it) != current.get(it))
+        self._unchecked.update(
+            it for it in {*before, *current} if before.get(it) != current.get(it)
+        )
         inputs = oldest_kept(self._clock.now(), 0), default_retention(state)
         needed = self._needed_since()
         if inputs != self._inputs or needed > self._needed:

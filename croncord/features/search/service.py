@@ -123,13 +123,7 @@ class SearchService:
         notice = None
         if search.end is None:
             notice = await retention_notice(
-                self._state_client,
-                self._ledger,
-                caller,
-                selection,
-                STARTED,
-                since=query.since,
-                until=query.until,
+                self._state_client, self._ledger, caller, selection, STARTED, since=query.since
             )
         yield msgspec.structs.replace(search.summary(), retention=notice)
 

@@ -54,7 +54,6 @@ async def retention_notice(
     states: Collection[RunState],
     *,
     since: datetime | None,
-    until: datetime | None,
 ) -> RetentionNotice | None:
     """Return a notice if retention has reached the part of the history that a query has read."""
     state, (ref, job_ids) = client.state, selection
@@ -78,7 +77,6 @@ async def retention_notice(
         if (since is None or since < cutoff.at)
         and (job_ids is None or job_id in job_ids)
         and (job := _job(state, job_id))
-        and (until is None or job.created_at < until)
         and sees_job_id(state, caller, job_id)
     ]
     if not reached:
@@ -101,7 +99,8 @@ def _job(state: ClusterState, job_id: str) -> Job | None:
 
 def _message(state: ClusterState, job: Job, cutoff: Cutoff, *, others: int) -> str:
     at, cause, limit = cutoff
-    current = retention_limits(state, job.id).by_field()[cause]
+    keep = retention_limits(state, job.id)
+    current = keep.by_field()[cause]
     text = (
         f"The history of job {job.name} is complete only since {iso_utc(at)}, because "
         f"retention.{cause} {'is' if current == limit else 'was'} {limit_text(cause, limit)}."
@@ -112,4 +111,7 @@ def _message(state: ClusterState, job: Job, cutoff: Cutoff, *, others: int) -> s
         return text
     is_own = getattr(job.spec.retention, cause) is not None
     where = "the job" if is_own else "the job or the cluster"
-    return f"{text} To keep more from now on, raise that limit (--keep-{cause}) for {where}."
+    text += f" To keep more from now on, raise that limit (--keep-{cause}) for {where}."
+    if cause == "days" and keep.has_age_exemptions:
+        text += " It then also applies to the last runs and to open failures."
+    return text

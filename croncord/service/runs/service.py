@@ -156,7 +156,6 @@ class RunService:
             selection,
             listed - {RunState.SKIPPED} if skipped == "none" else listed,
             since=shown[-1].nominal_time if next_cursor and shown else query.since,
-            until=query.until,
         )
         reported, cache = self._progress(), self._cache_for(job, limit)
         return RunPage(
@@ -483,6 +482,9 @@ class RunService:
             for (number, replicas, log), holders in zip(logs, copies, strict=True)
             if log.sha256 and not holders
         }
+        # The replicated state holds a job's last run even after retention has deleted its record.
+        if found and not run.is_open and self._ledger.get(run.id) is None:
+            found |= {number: Absence.DELETED for number in found if found[number] is Absence.LOST}
         return {number: reason for number, reason in found.items() if reason is not None}
 
     async def _absence(self, key: LogKey, replicas: Sequence[str], log: LogInfo) -> Absence | None:

@@ -42,7 +42,7 @@ class SettingsPages:
             "me": await self._users.me(caller, Input()),
             "has_password": self._users.has_password(caller),
             "limits": (await self._services.cluster.label_limits(caller, ReadInput())).limits,
-            "retention": await self._services.cluster.retention(caller, ReadInput(stale=True)),
+            "retention": await self._services.cluster.retention(caller, ReadInput(stale="allow")),
             "built_in": RetentionLimits().by_field(),
             "limit_text": limit_text,
             "last_runs": LAST_RUNS,
