@@ -139,7 +139,14 @@ def _with_start(state: ClusterState, channel: str, notice: Notice) -> Notice:
     alert = INCIDENTS.of(state).get(f"{channel}/{incident_key(notice)}")
     if alert is None or notice.kind != "recovery":
         return notice
-    return msgspec.structs.replace(notice, since=alert.at)
+    return msgspec.structs.replace(notice, since=problem_start(alert))
+
+
+def problem_start(alert: Notice) -> datetime:
+    """Return when an alert's problem began. After an outage, that is long before the alert."""
+    if alert.kind == "missed" and alert.source in _SCHEDULED and alert.nominal_time:
+        return min(alert.nominal_time, alert.at)
+    return alert.at
 
 
 def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:

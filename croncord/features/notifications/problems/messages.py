@@ -17,7 +17,7 @@ from croncord.features.notifications.problems.findings import NODES
 from croncord.service.problems.kinds import KINDS
 from croncord.state.notifications.alerts import result_notice
 from croncord.state.notifications.incidents import has_ended
-from croncord.state.notifications.outbox import INCIDENTS
+from croncord.state.notifications.outbox import INCIDENTS, problem_start
 from croncord.state.notifications.reports import ProblemMessage, Reported
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
@@ -99,11 +99,13 @@ def _end_of(state: ClusterState, alert: Notice, now: datetime) -> Notice:
 
 
 def _recovery(state: ClusterState, alert: Notice, now: datetime) -> Notice:
-    end = Notice(kind="recovery", at=now, job_id=alert.job_id, job=alert.job, since=alert.at)
+    end = Notice(
+        kind="recovery", at=now, job_id=alert.job_id, job=alert.job, since=problem_start(alert)
+    )
     job = state.jobs.get(alert.job_id)
     if job is None:
         return replace(end, reason="deleted")
     for run in reversed(state.recent.get(job.id, ())):
         if status(run).job == "success" and (run.finished_at or now) >= alert.at:
-            return replace(result_notice(state, job, run, now, "recovery"), since=alert.at)
+            return replace(result_notice(state, job, run, now, "recovery"), since=end.since)
     return replace(end, reason="resumed" if alert.is_paused else "closed")

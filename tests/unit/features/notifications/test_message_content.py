@@ -11,7 +11,7 @@ from croncord.domain.notifications.text import CUT_MARK, headline, link_to, payl
 from croncord.features.notifications.channels.context import base_url, job_facts, with_output
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
 from croncord.service import Caller
-from croncord.state.notifications.outbox import post
+from croncord.state.notifications.outbox import post, problem_start
 from tests.support.backend.services import ADMIN
 
 AT = datetime(2027, 7, 1, 12, tzinfo=UTC)
@@ -154,3 +154,10 @@ def test_a_run_missed_in_an_outage_names_the_misfire_window_and_no_quorum():
     message = text(Notice(kind="missed", at=AT, job="a", state="missed", reason="no_quorum"))
     assert "--misfire-window" in message
     assert "quorum" not in message
+
+
+def test_the_problem_of_a_missed_run_begins_at_its_scheduled_time():
+    due = AT - timedelta(hours=7)
+    missed = Notice(kind="missed", at=AT, nominal_time=due, source="schedule")
+    assert problem_start(missed) == due
+    assert problem_start(replace(missed, kind="failure")) == AT
