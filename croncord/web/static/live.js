@@ -1,32 +1,40 @@
-// Live regions, list filters, and the banner for a node that does not respond.
+// Live regions, list filters, and the marks of a page that cannot refresh.
 
 import { debounce, urlFor, parseHtml } from "./ask.js";
 import { connect } from "./events.js";
 import { changedParts } from "./parts.js";
-import { tick } from "./times.js";
+import { serverNow, tick } from "./times.js";
 
 const PULSE_MS = 2000;
 const PAGE_MS = 9000;
+const HIDDEN_MS = 30000;
 const TIMEOUT_MS = 5000;
+const GRACE_MS = 10000; // outlasts a failover, and a few requests that a proxy sends to a frozen node
+const WAKE_GRACE_MS = 2000;
 const FILTER_MS = 150;
 const PULSE_URL = urlFor("/pulse");
 
 const sent = new WeakMap(); // region → its markup as the server sent it
 const newer = new Map(); // region → deferred HTML
-const hasContent = Boolean(document.querySelector("main [data-live-region]"));
+const deadlines = new Map(); // reason → timer that marks the page as stale, unless a response cancels it
 const isSignedIn = "signedIn" in document.body.dataset;
 const newerButton = document.getElementById("newer");
-let request = null;
+let hasContent = Boolean(document.querySelector("main [data-live-region]"));
+let isRefreshing = false;
+let departures = 0;
+let lastBeat = Date.now();
+let updatedAt = serverNow();
 let lastPage = Date.now();
 let lastReply = 0;
 let notBefore = 0;
 let pending = null; // the headers of the next refresh
-let isOffline = false;
+let stale = ""; // the reason, which selects a banner
 let token = tokenOf(document);
 
 const plainTitle = document.title.slice(titlePrefix().length);
 
 function titlePrefix() {
+  if (stale) return "Not updating · ";
   const count = Number(document.querySelector("[data-problems]")?.dataset.problems);
   return count ? `(${count}) ` : "";
 }
@@ -90,56 +98,130 @@ function show(fresh, apply = update) {
     const other = fresh.querySelector(`[data-live-region="${region.dataset.liveRegion}"]`);
     if (other) apply(region, other);
   }
-  document.title = titlePrefix() + plainTitle;
+  setStale(stale);
   if (newerButton) newerButton.hidden = !newer.size;
   document.dispatchEvent(new CustomEvent("croncord:page", { detail: fresh }));
 }
 
-async function fetchPage(url, signal, headers) {
+function setStale(why) {
+  stale = why;
+  document.body.toggleAttribute("data-stale", Boolean(why));
+  for (const banner of document.querySelectorAll("[data-why]")) banner.hidden = banner.dataset.why !== why;
+  document.title = titlePrefix() + plainTitle;
+  if (!why) return;
+  for (const claim of document.querySelectorAll("[data-stale-text]")) {
+    claim.textContent = claim.dataset.staleText;
+    sent.delete(claim.closest("[data-live-region]"));
+  }
+  for (const age of document.querySelectorAll("[data-updated]")) {
+    age.innerHTML = `<time data-relative datetime="${new Date(updatedAt).toISOString()}"></time>`;
+  }
+  tick();
+}
+
+function startDeadline(why, ms) {
+  if (deadlines.has(why)) return;
+  const expire = () => {
+    if (!stale || why === "silent") setStale(why);
+  };
+  deadlines.set(why, setTimeout(expire, ms));
+}
+
+function cancelDeadline(why) {
+  clearTimeout(deadlines.get(why));
+  deadlines.delete(why);
+}
+
+function markCurrent() {
+  cancelDeadline("failing");
+  updatedAt = serverNow();
+  setStale("");
+}
+
+/** Return a node's page and status. There is no page after an error, a timeout or a proxy's own response. */
+async function fetchPage(url, headers, signal = AbortSignal.timeout(TIMEOUT_MS)) {
   const zone = document.querySelector("[data-drawn-in]")?.dataset.drawnIn ?? "";
   const parts = url === PULSE_URL ? { read: parseHtml } : changedParts();
-  const response = await fetch(url, {
-    headers: { "X-Croncord-Live": "1", "X-Croncord-Zone": zone, ...parts.headers, ...headers },
-    signal,
-  });
+  const visit = departures;
+  let response, fresh;
+  startDeadline("silent", GRACE_MS);
+  try {
+    response = await fetch(url, {
+      headers: { "X-Croncord-Live": "1", "X-Croncord-Zone": zone, ...parts.headers, ...headers },
+      signal,
+    });
+    fresh = await parts.read(response);
+  } catch {
+    const isUnreachable = url === PULSE_URL && !response && !signal.aborted && visit === departures;
+    if (isUnreachable) setStale("silent");
+    return {};
+  }
+  if (!fresh.querySelector('[data-live-region="banner"]')) return {};
+  cancelDeadline("silent");
   lastReply = Date.now();
   if (response.status === 503) notBefore = lastReply + 1000 * response.headers.get("Retry-After");
-  if (response.url.startsWith(urlFor("/login"))) {
-    setBanner("signed-out");
-    return null;
+  if (!response.url.startsWith(urlFor("/login"))) return { fresh, status: response.status };
+  setStale("signed-out");
+  return {};
+}
+
+async function fetchPulse() {
+  if (!hasContent) startDeadline("failing", GRACE_MS);
+  const { fresh, status } = await fetchPage(PULSE_URL);
+  if (status !== 200) return;
+  if (!hasContent) {
+    markCurrent();
+  } else if (stale === "silent" || stale === "signed-out") {
+    setStale("failing"); // until the content is current too
+    refresh();
   }
-  if (response.status >= 500 && response.status !== 503) return null;
-  return parts.read(response);
+  show(fresh);
 }
 
-function setBanner(why) {
-  for (const banner of document.querySelectorAll("[data-why]")) banner.hidden = banner.dataset.why !== why;
-  isOffline = why === "silent";
+/** A list with an invalid filter has an error status, but is no error page. */
+const isContent = (fresh, status) => status === 200 || fresh?.querySelector("main [data-live-region]");
+
+/** Load the page of a renamed job, because the links in its charts have the old name. */
+function followRename(fresh) {
+  const [before, now] = [document, fresh].map((it) => it.querySelector("[rel=canonical]")?.getAttribute("href"));
+  if (before && now && before !== now) location.replace(now + location.search + location.hash);
 }
 
-async function poll(url, headers) {
-  if (request || document.hidden || !isSignedIn) return;
-  request = new AbortController();
-  const timeout = setTimeout(() => request.abort(), TIMEOUT_MS);
-  try {
-    const fresh = await fetchPage(url, request.signal, headers);
-    if (fresh) {
-      setBanner("");
-      show(fresh);
-    }
-  } catch {
-    if (request.signal.reason !== "left") setBanner("silent");
+/** Return whether a node has said what the page is now. */
+async function fetchContent(headers) {
+  const wasAsleep = serverNow() - updatedAt > PAGE_MS + GRACE_MS;
+  startDeadline("failing", wasAsleep ? WAKE_GRACE_MS : GRACE_MS);
+  const path = document.body.dataset.livePath;
+  const { fresh, status } = await fetchPage(path ? urlFor(path) + location.search : location.href, headers);
+  if (status === 405) {
+    hasContent = false; // the page is the response to a form
+    return true;
   }
-  clearTimeout(timeout);
-  request = null;
-  fetchPending();
+  if (!isContent(fresh, status)) return false;
+  if (status === 403 || status === 404) setStale("gone");
+  else markCurrent();
+  show(fresh);
+  followRename(fresh);
+  return true;
 }
 
-function fetchPending() {
-  if (!pending || request || document.hidden || Date.now() < notBefore) return;
-  poll(location.href, pending);
-  pending = null;
-  lastPage = Date.now();
+async function fetchPending() {
+  const isPaused = document.hidden && !stale;
+  if (!pending || isRefreshing || isPaused || !isSignedIn || Date.now() < notBefore) return;
+  const headers = pending;
+  [pending, isRefreshing, lastPage] = [null, true, Date.now()];
+  const isDone = await fetchContent(headers).finally(() => (isRefreshing = false));
+  if (isDone) fetchPending();
+  else pending = {}; // for the next beat
+}
+
+/** A hidden tab only keeps its title current. */
+function beat() {
+  const isInDoubt = deadlines.size > 0 && !stale;
+  if (document.hidden && !isInDoubt && Date.now() - lastBeat < HIDDEN_MS) return;
+  lastBeat = Date.now();
+  if (pending || lastBeat - lastPage > PAGE_MS) refresh();
+  if (lastBeat - lastReply > 1000) fetchPulse();
 }
 
 function refresh({ detail } = {}) {
@@ -151,10 +233,11 @@ function startFilter(form) {
   const filter = debounce(FILTER_MS, async (signal) => {
     const query = new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
     const url = `${form.action}${query.size ? `?${query}` : ""}`;
-    const fresh = await fetchPage(url, signal);
-    if (!fresh) return;
+    const { fresh, status } = await fetchPage(url, {}, signal);
+    if (signal.aborted) return;
     history.replaceState(null, "", url);
-    show(fresh, (region, other) => swap(region, markup(other)));
+    if (isContent(fresh, status)) show(fresh, (region, other) => swap(region, markup(other)));
+    else refresh();
   });
   form.addEventListener("input", filter);
   form.addEventListener("submit", (event) => {
@@ -171,18 +254,17 @@ export function startLive() {
     newer.forEach((html, region) => swap(region, html));
     newerButton.hidden = true;
   });
-  setInterval(() => {
-    if (pending || Date.now() - lastPage > PAGE_MS) refresh();
-    if (Date.now() - lastReply > 1000) poll(PULSE_URL);
-  }, PULSE_MS);
+  if (isSignedIn) setInterval(beat, PULSE_MS);
   document.addEventListener("visibilitychange", refresh);
   // WebKit fails a pending poll when the user leaves, and Back restores the page with its banner.
   addEventListener("pagehide", () => {
-    request?.abort("left");
-    setBanner("");
+    departures += 1;
+    cancelDeadline("silent");
+    cancelDeadline("failing");
+    setStale("");
   });
   const block = (event) => {
-    if (!isOffline) return;
+    if (stale !== "silent") return;
     event.preventDefault();
     event.stopPropagation();
   };

@@ -7,6 +7,7 @@ const LINES_MAX = 20000;
 const CHUNK_LINES = 100;
 const NEAR_END_PX = 40;
 const STATUS_MS = 10000;
+const SILENCE_MS = 8000;
 
 const progressBar = () => document.querySelector("[data-log-progress]");
 
@@ -19,7 +20,7 @@ export function startLogView() {
   const follow = box.querySelector("[data-log-follow]");
   const [chunks, queue] = [[], []];
   let [source, opening, cursor, lines, statusAt, top] = [null, false, box.dataset.place, 0, 0, 0];
-  let percent = null;
+  let [percent, heardAt, knownEnd] = [null, Date.now(), cursor];
 
   // Append and scroll in one step, so a position above `top` means that the user scrolled.
   const show = () => {
@@ -88,6 +89,7 @@ export function startLogView() {
     source = stream;
     const on = (kind, handle) => {
       stream.addEventListener(kind, (event) => {
+        heardAt = Date.now();
         if (!box.isConnected) close(); // another log replaced this one
         if (stream === source) handle(event);
         else stream.close(); // WebKit reopens it when the page is restored
@@ -120,6 +122,15 @@ export function startLogView() {
     source = null;
   }
 
+  // A stream from a frozen node stays open, while the page's refreshes show that the log has changed.
+  function replaceSilentStream(end) {
+    if (!source || Date.now() - heardAt < SILENCE_MS) return;
+    if (end === knownEnd && source.readyState === EventSource.OPEN) return;
+    [knownEnd, heardAt] = [end, Date.now()];
+    close();
+    open();
+  }
+
   view.addEventListener("scroll", () => {
     const below = view.scrollHeight - view.clientHeight - view.scrollTop;
     if (follow && view.scrollTop < top && below > 1) follow.checked = false;
@@ -135,6 +146,7 @@ export function startLogView() {
   document.addEventListener("croncord:page", ({ detail }) => {
     const fresh = detail.querySelector("[data-log]");
     if (fresh && fresh.dataset.attempt !== box.dataset.attempt) location.reload(); // a new attempt
+    else if (fresh) replaceSilentStream(fresh.dataset.place);
     keepProgress();
   });
   keepProgress();

@@ -1,6 +1,8 @@
 // Updates times such as "in 3 min", worded as in croncord.web.format.
 
-const CLOCK_OFFSET = document.body.dataset.now - performance.timing.responseStart;
+const CLOCK_OFFSET = document.body.dataset.now - (performance.timing.responseStart || Date.now());
+
+export const serverNow = () => Date.now() + CLOCK_OFFSET;
 
 const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"], [Infinity]];
 
@@ -26,7 +28,7 @@ function show(element, text) {
 
 /** Bring all times up to date. */
 export function tick() {
-  const now = Date.now() + CLOCK_OFFSET;
+  const now = serverNow();
   for (const element of document.querySelectorAll("time[data-relative]")) {
     show(element, relative((Date.parse(element.dateTime) - now) / 1000));
   }

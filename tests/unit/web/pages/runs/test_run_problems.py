@@ -32,6 +32,7 @@ async def submit(page_client, path, action):
 
 
 async def test_superseded_run_acknowledges_and_mutes_its_job(backend, page_client):
+    await page_client.sign_in()
     await fail(backend, "a")
     path = f"/runs/{await newest_failure(backend, 'a')}"
     await fail(backend, "a")
@@ -42,6 +43,7 @@ async def test_superseded_run_acknowledges_and_mutes_its_job(backend, page_clien
 
 
 async def test_jobs_with_the_same_error_are_named_and_rerun(backend, page_client):
+    await page_client.sign_in()
     await fail(backend, "a", "b", "c")
     await fail(backend, "d", error="no space left on device")
     for path in ("/jobs/a", f"/runs/{await newest_failure(backend, 'a')}"):
@@ -57,7 +59,7 @@ async def test_hidden_jobs_are_neither_named_nor_counted(backend):
     await fail(backend, "hidden")
     run_id = await newest_failure(backend, "a")
     run = backend.services.runs.row(backend.replica.state, ADMIN, run_id)
-    reader = Caller("vera", "viewer", grants=(Grant(scopes=("read",), tags=("team",)),))
+    reader = Caller("vera", "viewer", "", grants=(Grant(role="viewer", tags=("team",)),))
     same = await same_error(backend.services, reader, run)
     assert [it.job.name for it in same.named] == ["b"]
     assert (same.jobs, same.group.runs, same.group.may_change) == (1, 2, False)
