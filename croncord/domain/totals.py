@@ -25,7 +25,8 @@ class Total(msgspec.Struct, kw_only=True):
     last_failure: tuple[int, str] = (0, "")
     """The scheduled time in milliseconds, and the state."""
     has_gap: bool = False
-    """Runs were due between a backup and its restore, so their results are unknown."""
+    """The period overlaps one whose runs have no records, or one that a restore has skipped."""
+    has_unrecorded_misses: bool = False
 
     @property
     def failures(self) -> int:

@@ -15,7 +15,7 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.scheduled_times import (
+from croncord.domain.jobs.scheduled_times import with_omission, (
     due_at,
     tick_run_id,
 )
@@ -216,8 +216,7 @@ class _JobTicks:
             for made in self._decide_tick(tick, batch.launched)
         ]
         if due not in batch.ticks:  # the job has missed more runs than its history retains
-            note = f"runs missed between {due:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
-            detail = "; ".join(filter(None, (decisions[0].detail, note)))
+            detail = with_omission(decisions[0].detail, due)
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
         if after_end_delay(job.spec) and not self._is_open(due):
             # A blackout skips one run of an `@after-end` job, which continues afterward.

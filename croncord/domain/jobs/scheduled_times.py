@@ -1,5 +1,6 @@
 """The run ID and earliest start for a scheduled time, and the usual interval of a schedule."""
 
+import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import islice
@@ -10,6 +11,24 @@ from croncord.domain.runs.record import milliseconds, run_id
 from croncord.schedule import compile_all
 
 _MONDAY = datetime(2026, 1, 5, tzinfo=UTC)
+_OMISSION = re.compile(
+    r"runs missed between ([-\d]{10} [:\d]{8}) UTC and this run were not recorded$"
+)
+
+
+def with_omission(detail: str, first: datetime) -> str:
+    """Add to a record's detail that the scheduled times from `first` up to its own have no records."""
+    note = f"runs missed between {first:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
+    return "; ".join(filter(None, (detail, note)))
+
+
+def omitted_since(detail: str) -> datetime | None:
+    """Return the time in that note. Stored records of all releases have it only as this text."""
+    found = _OMISSION.search(detail)
+    try:
+        return datetime.fromisoformat(f"{found[1]}Z") if found else None
+    except ValueError:  # a user's text, such as the reason for rejecting a run
+        return None
 
 
 def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:

@@ -128,7 +128,10 @@ def _failures(tallies: Iterable[Tally]) -> Iterator[str]:
         if failed := tally.total.failures:
             how = f"exit code {tally.exit_code}" if tally.exit_code else tally.total.last_failure[1]
             at = _time(tally.total.last_failure_at)
-            yield f"{tally.name}: {failed} of {count(tally.runs, 'run')}, last {at} ({how})"
+            line = f"{tally.name}: {failed} of {count(tally.runs, 'run')}, last {at} ({how})"
+            if tally.total.has_unrecorded_misses:
+                line += ", and more missed runs that were not recorded"
+            yield line
 
 
 def _longer(week: Week, before: Mapping[str, Total]) -> Iterator[str]:

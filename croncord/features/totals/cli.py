@@ -52,7 +52,7 @@ async def show_totals(client: Transport, args: argparse.Namespace) -> None:
 def _print_totals(found: JobTotals) -> None:
     states = [it for it in STATES if it in ("succeeded", "failed") or it in found.total.by_state]
     columns: list[Column[DayCounts]] = [
-        Column("DATE", lambda it: f"{it.date} {it.date:%a}"),
+        Column("DATE", lambda it: f"{it.date} {it.day:%a}"),
         *(Column(it.upper(), partial(_count, it), "right", priority="essential") for it in states),
         Column("MEAN", lambda it: fmt.took(it.mean_duration_ms), "right"),
         Column("MAX", lambda it: fmt.took(it.max_duration_ms), "right"),
@@ -69,4 +69,7 @@ def _print_totals(found: JobTotals) -> None:
 
 
 def _count(state: str, day: DayCounts) -> str:
-    return str(getattr(day, state)) if day.is_complete or day.by_state else "?"
+    count = getattr(day, state)
+    if state == "missed" and day.has_unrecorded_misses:
+        return f"{count}+" if count else "?"
+    return str(count) if day.is_complete or day.by_state else "?"

@@ -35,6 +35,8 @@ class RunCounts(View, frozen=True, kw_only=True):
     max_duration_ms: int | None
     is_complete: bool
     """If false, there may have been more runs, so a count of zero means unknown."""
+    has_unrecorded_misses: bool
+    """Whether the period overlaps an outage in which more runs were missed than were recorded."""
 
     @property
     def by_state(self) -> dict[str, int]:
@@ -43,17 +45,24 @@ class RunCounts(View, frozen=True, kw_only=True):
     @property
     def summary(self) -> str:
         parts = [f"{count:,} {state.replace('_', ' ')}" for state, count in self.by_state.items()]
+        if self.has_unrecorded_misses:
+            parts.append("missed runs that were not recorded")
         if not parts:
             return "no runs" if self.is_complete else "unknown"
         if self.warnings:
             parts[0] += f" ({self.warnings:,} with a warning)"
-        return ("" if self.is_complete else "at least ") + ", ".join(parts)
+        return ("at least " if self.by_state and not self.is_complete else "") + ", ".join(parts)
 
 
 class DayCounts(RunCounts, frozen=True, kw_only=True):
     """The finished runs that were scheduled on one day."""
 
-    date: dt.date
+    date: str
+    """Such as `2027-01-31`."""
+
+    @property
+    def day(self) -> dt.date:
+        return dt.date.fromisoformat(self.date)
 
 
 class JobTotals(View, frozen=True, kw_only=True):

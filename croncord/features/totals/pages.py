@@ -9,7 +9,7 @@ from aiohttp import web
 from croncord.domain.runs.status import FAILURE_STATES
 from croncord.errors import NotFound
 from croncord.features.totals.operations import DayCounts, JobTotals, TotalsQuery
-from croncord.features.totals.service import DAY, TotalsService, start_of
+from croncord.features.totals.service import DAY, TotalsService, kept_days, start_of
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunsQuery
 from croncord.schedule import zone_info
@@ -78,7 +78,7 @@ class TotalsPages:
 
 def kind_of(day: DayCounts) -> str:
     """Return the CSS class of a day. It is green only if no run went wrong."""
-    if any(getattr(day, state) for state in FAILURE_STATES):
+    if day.has_unrecorded_misses or any(getattr(day, state) for state in FAILURE_STATES):
         return "mixed" if day.succeeded else "bad"
     if day.warnings or day.killed:
         return "warn"
@@ -101,16 +101,14 @@ async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
     today = frame.services.clock.now().astimezone(zone_info(job.timezone)).date()
 
     async def inputs() -> Inputs:
-        first = date(today.year - 1, today.month, 1)
-        totals = await _totals(frame, request, job, since=first.isoformat())
-        by_date = {it.date: it for it in totals.items}
-        dates = (first + number * DAY for number in range((today - first).days + 1))
-        months = groupby(dates, key=lambda it: it.replace(day=1))
+        totals = await _totals(frame, request, job)
+        by_date = {it.day: it for it in totals.items}
+        months = ([*days] for _, days in groupby(kept_days(today), key=lambda it: it.month))
         kinds = {*map(kind_of, totals.items)}
         return {
             "at": page,
             "totals": totals,
-            "months": [Month(month, [*map(by_date.get, days)]) for month, days in months],
+            "months": [Month(days[0], [*map(by_date.get, days)]) for days in months],
             "kind": kind_of,
             "legend": [it for it in _LEGEND if it[0] in kinds],
         }

@@ -33,8 +33,7 @@ class TotalsService:
         state = await self._state_client.read(stale=bool(query.stale))
         job, now = find_job(state, caller, query.job), self._state_client.now()
         zone = zone_info(query.timezone or job.spec.timezone)
-        today = now.astimezone(zone).date()
-        kept = [today - back * DAY for back in range(KEPT_DAYS, -1, -1)]
+        kept = kept_days(now.astimezone(zone).date())
         kept_since = start_of(kept[0], zone)
         since, until = _period(query, zone, now, kept_since)
         dates = [
@@ -56,7 +55,9 @@ class TotalsService:
             lambda it: it[0] < created and not it[1].states, zip(dates, totals, strict=True)
         )
         items = [
-            ops.DayCounts(date=day, **_fields(total, is_counted=is_counted(start_of(day, zone))))
+            ops.DayCounts(
+                date=str(day), **_fields(total, is_counted=is_counted(start_of(day, zone)))
+            )
             for day, total in days
         ]
         first = min([since, *(start_of(it, zone) for it in dates[:1])])
@@ -65,7 +66,7 @@ class TotalsService:
         if not is_counted(first):
             notice = _notice(counted_since, kept_since, zone)
         elif not total.is_complete:
-            notice = "Runs that were due between a backup and its restore count as skipped. Their results are unknown."
+            notice = "Some results are unknown because of a long outage or a restored backup."
         return ops.JobTotals(
             job=job.name,
             timezone=zone.key,
@@ -94,6 +95,10 @@ class TotalsService:
         return totals
 
 
+def kept_days(today: date) -> list[date]:
+    return [today - back * DAY for back in range(KEPT_DAYS, -1, -1)]
+
+
 def start_of(day: date, zone: ZoneInfo) -> datetime:
     return datetime.combine(day, time(), zone).astimezone(UTC)
 
@@ -116,6 +121,7 @@ def _fields(total: Total, *, is_counted: bool) -> dict[str, Any]:
         "mean_duration_ms": round(total.mean_ms) if total.timed else None,
         "max_duration_ms": total.max_ms if total.timed else None,
         "is_complete": is_counted and not total.has_gap,
+        "has_unrecorded_misses": total.has_unrecorded_misses,
     }
 
 
@@ -128,7 +134,8 @@ def _sum(totals: Iterable[Total]) -> Total:
             whole.timed += total.timed
             whole.total_ms += total.total_ms
             whole.max_ms = max(whole.max_ms, total.max_ms)
-            whole.has_gap |= total.has_gap
+        whole.has_gap |= total.has_gap
+        whole.has_unrecorded_misses |= total.has_unrecorded_misses
     return whole
 
 

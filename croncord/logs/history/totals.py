@@ -31,7 +31,7 @@ from croncord.logs.history.totals_cell import (
     Packed,
     Place,
     Result,
-    entry_of,
+    entries_of,
     from_bytes,
     pieces_of,
     sum_up,
@@ -116,16 +116,16 @@ class TotalsStore:
 
     def add(self, runs: Iterable[Run]) -> None:
         """Count these records, which the caller is about to write."""
-        self._remember([entry_of(run) for run in runs if not run.is_open])
+        self._remember(entries_of(runs))
 
     def before_deletion(self, writing: Writing, runs: Sequence[Run]) -> None:
         """Keep what the totals need of the records that a transaction deletes. In its thread."""
-        if entries := [entry_of(run) for run in runs if not run.is_open]:
+        if entries := entries_of(runs):
             table.append_to_journal(writing, entries)
 
     async def retract(self, runs: Iterable[Run]) -> None:
         """Stop counting these records, on all members."""
-        entries = map(entry_of, runs)
+        entries = entries_of(runs)
         self._remember([(at, it._replace(result=Result.RETRACTED.value)) for at, it in entries])
         self.failure_revision += 1
         await self.save()
@@ -409,9 +409,8 @@ def _entries(values: Iterable[bytes | None]) -> list[tuple[Place, Entry]]:
     found = []
     for value in filter(None, values):
         with suppress(DamagedError):  # counted when it is fetched from another member
-            if not (run := unpack_run(value)).is_open:
-                found.append(entry_of(run))
-    return found
+            found.append(unpack_run(value))
+    return entries_of(found)
 
 
 def _by_place(entries: Iterable[tuple[Place, Entry]]) -> _News:

@@ -19,10 +19,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from croncord.domain.jobs.scheduled_times import omitted_since
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run, milliseconds, run_id
 from croncord.domain.runs.status import BROKEN_STATES, FAILURE_STATES
-from croncord.domain.totals import SampledTotal, Total
+from croncord.domain.totals import KEPT_DAYS, SampledTotal, Total
 from croncord.logs.output.blocks import DamagedError, compress, decompress
 
 DAY_MS: Final = 86_400_000
@@ -33,7 +34,9 @@ _QUARTER_MS: Final = 900_000
 _PIECE_BYTES: Final = 1 << 20
 _PIECE_RUNS: Final = 50_000
 _COMPRESSED_FROM: Final = 100
+_SHORTEST_DAY_MS: Final = 22 * 3_600_000
 _NO_DURATION: Final = -1
+_NO_RUN: Final = -1
 _CHECK: Final = struct.Struct(">I")
 
 
@@ -49,7 +52,10 @@ class Result(IntEnum):
     WARNING = 6
     TIMED_OUT = 7
     FAILED = 8
-    RETRACTED = 9
+    SKIPS_OMITTED = 9
+    MISSES_OMITTED = 10
+    """These two are not runs. They mark the days of an outage that was too long for the history."""
+    RETRACTED = 11
     """The record was wrong. The entry stays, or another member would bring the old one back."""
 
 
@@ -78,8 +84,26 @@ Place = tuple[int, str]
 """The UTC day since 1970 and the job ID of a cell."""
 
 
-def entry_of(run: Run) -> tuple[Place, Entry]:
-    """Return what is kept of a finished run."""
+def entries_of(runs: Iterable[Run]) -> list[tuple[Place, Entry]]:
+    """Return what is kept of the finished ones among these runs."""
+    found = []
+    for run in runs:
+        if not run.is_open:
+            found.append(_entry_of(run))
+        if run.never_started and (since := omitted_since(run.detail)):
+            found += _omission_marks(run, milliseconds(since))
+    return found
+
+
+def _omission_marks(run: Run, first: int) -> Iterator[tuple[Place, Entry]]:
+    last = milliseconds(run.nominal_time) - 1
+    result = Result.MISSES_OMITTED if run.state is RunState.MISSED else Result.SKIPS_OMITTED
+    for at in (*range(max(0, first, last - KEPT_DAYS * DAY_MS), last, _SHORTEST_DAY_MS), last):
+        day, time = divmod(max(0, at), DAY_MS)
+        yield (day, run.job_id), Entry(time, _NO_RUN, result.value, _NO_DURATION)
+
+
+def _entry_of(run: Run) -> tuple[Place, Entry]:
     result = _RESULTS[run.state]
     if result is Result.SUCCEEDED and run.reason is Reason.WARNING:
         result = Result.WARNING
@@ -271,6 +295,10 @@ def _slices(times: list[int], edges: Sequence[int], start: int) -> Iterator[tupl
 
 
 def _count(total: Total, result: int, figures: _Figures, last: int) -> None:
+    if result in (Result.SKIPS_OMITTED, Result.MISSES_OMITTED):
+        total.has_gap = True
+        total.has_unrecorded_misses |= result == Result.MISSES_OMITTED
+        return
     state = _STATES[result]
     total.states[state] += figures.runs
     if state == RunState.SUCCEEDED:

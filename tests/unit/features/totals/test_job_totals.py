@@ -7,10 +7,12 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
+from croncord.domain.jobs.scheduled_times import with_omission
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import Invalid
 from croncord.features.totals.operations import TotalsQuery
+from croncord.features.totals.pages import kind_of
 from croncord.features.totals.service import TotalsService, start_of
 from tests.support.backend.many_jobs import row
 from tests.support.backend.services import ADMIN
@@ -54,6 +56,16 @@ async def test_nightly_job_has_one_run_on_each_local_day_across_clock_changes(ba
     assert "kept for 13 months" in (await totals(backend, since="450d")).notice
     with pytest.raises(Invalid):
         await totals(backend, since=str(today), until=str(today))
+
+
+async def test_days_of_an_outage_with_too_many_misses_to_record_are_not_green(backend):
+    job, today = await old_job(backend, {age: [GOOD] for age in (6, 5, 2)})
+    missed = row(job, start_of(today - 3 * DAY, ZONE) + MINUTE, RunState.MISSED, Reason.NO_QUORUM)
+    detail = with_omission("", start_of(today - 5 * DAY, ZONE) + MINUTE)
+    await without_records(backend, [replace(missed, detail=detail)])
+    found = await totals(backend, since=str(today - 6 * DAY), until=str(today - DAY))
+    assert [*map(kind_of, found.items)] == ["ok", "mixed", "bad", "bad", "ok"]
+    assert [it.is_complete for it in found.items] == [True, False, False, False, True]
 
 
 async def test_late_result_changes_a_day_that_was_read_before(backend):

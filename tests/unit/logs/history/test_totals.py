@@ -179,7 +179,7 @@ async def test_corrupted_day_is_incomplete_until_another_member_supplies_it(memb
         history.put(runs)
         await forget(history, runs[:1])
         await members.round(name)
-    key = totals_table._cell_key(*totals_cell.entry_of(runs[0])[0])
+    key = totals_table._cell_key(*totals_cell.entries_of(runs)[0][0])
     await history._transact(lambda writing: writing.put(totals_table.TOTALS, key, b"garbage"))
     assert await counted(history) == expected([])
     assert history.totals.complete_since() == START + DAY
