@@ -15,9 +15,10 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.scheduled_times import with_omission, (
+from croncord.domain.jobs.scheduled_times import (
     due_at,
     tick_run_id,
+    with_omission,
 )
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
