@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """The limits on a job's run history, and what counts toward them."""
 
 from collections.abc import Collection, Iterable
@@ -9,7 +10,6 @@ import msgspec
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.text.parsing import size_text
 
 LAST_RUNS: Final = 5
 """The built-in age limit spares this many scheduled times at which a job's runs started."""
@@ -88,10 +88,6 @@ class RetentionLimits(msgspec.Struct, frozen=True, kw_only=True):
             "failures": self.failures_per_job,
             "bytes": self.bytes_per_job,
         }
-
-
-def limit_text(field: str, limit: int) -> str:
-    return size_text(limit) if field == "bytes" else f"{limit:,}"
 
 
 def stored_bytes(run: Run) -> int:

@@ -104,7 +104,9 @@ def test_nobody_follows_one_clock_and_no_script_begins_before_its_time(tmp_path)
 def test_a_clock_that_is_far_ahead_deletes_no_history(tmp_path):
     with ClockFleet(tmp_path, 1) as fleet:
         (node,) = fleet.nodes
-        node.post("/api/v1/jobs", {"name": "kept", "script": "echo precious"})
+        node.post(
+            "/api/v1/jobs", {"name": "kept", "script": "echo precious", "retention": {"days": 90}}
+        )
         kept = node.post("/api/v1/jobs/kept/run")["id"]
         fleet.wait_run(kept)
         # Of this one a single row is to be kept: when the others are gone, a pass has been made.

@@ -6,7 +6,7 @@ from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
-from croncord.domain.retention import Cutoff, limit_text
+from croncord.domain.retention import Cutoff
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.operations.runs import RetentionNotice
 from croncord.protocol.ports import RunHistory
@@ -18,6 +18,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.cluster.retention import retention_limits
 from croncord.state.state import ClusterState
 from croncord.text.format import count
+from croncord.text.parsing import size_text
 from croncord.text.timestamps import iso_utc
 
 FINISHED: Final = frozenset(RunState) - OPEN_STATES
@@ -90,6 +91,10 @@ async def retention_notice(
         limit=cutoff.limit,
         message=_message(state, job, cutoff, others=len(reached) - 1),
     )
+
+
+def limit_text(field: str, limit: int) -> str:
+    return size_text(limit) if field == "bytes" else f"{limit:,}"
 
 
 def _job(state: ClusterState, job_id: str) -> Job | None:

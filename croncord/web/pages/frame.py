@@ -23,7 +23,6 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.auth.credentials import Role
 from croncord.domain.jobs import field_table
 from croncord.domain.model import Listing
-from croncord.domain.retention import limit_text
 from croncord.domain.runs.approval_text import quoted
 from croncord.domain.runs.status_style import look
 from croncord.errors import ScheduleError, Unauthenticated
@@ -37,6 +36,7 @@ from croncord.service.auth.visibility import visibility_key
 from croncord.service.cluster.service import ClusterService, Peer
 from croncord.service.problems.kinds import KINDS
 from croncord.service.problems.summary import count
+from croncord.service.runs.retained import limit_text
 from croncord.state.cluster.retention import retention_limits
 from croncord.text.manual import reason_link
 from croncord.text.printable import printable

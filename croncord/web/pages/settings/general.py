@@ -4,7 +4,7 @@ from aiohttp import web
 
 from croncord.domain.fields import read_fields
 from croncord.domain.model import Retention
-from croncord.domain.retention import LAST_RUNS, RetentionLimits, limit_text
+from croncord.domain.retention import LAST_RUNS, RetentionLimits
 from croncord.domain.spellings import standard_spelling
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import Input, ReadInput
@@ -12,6 +12,7 @@ from croncord.operations import auth as ops
 from croncord.operations.cluster import DefaultRetentionChange, LabelLimits, LabelLimitsChange
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
+from croncord.service.runs.retained import limit_text
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
 from croncord.web.pages.frame import Frame, see_other

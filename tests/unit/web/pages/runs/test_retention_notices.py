@@ -38,8 +38,9 @@ async def test_only_a_query_that_can_lack_runs_has_a_notice(backend):
 
 
 async def test_pages_name_a_former_limit_and_do_not_deny_the_runs(page_client):
+    await page_client.sign_in("viewer")
     await trimmed_job(page_client.backend, limit=5)
-    for path in ("/runs", "/runs?job=backup", "/logs?q=error&range=all", "/jobs/backup"):
+    for path in ("/runs", "/runs?job=backup", "/logs?q=error", "/jobs/backup"):
         page = await page_client.text(path)
         assert "retention.runs was 5" in page, path
         assert "No runs yet" not in page
