@@ -233,7 +233,7 @@ class JobEditor:
             "errors": {},
             "verdict": verdict,
             "paused": after["paused"],
-            "is_heartbeat": after["heartbeat"],
+            "is_heartbeat": typed.ticked("heartbeat"),
             "is_after_end": "@after-end" in f"{job.schedule} {after['schedule']}".lower(),
             "comparison": compare(
                 to_builtins(job), {**after, "script": tidy_script(after["script"])}

@@ -149,7 +149,7 @@ async def test_a_converted_job_keeps_its_ping_url_and_rejects_every_start(api):
         f"{JOB}/addresses": {"name": "new"},
         f"{run}/rerun": None,
         f"{run}/continue": {},
-        "/api/v1/jobs/try": DUMP,
+        "/api/v1/jobs:try": DUMP,
         urlsplit(hook["url"]).path: {},
     }.items():
         answer = await api.ask("POST", path, json=body)
@@ -168,7 +168,7 @@ async def test_a_job_with_a_queued_run_is_not_converted(api):
 @pytest.mark.parametrize("fields", [DUMP, {"name": "dump", "script": "exit 1"}])
 async def test_a_bulk_rerun_skips_external_runs(api, fields):
     await api.ask("POST", f"{await create(api, fields)}/1", role=None)
-    answer = await api.ask("POST", "/api/v1/failures/rerun", json={"job": "dump"})
+    answer = await api.ask("POST", "/api/v1/failures:rerun", json={"job": "dump"})
     assert "runs outside CronCord" in await answer.text()
     assert not api.backend.replica.state.open_runs
 

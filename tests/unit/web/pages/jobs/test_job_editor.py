@@ -331,3 +331,16 @@ async def test_untouched_fields_keep_their_exact_values(admin):
     form["script"] = re.sub("[\r\n]", "\r\n", form["script"])
     assert (await admin.post(path, form)).status == 303
     assert saved(admin, "app-1.0") == before
+
+
+async def test_a_job_becomes_a_heartbeat_job_and_gets_a_script_again(admin):
+    await admin.backend.job(schedule="@daily")
+    for changes, expected in (
+        ({"heartbeat": "true", "ping_grace_seconds": "5m"}, (True, 300, "")),
+        ({"owner": "ada"}, (True, 300, "")),
+        ({"heartbeat": "", "script": "ls"}, (False, None, "ls")),
+    ):
+        review = await admin.post(f"{EDIT}/review", await form_at(admin, EDIT) | changes)
+        assert (await admin.post(EDIT, FormFields(await review.text()).values)).status == 303
+        job = saved(admin)
+        assert (job.heartbeat, job.ping_grace_seconds, job.script) == expected
