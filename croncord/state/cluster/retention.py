@@ -23,9 +23,11 @@ def default_retention(state: ClusterState) -> Retention:
 def retention_limits(state: ClusterState, job_id: str = "") -> RetentionLimits:
     """Return a job's limits: its own, else the cluster's, else the built-in ones.
 
-    Without an existing job, return the cluster's limits, with no exemptions.
+    A deleted job keeps them while it can be restored. Without a job, return the cluster's limits,
+    with no exemptions.
     """
-    job = state.jobs.get(job_id)
+    deleted = state.deleted_jobs.get(job_id)
+    job = deleted.job if deleted else state.jobs.get(job_id)
     exempts = job is not None and state.has(Rule.RETENTION_EXEMPTIONS)
     built_in = RetentionLimits(has_age_exemptions=exempts, exempts_open_failures=exempts)
     return built_in.of(default_retention(state)).of(job.spec.retention if job else None)

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain import model
+from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.output import days as days_module
@@ -93,6 +94,12 @@ async def test_an_age_limit_of_a_user_or_a_deletion_ends_the_exemptions(member, 
     else:
         del member.state.jobs[JOB]
     assert await member.retained() == []
+
+
+async def test_a_deleted_job_keeps_its_last_runs_while_it_can_be_restored(member):
+    job = member.state.jobs.pop(JOB)
+    member.state.deleted_jobs[JOB] = DeletedJob(job=job, at=job.created_at, by="", deletion="1")
+    assert await member.retained(*runs(200)) == runs(200)
 
 
 async def test_nothing_is_exempt_during_an_upgrade(member):
