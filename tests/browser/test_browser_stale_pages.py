@@ -81,6 +81,20 @@ async def test_short_outage_is_not_shown_unless_the_tab_has_slept(desk_window):
     assert await is_stale_after(asleep=3_600_000, awake=2_500)
 
 
+async def test_hidden_tab_keeps_its_title_current(desk_window):
+    page = desk_window.page
+    desk_window.expect_status(504)
+    await page.clock.install()
+    await page.add_init_script("Object.defineProperty(document, 'hidden', {value: true})")
+    await desk_window.go("/")
+    await page.route(EVERY_URL, lambda route: route.fulfill(status=504))
+    await page.clock.run_for(45_000)
+    await expect_stale(page, "is not responding")
+    await page.unroute(EVERY_URL)
+    await page.clock.fast_forward(30_000)
+    await expect_current(page)
+
+
 @pytest.mark.cluster
 async def test_frozen_or_dead_cluster_is_visible_behind_nginx(browser, tmp_path):
     fleet = Fleet(tmp_path, 3, "--trusted-proxy", "127.0.0.1", "--allowed-host", NAME)

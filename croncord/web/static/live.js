@@ -18,6 +18,7 @@ const sent = new WeakMap(); // region → its markup as the server sent it
 const newer = new Map(); // region → deferred HTML
 const deadlines = new Map(); // reason → timer that marks the page as stale, unless a response cancels it
 const isSignedIn = "signedIn" in document.body.dataset;
+const banner = document.querySelector("[data-away] .banner");
 const newerButton = document.getElementById("newer");
 let hasContent = Boolean(document.querySelector("main [data-live-region]"));
 let isRefreshing = false;
@@ -28,7 +29,7 @@ let lastPage = Date.now();
 let lastReply = 0;
 let notBefore = 0;
 let pending = null; // the headers of the next refresh
-let stale = ""; // the reason, which selects a banner
+let stale = ""; // the reason, which selects the banner's text
 let token = tokenOf(document);
 
 const plainTitle = document.title.slice(titlePrefix().length);
@@ -106,16 +107,16 @@ function show(fresh, apply = update) {
 function setStale(why) {
   stale = why;
   document.body.toggleAttribute("data-stale", Boolean(why));
-  for (const banner of document.querySelectorAll("[data-why]")) banner.hidden = banner.dataset.why !== why;
+  banner.hidden = !why;
+  for (const text of banner.querySelectorAll("[data-why]")) text.hidden = text.dataset.why !== why;
   document.title = titlePrefix() + plainTitle;
   if (!why) return;
   for (const claim of document.querySelectorAll("[data-stale-text]")) {
     claim.textContent = claim.dataset.staleText;
     sent.delete(claim.closest("[data-live-region]"));
   }
-  for (const age of document.querySelectorAll("[data-updated]")) {
-    age.innerHTML = `<time data-relative datetime="${new Date(updatedAt).toISOString()}"></time>`;
-  }
+  const since = new Date(updatedAt).toISOString();
+  banner.querySelector("[data-updated]").innerHTML = `<time data-relative datetime="${since}"></time>`;
   tick();
 }
 
