@@ -80,6 +80,10 @@ class FailureGroup(View, frozen=True, kw_only=True):
     since: Time | None = None
     """The earliest `first_failed_at` in the group."""
 
+    @property
+    def may_rerun(self) -> bool:
+        return self.may_change and sum(bool(it.cannot_rerun) for it in self.failures) < self.runs
+
 
 class FailureGroupPage(View, frozen=True, kw_only=True):
     """A page of groups, starting with that of the newest failure."""

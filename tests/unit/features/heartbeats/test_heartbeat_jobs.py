@@ -19,6 +19,7 @@ from croncord.jobfiles.plan import work_of
 from tests.support.backend.services import Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.web.api_client import api_client
+from tests.support.web.page_client import open_pages
 
 pytestmark = pytest.mark.heavy
 
@@ -171,6 +172,21 @@ async def test_a_bulk_rerun_skips_external_runs(api, fields):
     answer = await api.ask("POST", "/api/v1/failures:rerun", json={"job": "dump"})
     assert "runs outside CronCord" in await answer.text()
     assert not api.backend.replica.state.open_runs
+
+
+@pytest.mark.full
+async def test_no_page_offers_to_rerun_external_failures(api):
+    await api.ask("POST", f"{await create(api)}/1", role=None, data="disk full")
+    await api.ask("PATCH", JOB, json={"name": "other"})
+    url = await create(api, {"name": "dump", "script": "exit 1"})
+    await api.ask("POST", f"{url}/1", role=None, data="disk full")
+    run = (await api.get(JOB))["last_run"]["id"]
+    async with open_pages(api.backend) as pages:
+        await pages.sign_in()
+        for path in (f"/runs/{run}", "/jobs/other", "/failures"):
+            page = await pages.text(path)
+            assert "disk full" in page
+            assert '/rerun"' not in page, path
 
 
 def test_the_cli_returns_a_ping_url_and_converts_the_job(croncord, node):
