@@ -351,6 +351,10 @@ class AuditPages(Protocol):
 class HistoryPages(Protocol):
     """Read access to the run history for other nodes that fill gaps in their copies."""
 
+    @property
+    def totals(self) -> RunTotals:
+        """The daily totals."""
+
     def get(self, run_id: str) -> Run | None:
         """Return a run record."""
 

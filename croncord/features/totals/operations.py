@@ -76,7 +76,7 @@ class JobTotals(View, frozen=True, kw_only=True):
     complete_since: Time | None
     """Earlier runs may be missing. Null while this member is still counting earlier runs."""
     notice: str
-    """Why the totals are incomplete; empty if they are complete."""
+    """What the totals lack, if anything."""
 
 
 GET_TOTALS = Operation(
