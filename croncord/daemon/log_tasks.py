@@ -137,7 +137,7 @@ class LogMaintenance:
         yield "output-closer", self._closer.run()
         yield "output-returning", self._returning.run()
         yield "output-confirming", self._confirming.run()
-        yield "output-survey", self._when_up_to_date(self._survey.run)
+        yield "output-survey", self._survey_after_retention()
         yield "retention", self._when_up_to_date(self._retention.run)
         yield "ledger-fill", self._filler.run()
         yield "totals", self._when_up_to_date(self._totals.run)
@@ -148,6 +148,11 @@ class LogMaintenance:
         """Stop log replication. The caller must cancel the background tasks."""
         self._stop_keeping()
         await self._replicator.stop()
+
+    async def _survey_after_retention(self) -> None:
+        # A start replays expired records on all nodes, and their logs would count as lost.
+        await self._retention.has_run.wait()
+        await self._survey.run()
 
     async def _when_up_to_date(self, work: Callable[[], Awaitable[None]]) -> None:
         """Start work that must not act on outdated job definitions or an outdated member list."""

@@ -85,6 +85,7 @@ class Retention:
         """Days that were reduced to their exempt logs today, for lack of space."""
         self._presumed_at: int | None = None
         """The sync revision of the run history for which the cutoffs were last presumed."""
+        self.has_run = asyncio.Event()
 
     async def run(self) -> None:
         """Apply retention periodically until cancelled."""
@@ -94,6 +95,7 @@ class Retention:
             except StoreError as error:
                 # The next pass deletes the rest.
                 _log.warning("retention cleanup failed: %s", error)
+            self.has_run.set()
             await self._clock.sleep(PASS_SECONDS)
 
     async def apply(self) -> None:

@@ -14,7 +14,7 @@ import msgspec
 
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import expected_nodes
-from croncord.domain.jobs.scheduled_times import due_at, tick_run_id, with_omission
+from croncord.domain.jobs.scheduled_times import due_at, tick_run_id
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.node_model import Node
@@ -176,9 +176,6 @@ class Restoring:
             for row in _skipped_records(state, job, tick, beginning)
             if history.row(row.id) is None and not state.has_row(job.id, row.id)
         ]
-        if fresh and job.next_due and len(newest) == most and job.next_due < newest[0]:
-            detail = with_omission(fresh[0].detail, job.next_due)
-            fresh[0] = msgspec.structs.replace(fresh[0], detail=detail)
         for row in fresh[-RECENT_KEPT:]:
             state.close_run(row)
         decided = newest[-1] if newest else job.decided_until

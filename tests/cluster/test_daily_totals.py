@@ -35,6 +35,7 @@ class CountedFleet(AgingFleet):
         super().__init__(directory)
         self.running(tuned(STEADY | {"logs.retention.PASS_SECONDS": 3.0}))
         self.written, self.jobs, self.day = directory / "written", [], 0
+        self.restored_on = ""
         self._set_clock()
 
     def _set_clock(self):
@@ -77,7 +78,7 @@ class CountedFleet(AgingFleet):
             for job in self.jobs
             for day in node.get(f"/api/v1/jobs/{job}/totals")["items"]
             for state in states
-            if day[state] and day["is_complete"]
+            if day[state] and day["is_complete"] != (day["date"] == self.restored_on)
         }
 
     def check(self):
@@ -103,6 +104,7 @@ class CountedFleet(AgingFleet):
         self.wipe(self["n3"])
         self.start_nodes()
         self.check()
+        self.logs_before_restore = [it.log.read_text() for it in self.nodes]
         self.restore()
         self.check()
 
@@ -110,6 +112,7 @@ class CountedFleet(AgingFleet):
         first, file = self["n1"], str(self.directory / "backup")
         assert command(self, "cluster", "backup", "--ledger", file).returncode == 0
         self.wipe(*self.nodes)
+        self.restored_on = f"{START + timedelta(self.day):%F}"
         where = ["--data-dir", str(first.data_dir), "--name", "n1", "--raft", first.raft]
         where += ["--http", first.url.rpartition("/")[2], *first._arguments]
         subprocess.run(
@@ -127,6 +130,7 @@ def test_totals_outlive_records_members_and_the_cluster(tmp_path):
         fleet.live_through(1)
         assert fleet.by_scripts().total() == 4 * 13
         assert len(fleet["n2"].get("/api/v1/runs?job=often")["items"]) < 20
+        assert not any("missing on all nodes" in it for it in fleet.logs_before_restore)
         shown = json.loads(command(fleet, "job", "totals", "often", "--json").stdout)
         assert shown == fleet["n2"].get("/api/v1/jobs/often/totals")
         assert "2040-07-01 Sun" in command(fleet, "job", "totals", "nightly").stdout

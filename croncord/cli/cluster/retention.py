@@ -6,11 +6,12 @@ from typing import Any
 from msgspec.structs import asdict
 
 from croncord.cli.calling import connected, print_reply
-from croncord.cli.output import Column, note, print_table
+from croncord.cli.output import Column, ask, can_ask, note, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, size, whole_number
 from croncord.client.http import Transport
 from croncord.domain.fields import read_fields
 from croncord.domain.model import Retention
+from croncord.domain.retention import RetentionLimits
 from croncord.errors import ConfigError
 from croncord.operations import ReadInput
 from croncord.operations.cluster import (
@@ -50,9 +51,10 @@ def add_retention(verbs: Verbs[Any]) -> None:
         choices=tuple(_OPTIONS),
         help="use the built-in value of this limit again; repeatable",
     )
+    verb.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
-async def retention(client: Transport, args: argparse.Namespace) -> None:
+async def retention(client: Transport, args: argparse.Namespace) -> int:
     given = {name: value for name in _OPTIONS if (value := getattr(args, name)) is not None}
     for name in args.unset:
         if name in given:
@@ -61,10 +63,26 @@ async def retention(client: Transport, args: argparse.Namespace) -> None:
     if given or args.unset:
         fields = asdict(reply.value.configured) | given | dict.fromkeys(args.unset)
         change = DefaultRetentionChange(body=read_fields(Retention, fields))
+        if warning := _deletion_warning(reply.value.configured, change.body):
+            note(warning)
+            if not args.yes and can_ask() and not ask("Change the limits?"):
+                note("Nothing was changed.")
+                return 1
         reply = await client.call(SET_RETENTION, change)
     print_reply(args, reply, _print_limits)
-    if "days" in given:
-        note("note: this age limit also deletes a job's last runs and those of open failures")
+    return 0
+
+
+def _deletion_warning(old: Retention, new: Retention) -> str:
+    if new.days and not old.days:
+        return (
+            "Unlike the built-in limit, this age limit also deletes a job's last runs and those "
+            "of open failures, permanently and within a minute."
+        )
+    before, after = (RetentionLimits().of(it).by_field() for it in (old, new))
+    if any(after[name] < limit for name, limit in before.items()):
+        return "A lower limit permanently deletes runs within a minute."
+    return ""
 
 
 def _print_limits(view: DefaultRetention) -> None:

@@ -191,6 +191,7 @@ class Unpacking:
                 await self.keep(waiting)
                 waiting = []
         await self.keep(waiting)
+        await self._ledger.totals.mark_gap(state.jobs, header.at, entry.at)
         done = (
             f"backup of {header.node} at Raft entry {header.index}; {restoring.lost} runs lost, "
             f"{restoring.not_launched} not started, {restoring.ticks} scheduled runs skipped"

@@ -48,6 +48,10 @@ class Tally(NamedTuple):
     def runs(self) -> int:
         return self.total.states.total() - self.total.states[RunState.SKIPPED]
 
+    @property
+    def missed(self) -> int:
+        return self.total.states[RunState.MISSED]
+
 
 Week = Mapping[str, Tally]
 """Keyed by job ID."""
@@ -83,7 +87,10 @@ def report_text(
     """Return the report: a summary line, then details by job. `failing` is from `not_recovered`."""
     runs = sum(tally.runs for tally in week.values())
     failed = sum(tally.total.failures for tally in week.values())
-    counted = f"{count(runs, 'run')} of {count(len(week), 'job')}, {failed or 'none'} failed"
+    counted = f"{count(runs, 'run')} of {count(len(week), 'job')}, "
+    counted += f"{failed:,} failed" if failed else "none failed"
+    if missed := sum(tally.missed for tally in week.values()):
+        counted += f" ({missed:,} of them missed)"
     if failing:
         counted += f", {count(len(failing), 'job')} not recovered"
     if problems:
@@ -94,7 +101,7 @@ def report_text(
     by_name = sorted(week.values(), key=lambda it: it.name)
     lines += _section("Failed", _failures(by_name))
     lines += _section("Took longer than the week before", _longer(week, before))
-    lines += _section("Ran", map(_ran, by_name))
+    lines += _section("Ran", (_ran(it) for it in by_name if it.runs > it.missed))
     return "\n".join(lines)
 
 
@@ -128,7 +135,7 @@ def _failures(tallies: Iterable[Tally]) -> Iterator[str]:
         if failed := tally.total.failures:
             how = f"exit code {tally.exit_code}" if tally.exit_code else tally.total.last_failure[1]
             at = _time(tally.total.last_failure_at)
-            line = f"{tally.name}: {failed} of {count(tally.runs, 'run')}, last {at} ({how})"
+            line = f"{tally.name}: {failed:,} of {count(tally.runs, 'run')}, last {at} ({how})"
             if tally.total.has_unrecorded_misses:
                 line += ", and more missed runs that were not recorded"
             yield line
@@ -146,7 +153,7 @@ def _longer(week: Week, before: Mapping[str, Total]) -> Iterator[str]:
 
 def _ran(tally: Tally) -> str:
     took = f", {span(round(tally.total.mean_ms / 1000, 1))} each" if tally.total.timed else ""
-    return f"{tally.name}: {count(tally.runs, 'run')}{took}"
+    return f"{tally.name}: {count(tally.runs - tally.missed, 'run')}{took}"
 
 
 def _section(title: str, found: Iterable[str]) -> list[str]:

@@ -59,17 +59,14 @@ def _print_totals(found: JobTotals) -> None:
     ]
     print_table(columns, found.items, "There are no totals for this period.")
     if found.items:
-        good = sum(it.succeeded > 0 for it in found.items)
         echo(f"\nTotal: {found.total.summary}.")
-        echo(
-            f"Days with a successful run: {good} of {len(found.items)} ({fmt.cell(found.timezone)})."
-        )
+        echo(fmt.cell(found.successful_days))
     if found.notice:
         note(fmt.cell(found.notice))
 
 
 def _count(state: str, day: DayCounts) -> str:
     count = getattr(day, state)
-    if state == "missed" and day.has_unrecorded_misses:
-        return f"{count}+" if count else "?"
-    return str(count) if day.is_complete or day.by_state else "?"
+    if day.is_complete:
+        return str(count)
+    return f"{count}+" if count else "?"

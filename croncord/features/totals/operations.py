@@ -46,7 +46,7 @@ class RunCounts(View, frozen=True, kw_only=True):
     def summary(self) -> str:
         parts = [f"{count:,} {state.replace('_', ' ')}" for state, count in self.by_state.items()]
         if self.has_unrecorded_misses:
-            parts.append("missed runs that were not recorded")
+            parts.append(("and more " if parts else "") + "missed runs that were not recorded")
         if not parts:
             return "no runs" if self.is_complete else "unknown"
         if self.warnings:
@@ -77,6 +77,14 @@ class JobTotals(View, frozen=True, kw_only=True):
     """Earlier runs may be missing. Null while this member is still counting earlier runs."""
     notice: str
     """What the totals lack, if anything."""
+
+    @property
+    def successful_days(self) -> str:
+        good = sum(it.succeeded > 0 for it in self.items)
+        text = f"Days with a successful run: {good} of {len(self.items)}"
+        if unknown := sum(not (it.succeeded or it.is_complete) for it in self.items):
+            text += f", and {unknown} unknown"
+        return f"{text} ({self.timezone})."
 
 
 GET_TOTALS = Operation(

@@ -33,6 +33,7 @@ from croncord.logs.history.totals_cell import (
     Result,
     entries_of,
     from_bytes,
+    marks_between,
     pieces_of,
     sum_up,
     to_bytes,
@@ -128,6 +129,14 @@ class TotalsStore:
         entries = entries_of(runs)
         self._remember([(at, it._replace(result=Result.RETRACTED.value)) for at, it in entries])
         self.failure_revision += 1
+        await self.save()
+
+    async def mark_gap(self, job_ids: Iterable[str], since: datetime, until: datetime) -> None:
+        """Record that these jobs may have had runs of which no member knows."""
+        for job_id in job_ids:
+            self._remember([*marks_between(job_id, since, until, Result.GAP)])
+            if self._changes_since_save >= SAVED_EVERY:
+                await self.save()
         await self.save()
 
     def _remember(self, entries: Entries) -> None:

@@ -10,6 +10,7 @@ import struct
 import zlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
 from enum import IntEnum
 from itertools import accumulate, chain, islice
 from operator import sub
@@ -52,9 +53,9 @@ class Result(IntEnum):
     WARNING = 6
     TIMED_OUT = 7
     FAILED = 8
-    SKIPS_OMITTED = 9
+    GAP = 9
     MISSES_OMITTED = 10
-    """These two are not runs. They mark the days of an outage that was too long for the history."""
+    """These two are not runs. They mark the days that a restore or a long outage left without records."""
     RETRACTED = 11
     """The record was wrong. The entry stays, or another member would bring the old one back."""
 
@@ -91,16 +92,19 @@ def entries_of(runs: Iterable[Run]) -> list[tuple[Place, Entry]]:
         if not run.is_open:
             found.append(_entry_of(run))
         if run.never_started and (since := omitted_since(run.detail)):
-            found += _omission_marks(run, milliseconds(since))
+            mark = Result.MISSES_OMITTED if run.state is RunState.MISSED else Result.GAP
+            found += marks_between(run.job_id, since, run.nominal_time, mark)
     return found
 
 
-def _omission_marks(run: Run, first: int) -> Iterator[tuple[Place, Entry]]:
-    last = milliseconds(run.nominal_time) - 1
-    result = Result.MISSES_OMITTED if run.state is RunState.MISSED else Result.SKIPS_OMITTED
+def marks_between(
+    job_id: str, since: datetime, until: datetime, result: Result
+) -> Iterator[tuple[Place, Entry]]:
+    """Yield at least one mark for each day of a period, in any time zone."""
+    first, last = milliseconds(since), milliseconds(until) - 1
     for at in (*range(max(0, first, last - KEPT_DAYS * DAY_MS), last, _SHORTEST_DAY_MS), last):
         day, time = divmod(max(0, at), DAY_MS)
-        yield (day, run.job_id), Entry(time, _NO_RUN, result.value, _NO_DURATION)
+        yield (day, job_id), Entry(time, _NO_RUN, result.value, _NO_DURATION)
 
 
 def _entry_of(run: Run) -> tuple[Place, Entry]:
@@ -295,7 +299,7 @@ def _slices(times: list[int], edges: Sequence[int], start: int) -> Iterator[tupl
 
 
 def _count(total: Total, result: int, figures: _Figures, last: int) -> None:
-    if result in (Result.SKIPS_OMITTED, Result.MISSES_OMITTED):
+    if result in (Result.GAP, Result.MISSES_OMITTED):
         total.has_gap = True
         total.has_unrecorded_misses |= result == Result.MISSES_OMITTED
         return

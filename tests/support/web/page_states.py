@@ -125,6 +125,8 @@ STATES = {
         f"{JOB}/addresses | fill Name: host | choose Type: Ping URL (reports external runs) | press Create URL | see $?",
         f"{JOB}/addresses | fill Name:   | press Create URL",
     ],
+    "GET /jobs/{job}/days": [f"{JOB}/days"],
+    "GET /jobs/{job}/days/{date}": [f"{JOB}/days/2026-03-29"],
     "GET /jobs/{job}/why": [f"{JOB}/why", f"{JOB}/why?at=2026-03-29T02:30", f"{JOB}/why?at=soon"],
     "POST /jobs/bulk/edit": [
         "/jobs | tick Select all | press Edit… | fill Timeout: soon | press Preview changes | see not a valid duration",

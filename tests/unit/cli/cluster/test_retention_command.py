@@ -15,3 +15,12 @@ def test_limits_are_set_and_unset_one_by_one(croncord):
 def test_invalid_limits_are_rejected(croncord):
     assert croncord("cluster", "retention", "--keep-days", "99999")[0] == 2
     assert croncord("cluster", "retention", "--keep-days", "9", "--unset", "days")[0] == 2
+
+
+def test_a_limit_that_can_delete_runs_needs_confirmation(croncord, monkeypatch):
+    monkeypatch.setattr("croncord.cli.cluster.retention.can_ask", lambda: True)
+    monkeypatch.setattr("croncord.cli.cluster.retention.ask", lambda _question: False)
+    changes = (["--keep-days", "120"], ["--keep-runs", "2000"], ["--unset", "runs"])
+    assert [croncord("cluster", "retention", *it)[0] for it in changes] == [1, 0, 1]
+    limits = json.loads(croncord("cluster", "retention", "--json")[1])["effective"]
+    assert (limits["days"], limits["runs"]) == (90, 2000)

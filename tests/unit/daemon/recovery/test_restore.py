@@ -23,6 +23,7 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.totals import Total
 from croncord.errors import ConfigError, Forbidden
 from croncord.features.backups.operations import BackupOrder
 from croncord.features.notifications.operations import ChannelDefinition
@@ -177,6 +178,9 @@ async def test_daily_totals_of_deleted_records_are_restored(here):
     ledger = await RunHistoryStore.start(here / "data" / "ledger")
     found = await ledger.totals.by_job(now - timedelta(days=300), now - timedelta(days=1))
     assert (found[job.id].states, ledger.totals.complete_since().year) == ({"succeeded": 2}, 1970)
+    since_backup = Total()
+    await ledger.totals.sum_into([since_backup], [now, now + timedelta(days=1)], [job.id])
+    assert (found[job.id].has_gap, since_backup.has_gap) == (False, True)
     await ledger.stop()
 
 

@@ -67,7 +67,7 @@ async def test_a_report_says_what_failed_and_what_took_longer_although_records_a
     week = await tallies_of(backend.replica.state, history, until)
     before = await history.totals.by_job(until - 2 * WEEK, until - WEEK)
     report = report_text(week, before, until).splitlines()
-    assert report[0].endswith(": 7 runs of 3 jobs, 2 failed")
+    assert report[0].endswith(": 7 runs of 3 jobs, 2 failed (1 of them missed)")
     assert [line.strip() for line in report[2:] if line] == [
         "Failed",
         f"backup: 1 of 3 runs, last {NOON - timedelta(hours=1):%Y-%m-%d %H:%M} UTC (exit code 3)",
@@ -77,7 +77,6 @@ async def test_a_report_says_what_failed_and_what_took_longer_although_records_a
         "Ran",
         "backup: 3 runs, 60 s each",
         "load: 3 runs, 10 min each",
-        "mail: 1 run",
     ]
     assert report_text({}, {}, NOON).endswith(": 0 runs of 0 jobs, none failed")
 

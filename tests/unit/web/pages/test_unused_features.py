@@ -15,7 +15,7 @@ async def test_a_plain_job_has_no_card_for_an_unused_feature(page_client, backen
     await backend.job("backup", schedule="0 3 * * *")
     await page_client.sign_in()
     page = await page_client.text("/jobs/backup")
-    assert cards(page)[-4:] == ["script", "runs", "definition", "more"]
+    assert cards(page)[-4:] == ["runs", "script", "definition", "more"]
     used, _, more = page.partition('aria-labelledby="more"')
     for feature in ("Start a workflow", "Backfill", "Webhooks", "Timeout", "Retries", "Misfire"):
         assert feature in more
