@@ -84,6 +84,7 @@ ROWS = (
         GET /api/v1/jobs/{job}/versions
         GET /api/v1/jobs/{job}/backfill
         GET /api/v1/jobs/{job}/why
+        GET /api/v1/jobs/{job}/totals
         GET /api/v1/jobs/{job}/warnings
         GET /api/v1/runs/{run}
         GET /api/v1/runs/{run}/context
