@@ -67,8 +67,6 @@ class TotalsService:
             notice = _notice(counted_since, kept_since, zone)
         elif not total.is_complete:
             notice = "Some results are unknown because of a long outage or a restored backup."
-        if job.spec.heartbeat:
-            notice = f"{notice} Only reported runs are counted, not missing pings.".lstrip()
         return ops.JobTotals(
             job=job.name,
             timezone=zone.key,
