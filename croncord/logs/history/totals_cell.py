@@ -48,16 +48,16 @@ class Result(IntEnum):
     LOST = 1
     SKIPPED = 2
     MISSED = 3
-    KILLED = 4
-    SUCCEEDED = 5
-    WARNING = 6
-    TIMED_OUT = 7
-    FAILED = 8
-    GAP = 9
-    MISSES_OMITTED = 10
+    GAP = 4
+    MISSES_OMITTED = 5
     """These two are not runs. They mark the days that a restore or a long outage left without records."""
-    RETRACTED = 11
+    RETRACTED = 6
     """The record was wrong. The entry stays, or another member would bring the old one back."""
+    KILLED = 7
+    SUCCEEDED = 8
+    WARNING = 9
+    TIMED_OUT = 10
+    FAILED = 11
 
 
 _RESULTS: Final = MappingProxyType(
