@@ -28,6 +28,8 @@ def require_definition(
     """
     state = cluster.state
     require_grant(cluster, caller, spec)
+    if spec.heartbeat and old is not None:  # a conversion removes the script
+        require_grant(cluster, caller, old.spec)
     if tag := denied_reservation(state, caller, spec):
         message = (
             f"nodes are reserved for the tag {tag!r}, and your grants do not allow this job on "
@@ -46,7 +48,7 @@ def require_definition(
 def require_grant(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
     """Raise Forbidden unless the caller's grants allow the job's tags, Unix user and nodes."""
     caller.require_define(spec)
-    if not caller.is_granted_user(spec):
+    if not (spec.heartbeat or caller.is_granted_user(spec)):
         _reject_daemon_user(cluster, caller, spec)
         if spec.container.user:
             raise UserForbidden(

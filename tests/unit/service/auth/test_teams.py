@@ -201,3 +201,17 @@ async def test_a_viewer_has_no_jobs_to_limit(backend):
         await backend.services.users.create_user(
             ADMIN, Creation(body={"name": "zoe", "password": PASSWORD, "grants": grants})
         )
+
+
+async def test_a_heartbeat_job_needs_only_the_tag_but_a_conversion_needs_the_grant(backend):
+    jobs, caller = backend.services.jobs, operator(("web",), tags=("a",), run_on=("team=a",))
+    heartbeat = {"heartbeat": True, "script": "", "user": None, "target": None}
+    script = {"heartbeat": False, "script": "id"}
+    await jobs.create(caller, {"name": "own", "heartbeat": True, "tags": ["a"]})
+    await jobs.patch(caller, "own", {"schedule": "@daily"})
+    await backend.job("root", tags=["a"], user="root")
+    for name, patch in (("root", heartbeat), ("own", script), ("own", {"tags": ["b"]})):
+        with pytest.raises(Forbidden):
+            await jobs.patch(caller, name, patch)
+    await jobs.patch(caller, "own", script | {"user": "web", "target": {"labels": {"team": "a"}}})
+    await jobs.patch(caller, "own", heartbeat)
