@@ -371,10 +371,13 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
 
 def _unused_by_heartbeat(spec: JobSpec) -> Iterator[FieldError]:
     fields = write_fields(spec)
-    for name in (it.name for it in FIELDS if not it.applies_to_heartbeats):
-        if value_of(fields, name) == value_of({}, name):
+    for field in (it for it in FIELDS if not it.applies_to_heartbeats):
+        name, default = field.name, value_of({}, field.name)
+        if value_of(fields, name) == default:
             continue
-        advice = "remove it"
+        advice = "remove it in the job's form or file, or in the editor of `croncord job edit JOB`"
+        if field.option and type(default) in (str, int) and default != "":
+            advice = f"set it to its default ({field.option} {default})"
         if name == "kill_grace_seconds":
             advice = "for late pings, use ping_grace_seconds (--ping-grace)"
         yield FieldError(

@@ -1,5 +1,6 @@
 """Error pages that suggest a next step and preserve form input."""
 
+import re
 from urllib.parse import quote
 
 from aiohttp import web
@@ -14,6 +15,7 @@ from croncord.web.forms import form_of, starts_run
 from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import FRAME, Frame, see_other, signed_in
+from croncord.web.query import local_path
 
 _KEPT_BYTES_MAX = 64 * 1024
 
@@ -39,11 +41,18 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
     context = {
         "problem": problem,
         "again": again,
+        "back": _page_of_form(request) if problem.errors and request.method == "POST" else "",
         "deleted": _deleted_job(frame, request) if problem.status == NotFound.status else None,
         "is_form": request.method == "POST",
         "is_refresh": is_refresh(request),
     }
     return await frame.page(request, "problem.html", context, status=problem.status)
+
+
+def _page_of_form(request: web.Request) -> str:
+    """Return the path of the page that posted the form; empty if it is unknown or was a post too."""
+    page = re.sub(r"^https?://[^/]*", "", request.headers.get("Referer", ""))
+    return "" if page == request.path_qs else local_path(page, "")
 
 
 def _deleted_job(frame: Frame, request: web.Request) -> Job | None:

@@ -153,7 +153,7 @@ async def test_editing_keeps_what_the_form_shows_and_bumps_the_version(page_clie
     assert fields["tags"] == "prod"
     fields |= {"schedule": "@daily", "script": "true\n", "environment": "A=1", "name": "renamed"}
     unchecked = "target.every_node", "retries.other_node", "container.use_entrypoint", "paused"
-    for name in ("target.nodes", *unchecked):
+    for name in ("target.nodes", "heartbeat", *unchecked):
         fields.pop(name, None)
     answer = await page_client.post("/jobs/backup/edit", fields)
     assert (answer.status, answer.headers["Location"]) == (303, "/jobs/renamed")
@@ -398,3 +398,16 @@ async def test_a_group_is_killed_and_continued_from_a_run_page(page_client):
     assert "Continue group" in await page_client.text(run)
     await page_client.post(f"{run}/continue")
     assert len(backend.replica.state.open_runs) == 2
+
+
+async def test_a_rejected_dialog_shows_its_error_once_and_leads_back(page_client):
+    await page_client.backend.job("backup")
+    await page_client.sign_in()
+    answer = await page_client.client.post(
+        "/jobs/backup/mute",
+        data={"csrf_token": page_client.csrf, "duration": "banana"},
+        headers={"Referer": str(page_client.client.make_url("/jobs/backup"))},
+    )
+    page = await answer.text()
+    assert (answer.status, page.count("banana")) == (422, 1)
+    assert 'href="/jobs/backup">Go back' in page
