@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
+from itertools import count
 from typing import Final, NamedTuple
 
 from croncord.domain.calendar_model import Calendar
@@ -24,17 +25,32 @@ def expected_ping(
     job: Job, watch: Watch | None, calendars: Mapping[str, Calendar]
 ) -> ExpectedPing | None:
     """Return the first success that a heartbeat job has yet to report. Raises ScheduleError."""
-    spec, limit = job.spec, job.spec.late_after_seconds
-    if not spec.heartbeat or spec.paused or limit is None or watch is None or watch.since is None:
+    if watch is None or watch.since is None:
         return None
+    return next(expected_pings(job, calendars, watch.since, watch.since), None)
+
+
+def expected_pings(
+    job: Job, calendars: Mapping[str, Calendar], last_ping: datetime, after: datetime
+) -> Iterator[ExpectedPing]:
+    """Yield the pings that are due after both times, if none arrives. Raises ScheduleError."""
+    spec, after = job.spec, max(last_ping, after)
+    if not spec.heartbeat or spec.paused or spec.late_after_seconds is None:
+        return
+    grace = grace_time(job)
     if spec.expect_within_seconds:
-        due = watch.since + timedelta(seconds=spec.expect_within_seconds)
-        return ExpectedPing(due, watch.since + timedelta(seconds=limit))
-    timetable = Timetable(job, calendars).with_external_runs()
-    for tick in _allowed_times(timetable, calendars, watch.since):
-        if not _is_slightly_early(timetable, watch.since, tick):
-            return ExpectedPing(tick, tick + timedelta(seconds=limit))
-    return None
+        period = timedelta(seconds=spec.expect_within_seconds)
+        times = (last_ping + it * period for it in count((after - last_ping) // period + 1))
+    else:
+        timetable = Timetable(job, calendars).with_external_runs()
+        allowed = _allowed_times(timetable, calendars, after)
+        times = (it for it in allowed if not _is_slightly_early(timetable, last_ping, it))
+    yield from (ExpectedPing(it, it + grace) for it in times)
+
+
+def grace_time(job: Job) -> timedelta:
+    spec = job.spec
+    return timedelta(seconds=(spec.late_after_seconds or 0) - (spec.expect_within_seconds or 0))
 
 
 def _allowed_times(

@@ -145,6 +145,38 @@ class CheckExternalRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="Che
         return Outcome(rows=tuple(rows))
 
 
+class MissedPing(Part, frozen=True, kw_only=True):
+    job_id: str
+    job_version: int
+    due_at: Instant
+    detail: str
+
+
+class RecordMissedPings(LeaderCommand[None], frozen=True, kw_only=True, tag="RecordMissedPings"):
+    """Add missed runs to the run history, and nothing else: the late alert reports the problem."""
+
+    needs_level = 6
+
+    pings: tuple[MissedPing, ...]
+    """Oldest first for each job."""
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        rows: list[Run] = []
+        for ping in self.pings:
+            job, due = state.jobs.get(ping.job_id), ping.due_at
+            watch = state.watches.get(ping.job_id, Watch())
+            if job is None or job.version != ping.job_version or not watch.is_late:
+                continue
+            if watch.recorded_until is not None and due <= watch.recorded_until:
+                continue
+            store_watch(state, job.id, watch, replace(watch, recorded_until=due))
+            row_id = run_id(job.id, due, "missed ping")
+            row = new_run(job, self, run_id=row_id, nominal_time=due, trigger=Trigger.ELSEWHERE)
+            row = replace(row, state=RunState.MISSED, due_at=due, detail=ping.detail)
+            rows.append(replace(row, finished_at=self.at, ended_by=self.by))
+        return Outcome(rows=tuple(rows))
+
+
 class _Tracker:
     """Applies one command to the runs of one ping URL."""
 
@@ -211,6 +243,9 @@ class _Tracker:
         excerpt = _excerpt(run.messages + ping.text)
         row = replace(row, reason=reason, exit_code=ping.exit_code, excerpt=excerpt)
         self._finish(run, row)
+        if self._job.spec.heartbeat and result is RunState.FAILED:
+            watch = self._state.watches.get(self._job.id, Watch())
+            store_watch(self._state, self._job.id, watch, replace(watch, recorded_until=ping.at))
         return row
 
     def check(self, deadlines: Mapping[str, datetime]) -> None:

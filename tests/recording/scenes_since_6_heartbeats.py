@@ -1,7 +1,7 @@
 """Heartbeat jobs since feature level 6."""
 
 from croncord.domain.model import JobSpec
-from croncord.state.heartbeats import RecordPing
+from croncord.state.heartbeats import MissedPing, RecordMissedPings, RecordPing
 from croncord.state.jobs import PutJob
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from tests.recording.scene import Scene, scene
@@ -33,4 +33,26 @@ def heartbeat_job_is_late_and_never_runs() -> Scene:
     cluster.do(RecordPing, **_ping_url(cluster, job), event="success")
     become_late()
     save("6 * * * *")
+    return cluster
+
+
+@scene
+def missed_pings_are_recorded_once_and_only_while_late() -> Scene:
+    """A reported failure is not also a missed ping."""
+    cluster = listened("chat")
+    spec = JobSpec(name="dump", script="", heartbeat=True, expect_within_seconds=60)
+    cluster.do(PutJob, job_id="id-dump", spec=spec, next_due=None)
+    job = cluster.state.jobs["id-dump"]
+
+    def miss() -> None:
+        ping = MissedPing(job_id=job.id, job_version=job.version, due_at=cluster.now, detail="none")
+        cluster.do(RecordMissedPings, pings=(ping, ping))
+
+    cluster.wait(61)
+    miss()
+    cluster.do(RaiseAlarms, late=(job.id,))
+    miss()
+    cluster.wait(60)
+    cluster.do(RecordPing, **_ping_url(cluster, job), event="failure")
+    miss()
     return cluster

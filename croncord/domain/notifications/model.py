@@ -424,3 +424,5 @@ class Watch(_Value, frozen=True, kw_only=True):
     """The newest missed deadline. No deadline up to this one causes another alert."""
     missed_deadline: Annotated[_Moment | None, feature_level.since(6)] = None
     """The deadline of the job's open problem. A later day's replaces it."""
+    recorded_until: Annotated[_Moment | None, feature_level.since(6)] = None
+    """A heartbeat job's last missed ping or reported failure. Only later pings can be missed."""

@@ -183,6 +183,7 @@ def watch_after_job_change(job: Job, watch: Watch, at: datetime, *, resumed: boo
         unmet=watch.unmet if has_deadline and not job.spec.paused else (),
         last_deadline=watch.last_deadline if has_deadline else None,
         missed_deadline=watch.missed_deadline if has_deadline else None,
+        recorded_until=watch.recorded_until if job.spec.heartbeat else None,
     )
     if job.spec.late_after_seconds is None:
         return msgspec.structs.replace(watch, trouble=trouble, since=None, is_late=False)

@@ -32,6 +32,11 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
     """Return the timeline of a run. `spec` is the job definition that the run pinned."""
+    if run.is_missed_ping:
+        return [
+            Step(at=run.nominal_time, text=f"A success ping was due at {when(run.nominal_time)}."),
+            Step(at=run.decided_at, text=f"The run was missed: {run.detail}."),
+        ]
     timeline = [_due(run, spec), _decision(run, spec)]
     if run.approval is not None and run.approval.at is not None:
         text = f"{actor(run.approval.by)} approved the run."

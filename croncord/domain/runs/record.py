@@ -19,6 +19,7 @@ from croncord.domain.runs.lifecycle import (
     MaybeReason,
     Reason,
     RunState,
+    Trigger,
 )
 from croncord.domain.runs.wait import Wait
 
@@ -417,6 +418,10 @@ class Run(Value, frozen=True, kw_only=True):
     def never_started(self) -> bool:
         """Whether it was skipped or missed."""
         return self.state in (RunState.SKIPPED, RunState.MISSED)
+
+    @property
+    def is_missed_ping(self) -> bool:
+        return self.state is RunState.MISSED and self.trigger is Trigger.ELSEWHERE
 
     @property
     def was_passed_over(self) -> bool:

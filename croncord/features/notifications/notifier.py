@@ -24,12 +24,13 @@ from croncord.domain.notifications.routing import (
 )
 from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
+from croncord.features.notifications.alerts.missed_pings import MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.service.supervisor import report_failure
 from croncord.state.command import Command
-from croncord.state.heartbeats import CheckExternalRuns
+from croncord.state.heartbeats import CheckExternalRuns, RecordMissedPings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
@@ -114,6 +115,7 @@ class Notifier:
         self._known = 0
         self._next_check_at = 0.0
         self._expectations = Expectations()
+        self._missed_pings = MissedPings()
         self._deadlines = Deadlines()
         self._busy: dict[str, asyncio.Task[None]] = {}
         """The sending task of each channel. One task per channel preserves the order."""
@@ -184,6 +186,10 @@ class Notifier:
         if checks := tuple(islice(ping_url_checks(self._replica.state, now), BATCH)):
             await self._propose(
                 CheckExternalRuns(at=now, by=self._by, term=self._term, checks=checks)
+            )
+        if pings := self._missed_pings.unrecorded(self._replica.state, now):
+            await self._propose(
+                RecordMissedPings(at=now, by=self._by, term=self._term, pings=pings)
             )
 
     async def _record(self) -> None:

@@ -124,7 +124,7 @@ class ResultSearch(LeaderTask):
 
     def _result(self, job: Job, day: date, candidates: Iterable[Run]) -> DateResult:
         runs = {run.id: run for run in candidates if day == date_of_run(run, job.spec)}.values()
-        single = [run for run in runs if counts_alone(run)]
+        single = [run for run in runs if counts_alone(run) and not run.is_missed_ping]
         groups = with_group_results(
             _of_whole_groups([run for run in runs if not counts_alone(run)])
         )

@@ -3,6 +3,7 @@
 import logging
 import shlex
 from collections.abc import Iterator
+from datetime import datetime
 
 from croncord.domain.heartbeats import ExpectedPing, expected_ping
 from croncord.domain.model import Job, JobSpec
@@ -23,10 +24,12 @@ def next_ping(state: ClusterState, job: Job) -> ExpectedPing | None:
         return None
 
 
-def next_ping_text(state: ClusterState, job: Job) -> str:
+def next_ping_text(state: ClusterState, job: Job, now: datetime) -> str:
     ping = next_ping(state, job)
     if ping is None:
         return "No ping is expected."
+    if ping.late_at <= now:
+        return f"The job is late until its next success ping. One was due at {when(ping.at)}."
     if ping.at == ping.late_at:
         return f"A success ping is due by {when(ping.at)}."
     return (

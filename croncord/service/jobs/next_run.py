@@ -26,14 +26,16 @@ from croncord.text.timestamps import iso_or_none
 _RUNS_SHOWN = 20
 
 
-def next_view(state: ClusterState, job: Job, node_reports: Sequence[NodeReport] = ()) -> NextView:
+def next_view(
+    state: ClusterState, job: Job, now: datetime, node_reports: Sequence[NodeReport] = ()
+) -> NextView:
     """Return the time and the candidate nodes of the job's next run."""
     where = placement(state, node_reports, job.spec, job)
     due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
     if manual_at is not None and (due is None or manual_at <= due):
         due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
     elif job.spec.heartbeat:
-        text = next_ping_text(state, job)
+        text = next_ping_text(state, job, now)
     elif handover := handover_text(state, job):
         text = handover
     elif due is None and (awaited := next_run_awaits(state, job)):

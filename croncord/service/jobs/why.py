@@ -164,7 +164,9 @@ class WhyService:
         summary = _summary(explanation.steps, explanation.runs)
         if not at:
             shown = (_problem_step(it).text for it in problems if it.kind != "failure")
-            summary = " ".join((*shown, summary))
+            is_late = job.spec.heartbeat and any(it.kind == "late" for it in problems)
+            is_outdated = is_late and any(it.did_work or it.is_missed_ping for it in near.rows)
+            summary = " ".join(shown if is_outdated else (*shown, summary))
         if not at and (obstacle := self._obstacle(state, job)):
             summary = obstacle.sentence
         if not at and (handover := handover_text(state, job)):
@@ -181,7 +183,7 @@ class WhyService:
             sentences=[Sentence.of(step) for step in explanation.steps],
             runs=[run_view(with_business_date(state, run)) for run in _explained(explanation.runs)],
             now=[Sentence.of(step) for step in visible_steps],
-            next=next_view(state, job, self._node_reports()),
+            next=next_view(state, job, now, self._node_reports()),
         )
 
     def _obstacle(self, state: ClusterState, job: Job) -> Obstacle | None:
@@ -230,7 +232,7 @@ class _Explainer:
         if row_time is not None and (
             self._any_row
             or tick is None
-            or self._is_ping_for(tick, row_time)
+            or (self._is_ping_for(tick, row_time) and not rows[0].is_missed_ping)
             or abs(row_time - self._requested_time) <= abs(tick - self._requested_time)
         ):
             return self._of_rows(row_time)

@@ -88,8 +88,12 @@ class RescheduleJobs(
             if _counted_from(run) > at + AHEAD:
                 state.put_run(_restart_timers(run, at))
         for job_id, watch in [*state.watches.items()]:
-            if watch.since is not None and watch.since > at:
-                store_watch(state, job_id, watch, msgspec.structs.replace(watch, since=at))
+            rewound = msgspec.structs.replace(
+                watch,
+                since=watch.since and min(watch.since, at),
+                recorded_until=watch.recorded_until and min(watch.recorded_until, at),
+            )
+            store_watch(state, job_id, watch, rewound)
         drop_backlog_after(state, at)
         if jobs:
             _notify_clock_set_back(state, self)

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.feature_level import Rule
+from croncord.domain.notifications.model import Watch
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.totals import Total
@@ -170,11 +171,18 @@ def _closed_failures(
     state: ClusterState, history: RunHistory, failed: Mapping[str, Total]
 ) -> dict[str, list[Failures]]:
     """Sort the jobs that have failed, but have no open failure, by the reason for that."""
-    found: dict[str, list[Failures]] = {"recovered": [], "partly_failed": [], "deleted": []}
+    found: dict[str, list[Failures]] = {
+        "recovered": [],
+        "partly_failed": [],
+        "deleted": [],
+        "still_late": [],
+    }
     for job_id, total in failed.items():
         it = Failures(state, history, job_id, total)
         if job_id not in state.jobs:
             found["deleted"].append(it)
+        elif state.jobs[job_id].spec.heartbeat and state.watches.get(job_id, Watch()).is_late:
+            found["still_late"].append(it)
         elif _has_recovered(state, it):
             found["recovered"].append(it)
         else:

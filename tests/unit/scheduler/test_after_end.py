@@ -86,7 +86,7 @@ def test_delay_counts_from_any_end(state):
     chain, run = running()
     assert chain.go(500) == []
     assert (
-        next_view(chain.state, chain.job).text
+        next_view(chain.state, chain.job, chain.now).text
         == "The next run is due 60 s after the active run ends."
     )
     chain.end_at(501.5, run, RunState(state))
@@ -151,7 +151,7 @@ def test_calendar_postpones_it_with_one_record_and_no_alert(end_at, due):
     chain = Chain()
     chain.block("11:00-13:00")
     chain.save("1s", calendars=("freeze",), end_at=end_at, expect_within_seconds=120)
-    assert next_view(chain.state, chain.job).at == (due and "2026-11-24T13:00:00.000Z")
+    assert next_view(chain.state, chain.job, chain.now).at == (due and "2026-11-24T13:00:00.000Z")
     chain.run_until(at(30))
     chain.wait(10)
     assert (chain.outcomes(), chain.due, chain.kinds()) == (

@@ -12,10 +12,12 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.notifications.model import Watch
 from croncord.errors import Invalid
+from croncord.features.notifications.alerts.missed_pings import PER_JOB_MAX, MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.notifier import alarms
 from croncord.jobfiles.plan import work_of
+from croncord.state.heartbeats import RecordMissedPings
 from tests.support.backend.services import Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.web.api_client import api_client
@@ -51,7 +53,7 @@ async def status_after(api, seconds):
     now = backend.clock.now()
     if command := alarms(state, now, Expectations(), Deadlines(), term=state.term, by="node:n1"):
         await backend.do(command)
-    (job,) = (await api.get("/api/v1/jobs"))["items"]
+    (job,) = (await api.get("/api/v1/jobs?q=dump"))["items"]
     return [it["kind"] for it in job.get("problems", ())], job.get("next_ping", {}).get("at", "")[
         5:16
     ]
@@ -197,3 +199,75 @@ def test_the_cli_returns_a_ping_url_and_converts_the_job(croncord, node):
     assert "late after" in croncord("job", "show", "dump")[1]
     assert "skipped" in croncord("job", "run", "dump", "--dry-run")[1]
     assert "Next run" in croncord("job", "edit", "dump", "--no-heartbeat", "--command", "true")[1]
+
+
+async def missed_after(api, seconds):
+    """Let the leader record missed pings later, twice. Return all their runs, oldest first."""
+    await status_after(api, seconds)
+    state, now = api.backend.replica.state, api.backend.clock.now()
+    pings = MissedPings().unrecorded(state, now)
+    for _ in range(2):
+        await api.backend.do(RecordMissedPings(at=now, by="node:n1", term=state.term, pings=pings))
+    assert not MissedPings().unrecorded(state, now)
+    return (await api.get("/api/v1/runs?state=missed&limit=200"))["items"][::-1]
+
+
+@pytest.mark.parametrize(
+    "fields", [{"schedule": "0 * * * *"}, {"schedule": "@manual", "expect_within": "1h"}]
+)
+async def test_each_missed_ping_is_recorded_without_other_effects(api, fields):
+    url, state = await create(api, DUMP | fields), api.backend.replica.state
+    await api.ask("POST", url, role=None)
+    await api.backend.job("cleanup", after=[{"job": "dump", "on": "always"}])
+    assert await missed_after(api, 4199) == []
+    assert len(await missed_after(api, 2)) == 1
+    runs = await missed_after(api, 7200)
+    assert [it["nominal_time"][11:16] for it in runs] == ["13:00", "14:00", "15:00"]
+    assert (len(state.failures), len(state.open_runs)) == (0, 0)
+    why = await api.get(f"{JOB}/why")
+    assert "succeeded" not in why["summary"]
+    assert why["next"]["text"].startswith("The job is late until")
+    why = await api.get(f"{JOB}/why", params={"at": "2026-11-24T14:00"})
+    assert why["summary"] == "The run was missed: no success ping arrived in time."
+    await api.ask("POST", f"{JOB}/pause")
+    assert await missed_after(api, 7200) == runs
+
+
+async def test_a_reported_failure_is_not_also_a_missed_ping(api):
+    url = await create(api)
+    await api.backend.clock.advance(3660)
+    await api.ask("POST", f"{url}/1", role=None)
+    assert await missed_after(api, 3600) == []
+    assert len(await missed_after(api, 86400)) == 1
+
+
+async def test_a_shorter_period_records_no_missed_pings_in_the_past(api):
+    await create(api, {"name": "dump", "heartbeat": True, "expect_within": "26h"})
+    await api.backend.clock.advance(36000)
+    await api.ask("PATCH", JOB, json={"expect_within_seconds": 60})
+    assert len(await missed_after(api, 61)) == 1
+
+
+async def test_only_the_latest_missed_pings_of_a_long_outage_are_recorded(api):
+    await create(api, DUMP | {"schedule": "*/5 * * * *"})
+    runs = await missed_after(api, 3 * 86400 + 1)
+    assert len(runs) <= PER_JOB_MAX
+    assert "between 2026-11-24 12:05:00 UTC and this run" in runs[0]["detail"]
+    assert runs[-1]["nominal_time"].startswith("2026-11-27T11:50")
+
+
+@pytest.mark.full
+async def test_the_overview_lists_a_late_job_as_recovered_only_after_a_success(api):
+    url = await create(api)
+    (run,) = await missed_after(api, 4201)
+    async with open_pages(api.backend) as pages:
+        await pages.sign_in()
+        assert "ran outside" not in await pages.text(f"/runs/{run['id']}")
+        assert "Recovered:" not in await pages.text("/")
+        await api.ask("POST", url, role=None)
+        assert "Recovered:" in await pages.text("/")
+
+
+def test_a_rejected_conversion_names_the_option_that_resets_a_setting():
+    with pytest.raises(Invalid, match="--overlap skip"):
+        read_job(DUMP | {"overlap": "allow"})

@@ -1,0 +1,74 @@
+"""Finds the pings that late heartbeat jobs have missed, so that their history shows the gap."""
+
+import logging
+from datetime import UTC, datetime
+from itertools import islice, takewhile
+from typing import Final
+
+from croncord.domain.heartbeats import expected_pings, grace_time
+from croncord.domain.jobs.scheduled_times import with_omission
+from croncord.domain.model import Job
+from croncord.errors import ScheduleError
+from croncord.state.heartbeats import MissedPing
+from croncord.state.state import ClusterState
+
+PER_JOB_MAX: Final = 100
+_PER_CHECK: Final = 1000
+_NEVER: Final = datetime.max.replace(tzinfo=UTC)
+_DETAIL: Final = "no success ping arrived in time"
+
+_log = logging.getLogger(__name__)
+
+
+class MissedPings:
+    """Caches when each late job will have missed its next ping."""
+
+    def __init__(self) -> None:
+        self._late_at: dict[object, datetime] = {}
+
+    def unrecorded(self, state: ClusterState, now: datetime) -> tuple[MissedPing, ...]:
+        known, self._late_at = self._late_at, {}
+        late = [
+            (max(watch.since, watch.recorded_until or watch.since), job)
+            for job_id, watch in state.watches.items()
+            if watch.is_late and watch.since and (job := state.jobs.get(job_id))
+            if job.spec.heartbeat and not job.spec.paused
+        ]
+        found: list[MissedPing] = []
+        for last, job in sorted(late, key=lambda it: it[0]):  # so that every job gets its turn
+            key = (job.id, job.version, last, state.calendars.digest)
+            late_at = self._late_at[key] = known.get(key) or _next_late_at(state, job, last)
+            if late_at < now and len(found) < _PER_CHECK:
+                found += _missed(state, job, last, now)
+        return tuple(found)
+
+
+def _judged_since(job: Job) -> datetime:
+    """Exclude the past, to which a new period or a conversion does not apply."""
+    return job.updated_at - grace_time(job)
+
+
+def _next_late_at(state: ClusterState, job: Job, last: datetime) -> datetime:
+    pings = expected_pings(job, state.calendars, last, _judged_since(job))
+    try:
+        return next((it.late_at for it in pings), _NEVER)
+    except ScheduleError as error:  # a time zone that only other nodes know
+        _log.warning("cannot compute the missed pings of %s: %s", job.name, error)
+        return _NEVER
+
+
+def _missed(state: ClusterState, job: Job, last: datetime, now: datetime) -> list[MissedPing]:
+    def times_after(after: datetime) -> list[datetime]:
+        pings = islice(expected_pings(job, state.calendars, last, after), PER_JOB_MAX)
+        return [it.at for it in takewhile(lambda it: it.late_at < now, pings)]
+
+    times = oldest = times_after(_judged_since(job))
+    if len(oldest) == PER_JOB_MAX:  # after a long outage, skip to the latest stretch of that length
+        times = times_after(now - grace_time(job) - (oldest[-1] - oldest[0])) or oldest
+    details = dict.fromkeys(times, _DETAIL)
+    if times != oldest:
+        details[times[0]] = with_omission(_DETAIL, oldest[0])
+    return [
+        MissedPing(job_id=job.id, job_version=job.version, due_at=time, detail=detail)
+        for time, detail in details.items()
+    ]
