@@ -16,7 +16,7 @@ from tests.support.servers.notification_sinks import http_sink
 pytestmark = pytest.mark.cluster
 
 GUIDE = (ROOT / "docs/automate/heartbeats.md").read_text()
-(SETUP,) = re.findall(r"^```\n(echo .*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
+(SETUP,) = re.findall(r"^```\n(croncord job create .*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 ONE_LINE, WRAPPER = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 
 
@@ -58,7 +58,7 @@ def test_the_recipes_report_results_logs_and_timeouts(tmp_path):
         leader.change("PUT", "/api/v1/notifications/channels/ops", channel)
         leader.change("PUT", "/api/v1/notifications/settings", {"channels": ["ops"]})
         created = shell(SETUP, CRONCORD_URL=receiver.url, CRONCORD_TOKEN=TOKEN)
-        (url,) = re.findall(r"http://\S+/ping/\S+", created.stdout)
+        url, _ = re.findall(r"^  (http://\S+/ping/\S+)$", created.stdout, re.MULTILINE)
 
         shell(with_job(ONE_LINE, tmp_path, "exit 0"), PING_URL=url)
         assert [run["state"] for run in runs_of(leader)] == ["succeeded"]

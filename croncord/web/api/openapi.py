@@ -60,7 +60,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
     fields = components["JobSpec"]["properties"]
     fields["schedule"] = one_or_many(fields["schedule"])
     components["JobSpec"]["required"].remove("script")
-    fields["script"]["description"] = "Required unless `container.image` is set"
+    fields["script"]["description"] = "Required unless `container.image` or `heartbeat` is set"
     # A generated client sends defaults, and an explicit `false` resumes a paused job.
     del fields["paused"]["default"]
     # `JobSpec` documents the definition in responses too, with its constraints and defaults.
@@ -71,7 +71,15 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         ):
             component["properties"]["definition"] = _schema(JobSpec)
     facts = {k: v for k, v in components["JobAnswer"]["properties"].items() if k not in fields}
-    optional = ("managed_by", "warnings", "pause_note", "paused_until", "mute", "problems")
+    optional = (
+        "managed_by",
+        "warnings",
+        "pause_note",
+        "paused_until",
+        "mute",
+        "problems",
+        "next_ping",
+    )
     components["JobAnswer"] = {
         "title": "Job",
         "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",
