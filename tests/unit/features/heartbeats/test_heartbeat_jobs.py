@@ -263,6 +263,8 @@ async def test_the_overview_lists_a_late_job_as_recovered_only_after_a_success(a
     async with open_pages(api.backend) as pages:
         await pages.sign_in()
         assert "ran outside" not in await pages.text(f"/runs/{run['id']}")
+        assert "no success ping arrived in time" in await pages.text("/jobs/dump")
+        assert "started externally" not in await pages.text("/runs")
         assert "Recovered:" not in await pages.text("/")
         await api.ask("POST", url, role=None)
         assert "Recovered:" in await pages.text("/")
