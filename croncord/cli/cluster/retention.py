@@ -61,9 +61,10 @@ async def retention(client: Transport, args: argparse.Namespace) -> int:
             raise ConfigError(f"--keep-{name} contradicts --unset {name}", hint="Omit one of them.")
     reply = await client.call(GET_RETENTION, ReadInput())
     if given or args.unset:
-        fields = asdict(reply.value.configured) | given | dict.fromkeys(args.unset)
+        old = Retention(**asdict(reply.value.configured))
+        fields = asdict(old) | given | dict.fromkeys(args.unset)
         change = DefaultRetentionChange(body=read_fields(Retention, fields))
-        if warning := _deletion_warning(reply.value.configured, change.body):
+        if warning := _deletion_warning(old, change.body):
             note(warning)
             if not args.yes and can_ask() and not ask("Change the limits?"):
                 note("Nothing was changed.")
