@@ -39,7 +39,7 @@ pytestmark = pytest.mark.cluster
 
 FOR_MEMBERS = """
     GET clock | POST vitals | GET status | POST hand-over | POST freeze | POST search
-    GET ledger/days | GET ledger/parts | GET ledger/rows
+    GET ledger/days | GET ledger/parts | GET ledger/rows | GET totals/index | POST totals/page
     GET audit/days | GET audit/entries | POST audit/verify | POST secret-check | POST hosts
     GET logs/{run}/{attempt} | GET logs/{run}/{attempt}/status | GET logs/{run}/{attempt}/check
     GET logs/{run}/{attempt}/tail | GET logs/{run}/{attempt}/prefix | POST logs/{run}/{attempt}/fence

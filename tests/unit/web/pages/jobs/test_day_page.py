@@ -38,7 +38,8 @@ async def test_the_overview_shows_what_was_and_what_is_planned(page_client):
     page = await page_client.text("/")
     check_html(page)
     assert page.count('<a href="/schedule" tabindex="-1">') == 24
-    assert page.count('<rect class="s-failed t-bad"') == 1
+    chart, legend = page.split('<p class="legend"')
+    assert [it.count('<rect class="s-failed t-bad"') for it in (chart, legend)] == [1, 1]
     assert '<td class="grow">1 failed' in page
     link = re.search(r'<a href="(/runs\?since=[^"]+)" tabindex="-1"><title>[^<]*1 failed', page)[1]
     assert "often" in await page_client.text(link.replace("&amp;", "&"))

@@ -110,7 +110,7 @@ class Node:
 async def test_the_command_line_prints_a_series_as_a_line(backend, capsys):
     await history(backend, "rsssssssr")
     names = ("job", "state", "reason", "node", "trigger", "since", "until", "skipped")
-    arguments = Namespace(**dict.fromkeys(names), json=False, limit=30)
+    arguments = Namespace(**dict.fromkeys(names), failed=False, json=False, limit=30)
     print_runs(await find_runs(Node(backend), arguments), as_json=False)
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) == 4
