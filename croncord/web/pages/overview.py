@@ -9,7 +9,6 @@ from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.feature_level import Rule
-from croncord.domain.notifications.model import Watch
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.totals import Total
@@ -179,9 +178,12 @@ def _closed_failures(
     }
     for job_id, total in failed.items():
         it = Failures(state, history, job_id, total)
+        success = state.result_of(job_id).succeeded_at
         if job_id not in state.jobs:
             found["deleted"].append(it)
-        elif state.jobs[job_id].spec.heartbeat and state.watches.get(job_id, Watch()).is_late:
+        elif state.jobs[job_id].spec.heartbeat and not (
+            success and success >= total.last_failure_at
+        ):
             found["still_late"].append(it)
         elif _has_recovered(state, it):
             found["recovered"].append(it)

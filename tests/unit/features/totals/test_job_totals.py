@@ -117,3 +117,14 @@ async def test_overview_counts_all_failures_and_calls_no_deleted_job_recovered(p
     await page_client.sign_in("viewer")
     text = re.sub(r"<[^>]+>", "", await page_client.text("/"))
     assert re.search(r"Recovered: backup \(264 failed\)\s*Deleted[\w ]+: gone \(1 failed\)", text)
+
+
+@pytest.mark.heavy
+async def test_overview_calls_no_heartbeat_job_recovered_without_a_success(page_client):
+    backend = page_client.backend
+    job = backend.replica.state.jobs[(await backend.job(script="", heartbeat=True)).id]
+    backend.ledger.put([row(job, backend.clock.now(), RunState.MISSED, None)])
+    await page_client.sign_in("viewer")
+    page = await page_client.text("/")
+    assert ("Missed pings" in page, "Recovered" in page) == (True, False)
+    assert "There were no failed" not in page
