@@ -1,6 +1,6 @@
 """The calendar on a job's page, its table, and the page of one day."""
 
-from datetime import date
+from datetime import date, datetime
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -59,7 +59,7 @@ class TotalsPages:
         zone = zone_info(job.timezone)
         try:
             day = date.fromisoformat(request.match_info["date"])
-            previous, since, until = day - DAY, start_of(day, zone), start_of(day + DAY, zone)
+            since, until = start_of(day, zone), start_of(day + DAY, zone)
         except (ValueError, OverflowError):
             raise NotFound(f"{request.match_info['date']!r} is not a date") from None
         period = {"since": iso_utc(since), "until": iso_utc(until)}
@@ -67,7 +67,7 @@ class TotalsPages:
         context = {
             "job": job,
             "day": day,
-            "previous": previous,
+            "previous": day - DAY if datetime.fromisoformat(job.created_at) < since else None,
             "following": day + DAY if until <= services.clock.now() else None,
             "totals": await _totals(self._frame, request, job, **period),
             "runs": await services.runs.list(caller, query),
