@@ -4,12 +4,13 @@ Read transactions are short by construction: `read()` is a plain context manager
 not await.
 """
 
+import asyncio
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from croncord.errors import StoreError
 from croncord.logs.output.blocks import DamagedFileError
@@ -19,6 +20,7 @@ from croncord.storage.lock_table import DATA_FILE
 TEBIBYTE: Final = 1 << 40
 READERS_MAX: Final = 512
 
+_Result = TypeVar("_Result")
 _DAMAGED_HINT = (
     "At the next start, the node moves the corrupted data aside and copies it from other nodes."
 )
@@ -163,6 +165,15 @@ class Store:
                 yield reading
         except (LmdbError, SystemError, OSError) as error:
             raise _store_error(error, self.path) from error
+
+    async def inspect(self, work: Callable[[Reading], _Result]) -> _Result:
+        """Run `work` in a read transaction, in another thread."""
+
+        def read() -> _Result:
+            with self.read() as reading:
+                return work(reading)
+
+        return await asyncio.to_thread(read)
 
     @contextmanager
     def write(self) -> Iterator[Writing]:

@@ -198,6 +198,11 @@ class ClusterState(OpenRuns):
         """Changes when a job is saved, deleted or restored, but not when it runs."""
         return self.versions.digest, self.deleted_jobs.digest
 
+    def job_or_deleted(self, job_id: str) -> Job | None:
+        """Return the job, also if it was deleted and can still be restored."""
+        deleted = self.deleted_jobs.get(job_id)
+        return deleted.job if deleted else self.jobs.get(job_id)
+
     def job_named(self, name: str) -> Job | None:
         job_id = self._names.get(name)
         return None if job_id is None else self.jobs[job_id]

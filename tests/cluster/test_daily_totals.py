@@ -55,8 +55,6 @@ class CountedFleet(AgingFleet):
             wait_for(self._has_caught_up, 600, f"day {self.day}")
 
     def _has_caught_up(self):
-        time.sleep(0.3)  # or the questions slow the runs down
-
         def items(path):
             return self.alive()[0].call("GET", f"/api/v1/{path}").json().get("items")
 

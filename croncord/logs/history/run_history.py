@@ -88,7 +88,8 @@ class RunHistoryStore(DayStore[Run | None]):
     def __init__(self, store: Store) -> None:
         super().__init__(store)
         self.changes = ChangeLog(store)
-        self.cutoffs = self._read(load_cutoffs)
+        with store.read() as reading:
+            self.cutoffs = load_cutoffs(reading)
         self.totals = TotalsStore(store, self.changes, self._transact)
         self.copied_count = 0
         """The number of records that were copied from other members."""
@@ -227,7 +228,7 @@ class RunHistoryStore(DayStore[Run | None]):
         stored = self._stored_digests(lambda reading: stored_parts(reading, day))
         if stored is not None:
             return stored
-        return await asyncio.to_thread(self._read, lambda reading: scanned_parts(reading, day))
+        return await self._store.inspect(lambda reading: scanned_parts(reading, day))
 
     async def verify(self, day: str) -> None:
         """Read the records of a day. If any is corrupted, have it fetched from another node."""
@@ -239,7 +240,7 @@ class RunHistoryStore(DayStore[Run | None]):
                 return False
             return not is_complete(reading) or stored == scanned_parts(reading, day)
 
-        if not await asyncio.to_thread(self._read, is_intact):
+        if not await self._store.inspect(is_intact):
             self._day_counts.pop(day, None)
             self._note_damage(f"the run records of day {day} do not match their checksum")
             await self._discard_counts()
@@ -251,24 +252,15 @@ class RunHistoryStore(DayStore[Run | None]):
                 return read(reading)
         return None
 
-    def _read(self, work: Callable[[Reading], _Result]) -> _Result:
-        with self._store.read() as reading:
-            return work(reading)
-
     async def inspect(self, work: Callable[[Reading], _Result]) -> _Result:
         """Read the tables on disk in another thread."""
-        return await asyncio.to_thread(self._read, work)
+        return await self._store.inspect(work)
 
     async def save_cutoffs(self) -> None:
         """Write the changed cutoffs, which must not change meanwhile. Raises StoreError."""
         changed = {job_id: self.cutoffs.by_job.get(job_id) for job_id in self.cutoffs.unsaved}
-
-        def save() -> None:
-            with self._change() as (writing, _):
-                store_cutoffs(writing, changed)
-
         if changed:
-            await self._writer.between_batches(save)
+            await self._transact(lambda writing: store_cutoffs(writing, changed))
             self.cutoffs.unsaved.clear()
 
     def take_changed_jobs(self) -> set[str]:
@@ -291,7 +283,7 @@ class RunHistoryStore(DayStore[Run | None]):
             return [key.decode() for keys in found for key in keys]
 
         try:
-            while (found := await asyncio.to_thread(self._read, find)) is None:
+            while (found := await self._store.inspect(find)) is None:
                 while not await self._writer.between_batches(self._count_more):
                     await asyncio.sleep(COUNTING_PAUSE_SECONDS)
         except DamagedError:

@@ -204,7 +204,7 @@ class TotalsStore:
             for key in keys:
                 writing.delete(TOTALS, key)
 
-        while rows := await self._read(read):
+        while rows := await self._store.inspect(read):
             if None in rows.values():
                 _log.error("the journal of the daily totals is corrupted")
                 self._recount(None)
@@ -255,7 +255,7 @@ class TotalsStore:
         """Count the records that were stored without being counted, newest first."""
         await self.save()
         while before := self._progress.scan_before:
-            entries, rest = await self._read(partial(_scan, before=before))
+            entries, rest = await self._store.inspect(partial(_scan, before=before))
             async with self._saving:
                 await self._merge(_by_place(entries))
                 await self._empty_journal()
@@ -272,7 +272,7 @@ class TotalsStore:
             await self.save()
 
     async def delete_before(self, first_day: int) -> None:
-        for day in await self._read(table.checksums):
+        for day in await self._store.inspect(table.checksums):
             if day < first_day:
                 await self._transact(partial(table.delete_day, day=day))
                 self._revisions[day] += 1
@@ -289,7 +289,9 @@ class TotalsStore:
         since = self._complete_since_ms()
         if self._progress.scan_before:
             since = None
-        return TotalsIndex(checksums=await self._read(table.checksums), complete_since_ms=since)
+        return TotalsIndex(
+            checksums=await self._store.inspect(table.checksums), complete_since_ms=since
+        )
 
     async def page(self, last: Place) -> TotalsPage:
         day, after = last
@@ -396,13 +398,6 @@ class TotalsStore:
             self._damaged_days.add(day)
             self.lacks_runs.set()
             return None
-
-    async def _read(self, work: Callable[[Reading], T]) -> T:
-        def read() -> T:
-            with self._store.read() as reading:
-                return work(reading)
-
-        return await asyncio.to_thread(read)
 
 
 def _scan(reading: Reading, before: bytes) -> tuple[list[tuple[Place, Entry]], bytes]:

@@ -77,7 +77,7 @@ async def retention_notice(
         async for cutoff, job_id in paced(cutoffs)
         if (since is None or since < cutoff.at)
         and (job_ids is None or job_id in job_ids)
-        and (job := _job(state, job_id))
+        and (job := state.job_or_deleted(job_id))
         and sees_job_id(state, caller, job_id)
     ]
     if not reached:
@@ -95,11 +95,6 @@ async def retention_notice(
 
 def limit_text(field: str, limit: int) -> str:
     return size_text(limit) if field == "bytes" else f"{limit:,}"
-
-
-def _job(state: ClusterState, job_id: str) -> Job | None:
-    deleted = state.deleted_jobs.get(job_id)
-    return deleted.job if deleted else state.jobs.get(job_id)
 
 
 def _message(state: ClusterState, job: Job, cutoff: Cutoff, *, others: int) -> str:

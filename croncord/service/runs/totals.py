@@ -10,10 +10,8 @@ from croncord.state.state import ClusterState
 
 def job_name(state: ClusterState, history: RunHistory, job_id: str) -> str:
     """Return the name of a job that may have been deleted, or its ID if nothing else is left."""
-    if job := state.jobs.get(job_id):
+    if job := state.job_or_deleted(job_id):
         return job.name
-    if deleted := state.deleted_jobs.get(job_id):
-        return deleted.job.name
     runs = history.page(RunFilter(job_id=job_id), limit=1)
     return runs[0].job if runs else job_id
 

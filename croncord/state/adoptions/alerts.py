@@ -14,8 +14,7 @@ from croncord.state.state import ClusterState
 
 def notified_job(state: ClusterState, key: str) -> Job | None:
     """Return the job whose channels get the alerts, even if it was deleted since the alert."""
-    deleted = state.deleted_jobs.get(key)
-    return deleted.job if deleted else state.jobs.get(key)
+    return state.job_or_deleted(key)
 
 
 def alert_notice(state: ClusterState, adoption: Adoption, at: datetime) -> Notice:

@@ -26,8 +26,7 @@ def retention_limits(state: ClusterState, job_id: str = "") -> RetentionLimits:
     A deleted job keeps them while it can be restored. Without a job, return the cluster's limits,
     with no exemptions.
     """
-    deleted = state.deleted_jobs.get(job_id)
-    job = deleted.job if deleted else state.jobs.get(job_id)
+    job = state.job_or_deleted(job_id)
     exempts = job is not None and state.has(Rule.RETENTION_EXEMPTIONS)
     built_in = RetentionLimits(has_age_exemptions=exempts, exempts_open_failures=exempts)
     return built_in.of(default_retention(state)).of(job.spec.retention if job else None)

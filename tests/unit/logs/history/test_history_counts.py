@@ -166,7 +166,7 @@ async def test_counts_are_rebuilt_in_steps_after_an_older_release_wrote(tmp_path
             ledger.put([run for _ in range(20) if (run := random_run(rng)).id != runs[0].id])
     async with ledger_at(tmp_path) as ledger:
         await assert_matches_plain_computation(ledger, rng)
-        assert ledger._read(is_complete)
+        assert await ledger.inspect(is_complete)
 
 
 async def test_corrupted_counts_delete_nothing_and_are_rebuilt(tmp_path):
