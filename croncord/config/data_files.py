@@ -3,6 +3,9 @@
 from typing import Final
 
 RESTORING: Final = "restoring"
+BACKUPS: Final = "backups"
+BACKUPS_MARK: Final = ".croncord"
+"""In a backup directory that the node created. Without it, `backups` may be the jobs' `~/backups`."""
 JOB_HOME: Final = "job-home"
 JOB_HOME_RECORD: Final = "job-home.json"
 VAULT_STATE: Final = "vault.json"
@@ -33,6 +36,7 @@ _HOST_FILES: Final = (
     "last-failure.json",
     "quorum-alert",
     "lost+found",
+    BACKUPS,
     JOB_HOME,
     JOB_HOME_RECORD,
 )

@@ -102,6 +102,8 @@ SETTING_GROUPS: Final = MappingProxyType({
             "output_bytes", "SIZE", "maximum disk space for run logs on this node, such as 20G",
             "0, which means half of the file system that holds the data directory",
         ),
+        Setting("backups", "", "whether this member keeps daily backups of the cluster state"),
+        Setting("backup_dir", "DIR", "directory for this member's automatic backups", "`DATA_DIR/backups`"),
         Setting(
             "notify_command", "NAME=PATH",
             "program that notification channels may run on this node, with an absolute path",

@@ -6,6 +6,7 @@ from typing import Literal
 import msgspec
 
 from croncord.config.containers import named_capabilities, parse_allowed_volumes
+from croncord.config.data_files import BACKUPS
 from croncord.config.local_files import read_key_file
 from croncord.config.security_policy import (
     PING_RATE_LIMIT,
@@ -99,6 +100,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     secret_command: tuple[str, ...] = ()
     notify_command: tuple[str, ...] = ()
     output_bytes: int = 0
+    backups: bool = True
+    backup_dir: Path | None = None
     oidc_issuer: str = ""
     oidc_client_id: str = ""
     oidc_client_secret_file: Path | None = None
@@ -127,6 +130,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         """Return the other cluster secret that is accepted during a rotation. Raises ConfigError."""
         path = self.accept_secret_file
         return (read_secret(path, "accept_secret_file"),) if path else ()
+
+    @property
+    def backup_directory(self) -> Path:
+        return self.backup_dir or self.data_dir / BACKUPS
 
     @property
     def peers(self) -> tuple[Peer, ...]:
