@@ -39,7 +39,8 @@ def _all_nouns() -> dict[str, Noun]:
             (
                 "cluster",
                 Extension(
-                    "croncord.daemon.recovery.recover", ("init", "recover", "restore", "shrink")
+                    "croncord.daemon.recovery.recover",
+                    ("init", "recover", "rejoin", "restore", "shrink"),
                 ),
             )
         )

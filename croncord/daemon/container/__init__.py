@@ -1,1 +1,1 @@
-"""What a node does differently in a container: init, health probes and graceful shutdown."""
+"""What a node does differently in a container: init, health probes, graceful shutdown and rejoining."""

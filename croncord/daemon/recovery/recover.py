@@ -20,6 +20,7 @@ from croncord.cli.parser import Verbs
 from croncord.config.loading import load_settings
 from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import Settings
+from croncord.daemon.container.rejoin import add_rejoin
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.restore import add_restore
 from croncord.daemon.setup.cluster_init import add_init
@@ -61,6 +62,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     verb.add_argument("--name", help="name of this node (default: read from the data directory)")
     verb.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     add_restore(verbs)
+    add_rejoin(verbs)
     add_init(verbs)
     add_shrink(verbs)
 

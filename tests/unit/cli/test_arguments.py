@@ -81,6 +81,7 @@ ASKS_NO_NODE = (
     ["cluster", "init"],
     ["schedule", "preview"],
     ["cluster", "recover"],
+    ["cluster", "rejoin"],
     ["cluster", "shrink"],
     ["cluster", "restore"],
 )
