@@ -15,6 +15,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec.structs import replace
+
 from croncord import __version__
 from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
@@ -452,7 +454,7 @@ class Daemon(BackgroundTasks):
             clock=clock,
             book=self._node_reports,
             peers=self._peers,
-            measure=self._workers.added_to(probe.measure),
+            measure=self._workers.added_to(self._measure),
             is_caught_up=agent.is_caught_up,
         )
         self._in_background("reporter", reporter.run())
@@ -609,6 +611,13 @@ class Daemon(BackgroundTasks):
     def _sole_copies(self) -> SoleCopyCheck:
         stores = self._logs, self._ledger, self._audit, self._peers
         return SoleCopyCheck(self._replica, *stores, other_addresses=self._other_addresses)
+
+    def _measure(self, running_runs: int, applied_index: int) -> Vitals:
+        return replace(
+            self._execution.probe.measure(running_runs, applied_index),
+            expiries=self._renewal.expiries(),
+            problems=dict(self._services.own_problems),
+        )
 
     def _receive_vitals(self, vitals: Vitals) -> tuple[NodeReport, ...]:
         if self._replica.status().role != "leader":

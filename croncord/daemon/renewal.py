@@ -13,10 +13,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from croncord.clock import Clock
 from croncord.config.settings import Settings
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.sd_notify import ServiceManager
+from croncord.domain.expiry import AUTOMATIC, CERTIFICATE, Expiry
 from croncord.errors import ConfigError, CronCordError
 from croncord.metrics import Family, gauge
 from croncord.tls.file_watch import FileWatch, log_failed_reload
@@ -161,6 +164,12 @@ class Renewal:
             self.reload_certificate()
         except ConfigError as error:
             log_failed_reload(error)
+
+    def expiries(self) -> tuple[Expiry, ...]:
+        return tuple(
+            replace(it, what=AUTOMATIC) if self._auto and it.what == CERTIFICATE else it
+            for it in (self._tls.expiries if self._tls else ())
+        )
 
     def metric_families(self) -> Iterable[Family]:
         """Return the certificate expiry metric; empty without a certificate."""

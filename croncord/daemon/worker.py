@@ -30,6 +30,7 @@ from croncord.daemon.data_dir import DataDir, cluster_secret, reexec_process, re
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
+from croncord.domain.expiry import Expiry
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
@@ -47,7 +48,7 @@ from croncord.protocol.worker import Attach, Dismissed
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.storage.file_modes import chown_hint
 from croncord.text.os_errors import os_error_text
-from croncord.tls.caller import calling_context, verifying_context
+from croncord.tls.caller import ca_expiries, calling_context, verifying_context
 from croncord.tls.file_watch import FileWatch
 
 log = logging.getLogger(__name__)
@@ -173,6 +174,7 @@ class Worker:
         cluster_secrets = [it for it in (self._credentials.cluster_secret, *accepted) if it]
         self._tls: ssl.SSLContext | None = None
         self._tls_without_key: ssl.SSLContext | None = None
+        self._expiries: tuple[Expiry, ...] = ()
         ca_file = settings.tls_ca or node_dir.authority_file
         self._tls_files = FileWatch((ca_file, settings.tls_cert, settings.tls_key))
         self._load_tls()
@@ -253,7 +255,9 @@ class Worker:
     def _measure(self, running_runs: int, applied_index: int) -> Vitals:
         has_secret = self._credentials.cluster_secret or self._settings.accept_secret_file
         vitals = self._probe.measure(running_runs, applied_index)
-        return msgspec.structs.replace(vitals, has_cluster_secret=bool(has_secret))
+        return msgspec.structs.replace(
+            vitals, has_cluster_secret=bool(has_secret), expiries=self._expiries
+        )
 
     async def run(self) -> int:
         """Run until stopped, and return the exit status."""
@@ -404,6 +408,7 @@ class Worker:
                 hint=chown_hint(path) or "Use the files created by `croncord cluster init-tls`.",
             ) from None
         self._tls, self._tls_without_key = with_key, without_key
+        self._expiries = ca_expiries(with_key)
 
     def _reload_tls(self) -> None:
         self._load_tls()

@@ -5,9 +5,23 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.domain.expiry import Expiry
 from croncord.domain.health import HealthCheck
 from croncord.protocol.file_checks import FileStatuses
 from croncord.protocol.unix_users import ROOT_NAMES, UnixUsers
+
+
+class NodeProblem(msgspec.Struct, frozen=True, kw_only=True):
+    """A member's entry for the list of open problems. Every user and the default channels see it."""
+
+    name: str
+    """Such as "the automatic backups". The leader appends "of" and the nodes that report it."""
+    summary: str
+    """Completes a sentence that begins with the name."""
+    detail: str = ""
+    """The cause and the fix. Each change of a text is replicated, so leave out ages and counters."""
+    advice: str = ""
+    """The command to try first."""
 
 
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,6 +57,10 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """None if the node, or a member that forwarded the report, has an older release."""
     certificate_expires_at: datetime | None = None
     """None without a TLS certificate."""
+    expiries: tuple[Expiry, ...] = ()
+    """Of its certificate and its CA."""
+    problems: dict[str, NodeProblem] = {}
+    """Members only: see `Services.own_problems`."""
     checks: tuple[HealthCheck, ...] = ()
     """Problems that the node detected in itself."""
     faults: dict[str, str] = {}

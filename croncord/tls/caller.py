@@ -1,9 +1,11 @@
 """TLS client contexts for calls between nodes. Imports only OpenSSL, to keep workers small."""
 
 import ssl
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from croncord.domain.expiry import WORKER_CA, Expiry
 from croncord.tls.trust import with_common_rules
 
 NODE_PROTOCOL: Final = "croncord-node/1"
@@ -17,6 +19,19 @@ def verifying_context(ca: Path) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.load_verify_locations(ca)
     return with_common_rules(context)
+
+
+def ca_expiries(context: ssl.SSLContext) -> tuple[Expiry, ...]:
+    """Return the expiry of the trusted CA that lasts longest, if there is one."""
+    found = [
+        Expiry(WORKER_CA, _instant(it["notBefore"]), _instant(it["notAfter"]))
+        for it in context.get_ca_certs()
+    ]
+    return tuple(sorted(found, key=lambda it: it.ends_at)[-1:])
+
+
+def _instant(text: object) -> datetime:
+    return datetime.fromtimestamp(ssl.cert_time_to_seconds(str(text)), UTC)
 
 
 def calling_context(cert: Path, key: Path, ca: Path) -> ssl.SSLContext:

@@ -9,6 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from croncord.domain.expiry import CA, CERTIFICATE, Expiry
 from croncord.errors import ConfigError, StartBlocked
 from croncord.storage.file_modes import check_private, chown_hint
 from croncord.text.host_names import spelling
@@ -43,6 +44,26 @@ def check_pair(cert: Path, key: Path, identity: Identity, at: datetime) -> x509.
     _check_time("tls_cert", cert, certificate, at, _RENEW + identity.name)
     _check_identity(cert, certificate, identity)
     return certificate
+
+
+def expiries_of(files: TlsFiles) -> tuple[Expiry, ...]:
+    """Return when the node's CA expires, and its certificate if that is earlier."""
+    link, *intermediates = _certificates("tls_cert", files.cert)
+    own = Expiry(CERTIFICATE, link.not_valid_before_utc, ends_at(link))
+    trusted, chain = _certificates("tls_ca", files.ca), []
+    for _ in range(len(intermediates) + 1):
+        anchors = [it for it in trusted if is_signed_by(link, it)]
+        issuers = anchors or [it for it in intermediates if is_signed_by(link, it)]
+        if issuers:
+            link = max(issuers, key=ends_at)
+            chain.append(link)
+        if anchors:
+            break
+    if not chain:  # the certificate itself is trusted
+        return (own,)
+    first = min(chain, key=ends_at)
+    ca = Expiry(CA, first.not_valid_before_utc, ends_at(first))
+    return (own, ca) if own.ends_at < ca.ends_at else (ca,)
 
 
 def stored_certificates(path: Path) -> list[x509.Certificate]:

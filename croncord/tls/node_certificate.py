@@ -8,6 +8,7 @@ import re
 from datetime import datetime
 from typing import Final
 
+from croncord.domain.expiry import Expiry
 from croncord.tls.contexts import Contexts, make_contexts
 from croncord.tls.node_files import Identity, TlsFiles
 
@@ -36,17 +37,18 @@ class NodeTls:
         self.contexts: Contexts
         """Contexts for new connections. Replaced atomically, because other threads read them."""
         self.expires_at: datetime
+        self.expiries: tuple[Expiry, ...]
         self.authority: str
         """The trusted CA certificates in PEM format."""
         self.reload(at)
 
     def reload(self, at: datetime) -> None:
         """Reload the files. On ConfigError, the previous certificate stays in use."""
-        from croncord.tls.certificate import check_files  # noqa: PLC0415  # see above
+        from croncord.tls.certificate import check_files, expiries_of  # noqa: PLC0415  # see above
 
         certificate = check_files(self.files, self._identity, at)
         authority = self.files.ca.read_text(encoding="ascii", errors="replace")
-        self.contexts = make_contexts(self.files)
+        self.contexts, self.expiries = make_contexts(self.files), expiries_of(self.files)
         self.authority = _PRIVATE_KEY.sub("", authority)
         self.expires_at = certificate.not_valid_after_utc
 

@@ -2,10 +2,11 @@
 
 from msgspec.structs import replace
 
-from croncord.domain.notifications.model import Notice, Notify, ProblemChange
+from croncord.domain.notifications.model import ClusterProblem, Notice, Notify, ProblemChange
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.channels import PutChannel
+from croncord.state.notifications.cluster_problems import SetClusterProblem
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.notifications.outbox import NEW_ALERTS
 from croncord.state.notifications.reports import (
@@ -62,4 +63,16 @@ def the_incident_of_a_deleted_job_ends() -> Scene:
     cluster.do(DeleteJob, job_id=job.id)
     cluster.do(ReportProblems, messages=(end,))
     deliver(cluster)
+    return cluster
+
+
+@scene
+def a_cluster_problem_notifies_once_per_stage() -> Scene:
+    cluster = listened("program")
+    problem = ClusterProblem(key="ca/2030-01-01", name="the CA", summary="expires")
+    for it in (problem, replace(problem, subjects=("n1",)), replace(problem, stage="7")):
+        cluster.do(SetClusterProblem, problem=it)
+        deliver(cluster)
+    for _ in range(2):
+        cluster.do(SetClusterProblem, problem=problem, has_ended=True)
     return cluster

@@ -19,6 +19,7 @@ ENDED_BY: Final[Mapping[Kind, Kind]] = MappingProxyType(
         "calendar": "calendar",
         "source_failure": "source_recovery",
         "adoption_problem": "adoption_recovery",
+        "cluster_problem": "cluster_recovery",
     }
 )
 """The events that report an open problem, each with the event that reports its end."""
@@ -39,6 +40,8 @@ def incident_key(notice: Notice) -> str:
     """Return what stays the same from an alert to its end. Incident tools rely on the values."""
     if notice.outage is not None:
         return f"nodes/{notice.outage.id}"
+    if notice.cluster_problem is not None:
+        return notice.cluster_problem.key
     if notice.adoption:
         return f"adoption/{notice.adoption}"
     about = {

@@ -51,6 +51,8 @@ Kind = Literal[
     "source_warning",
     "adoption_problem",
     "adoption_recovery",
+    "cluster_problem",
+    "cluster_recovery",
     "problems",
     "report",
     "test",
@@ -67,6 +69,7 @@ RESOLVING_KINDS: frozenset[Kind] = frozenset(
         "node_up",
         "source_recovery",
         "adoption_recovery",
+        "cluster_recovery",
         "test",
     }
 )
@@ -281,6 +284,23 @@ class ProblemChange(_Value, frozen=True, kw_only=True):
     ended_at: _Moment | None = None
 
 
+class ClusterProblem(_Value, frozen=True, kw_only=True):
+    """An expiry, or a fault that nodes report about themselves. The texts are those of `Problem`."""
+
+    key: str
+    name: str
+    summary: str
+    detail: str = ""
+    advice: str = ""
+    stage: str = ""
+    """Changes when the problem needs attention again."""
+    is_critical: bool = False
+    subjects: tuple[str, ...] = ()
+    """Node names or token IDs."""
+    validity: tuple[_Moment, _Moment] | None = None
+    """The start and the end of what expires first."""
+
+
 class Notice(_Value, frozen=True, kw_only=True):
     """A notification about an event."""
 
@@ -294,7 +314,7 @@ class Notice(_Value, frozen=True, kw_only=True):
         feature_level.since(
             5, "node_down", "node_up", "source_warning", "adoption_problem", "adoption_recovery"
         ),
-        feature_level.since(6, "problems", "output"),
+        feature_level.since(6, "problems", "output", "cluster_problem", "cluster_recovery"),
     ]
     at: _Moment
     job_id: str = ""
@@ -341,6 +361,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     """The run's stored error; see `error_of`."""
     is_paused: Annotated[bool, feature_level.since(6)] = False
     """Whether `pause_after_failures` has paused the job."""
+    cluster_problem: Annotated[ClusterProblem | None, feature_level.since(6)] = None
     problems: Annotated[tuple[ProblemChange, ...], feature_level.since(6)] = ()
     """For the style `changes`: the first of the problems that the message is about."""
     problem_counts: Annotated[dict[ChangeStatus, int], feature_level.since(6)] = {}

@@ -95,6 +95,8 @@ def _main_headline(notice: Notice, facts: JobFacts) -> str:
         return " ".join(summary_headline(notice).split())
     if notice.outage is not None:
         return outage_headline(notice, notice.outage)
+    if problem := notice.cluster_problem:
+        return " ".join(f"{problem.name} {problem.summary}".split())
     if notice.adoption:
         return _adoption_headline(notice)
     job, zone, ended = notice.job or "a job", facts.zone, _ENDED.get(notice.reason)
@@ -184,8 +186,14 @@ def _event_lines(notice: Notice, zone: tzinfo) -> list[str]:
         return readable(notice.detail).split("\n")[1:]
     if notice.outage is not None:
         return [readable(line) for line in outage_lines(notice, notice.outage)]
+    if (problem := notice.cluster_problem) and notice.kind == "cluster_problem":
+        return [readable(it) for it in (problem.detail, problem.advice) if it]
     if notice.adoption:
         return [readable(f"{notice.detail[:1].upper()}{notice.detail[1:]}.")]
+    return _other_event_lines(notice, zone)
+
+
+def _other_event_lines(notice: Notice, zone: tzinfo) -> list[str]:
     lines = _result_lines(notice)
     if notice.nominal_time is not None:
         where = f" on {notice.node}" if notice.node else ""
@@ -229,6 +237,8 @@ def link_to(url: str, notice: Notice) -> str:
 def _path(notice: Notice) -> str:
     if notice.outage is not None:
         return "/nodes"
+    if notice.cluster_problem is not None:
+        return "/"
     if notice.git_source:
         return f"/sources/{notice.git_source}"
     if notice.adoption and not notice.job_id:

@@ -1,10 +1,12 @@
 """Assembles a node's notification background tasks."""
 
 from collections.abc import Callable
+from functools import partial
 
 from croncord.config.settings import Settings
 from croncord.domain.notifications.model import Channel, Delivery
 from croncord.features.notifications.alerts.anomalies import UnusualRuns
+from croncord.features.notifications.alerts.cluster_problems import watch_cluster_problems
 from croncord.features.notifications.alerts.node_outages import NodeOutages
 from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.channels.alertmanager import Alertmanagers
@@ -49,6 +51,8 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     unusual = UnusualRuns(name=name, replica=replica, clock=clock, ledger=ledger)
     yield "unusual-runs", unusual.run
     yield "node-outages", NodeOutages(name=name, replica=replica, clock=clock).run
+    reports, policy = services.state_client.node_reports, services.policy
+    yield "cluster-problems", partial(watch_cluster_problems, replica, clock, reports, policy)
     file = settings.data_dir / "quorum-alert"
     alarm = QuorumAlarm(name=name, replica=replica, clock=clock, send=send, file=file)
     yield "quorum-alarm", alarm.run

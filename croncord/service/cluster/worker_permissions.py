@@ -86,6 +86,7 @@ def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) ->
         script_seconds={key: it for key, it in vitals.script_seconds.items() if key in own},
         applied_index=0,
         checks=(),
+        problems={},
         workers=(),
     )
     return bounded_vitals(vitals, now)

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.expiry import WORKER_CA, Expiry
 from croncord.domain.node_model import Node
 from croncord.errors import Malformed
 from croncord.protocol.capability_faults import bounded_faults
@@ -85,12 +86,19 @@ def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
         },
         awaited_files=_if_valid(vitals.awaited_files),
         users=vitals.users and vitals.users.bounded(),
+        expiries=tuple(filter(_is_ca_copy, vitals.expiries[:1])),
         faults=bounded_faults(vitals.faults),
         version=vitals.version[:TEXT_CHARACTERS_MAX],
         pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],
         groups_lack=vitals.groups_lack[:TEXT_CHARACTERS_MAX],
         daemon_user=vitals.daemon_user[:TEXT_CHARACTERS_MAX],
     )
+
+
+def _is_ca_copy(it: Expiry) -> bool:
+    if it.what != WORKER_CA or not (it.starts_at.tzinfo and it.ends_at.tzinfo):
+        return False
+    return _EPOCH <= it.starts_at < it.ends_at and it.ends_at.year < MAXYEAR
 
 
 def _if_valid(files: FileStatuses | None) -> FileStatuses | None:

@@ -31,6 +31,7 @@ from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.failures.reading import still_failing
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
 from croncord.state.notifications.open_alerts import overdue_run
@@ -68,6 +69,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """Changes when the problem needs attention again. That of a failure is in its run record."""
     is_silent: bool = False
     """Whether the notification settings exclude it, or its alert is not due yet."""
+    is_critical: bool = False
+    """Whether its health check fails, whatever the verdict of its kind."""
     acknowledgment: Acknowledgment | ProblemAcknowledgment | None = None
 
     @property
@@ -328,6 +331,34 @@ def _delay(alert: Notice) -> Problem:
     )
 
 
+def cluster_problem(alert: Notice) -> Problem:
+    """Describe an expiry, or a problem from `Services.own_problems`."""
+    it = alert.cluster_problem
+    assert it is not None, "the alert's key comes from it"
+    return Problem(
+        key=it.key,
+        name=it.name,
+        summary=it.summary,
+        detail=it.detail,
+        advice=it.advice,
+        path="/nodes",
+        since=alert.since,
+        cause=it.stage,
+        is_critical=it.is_critical,
+    )
+
+
+def _redact_token(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
+    """Add the names for admins. The stored problem has none, because channels receive it."""
+    if not caller.may("admin"):
+        return msgspec.structs.replace(problem, advice="", path="") if sees_all(caller) else None
+    stored = CLUSTER_ALERTS.of(state)[problem.key].cluster_problem
+    ids = stored.subjects if stored else ()
+    names = sorted(state.tokens[it].name for it in ids if it in state.tokens)
+    name = f"the API token{'s' if len(names) > 1 else ''} {named(names)}"
+    return msgspec.structs.replace(problem, name=name, path="/settings/tokens") if names else None
+
+
 class ProblemKind(NamedTuple):
     """Each kind has at least one of the three ways to find its problems."""
 
@@ -348,6 +379,14 @@ class ProblemKind(NamedTuple):
     """Returns what a caller may know. The problems from `of_job` are visible with their jobs."""
     action: str = ""
     """The last segment of the job's form that ends the problem."""
+    has_stages: bool = False
+    """Whether it is announced again when its cause changes, and gets no reminders in between."""
+
+
+def _expiry_kind(label: str, ended: str, check: str) -> ProblemKind:
+    return ProblemKind(
+        label, "warning", ended, check, "problem", of_alert=cluster_problem, has_stages=True
+    )
 
 
 KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
@@ -406,6 +445,11 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
             of_alert=_adoption,
             redact=_redact_adoption,
         ),
+        "ca": _expiry_kind("CA", "is no longer about to expire", "CA"),
+        "certificate": _expiry_kind("Certificate", "got renewed or removed", "certificates"),
+        "token": _expiry_kind(
+            "API token", "got replaced or revoked, or expired a week ago", "API tokens"
+        )._replace(redact=_redact_token),
     }
 )
 """In the order in which a message names them."""

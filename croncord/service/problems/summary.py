@@ -2,7 +2,6 @@
 
 from datetime import datetime
 from itertools import islice
-from operator import attrgetter
 from typing import Final
 
 from croncord.domain.health import HealthCheck
@@ -13,7 +12,7 @@ from croncord.operations.cluster import ProblemCount, TroubledJob
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.problems.index import GROUPS, Problems
-from croncord.service.problems.kinds import KINDS
+from croncord.service.problems.kinds import KINDS, cluster_problem
 from croncord.state.failures.reading import jobs_with_failures, still_failing
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
@@ -50,14 +49,16 @@ def counts_by_kind(found: Problems) -> tuple[ProblemCount, ...]:
     for (name, _), problems in found.items():
         if name in counts:
             continue
-        kind, first = KINDS[name], min(problems, key=attrgetter("name"))
+        kind, first = KINDS[name], min(problems, key=lambda it: (not it.is_critical, it.name))
         total, acknowledged = count(found, name), count(found, name, acknowledged=True)
         message = f"{first.name} {first.summary}"
         message += f" (and {total - 1} more like it)" if total > 1 else ""
         message += " (acknowledged)" if acknowledged == total else ""
-        check = HealthCheck(
-            kind.check, kind.verdict, message, first.advice or "croncord problem list"
-        )
+        advice = first.advice
+        if kind.of_alert is cluster_problem:
+            advice = f"{first.detail} Run: {advice}".lstrip() if advice else first.detail
+        verdict = "bad" if first.is_critical else kind.verdict
+        check = HealthCheck(kind.check, verdict, message, advice or "croncord problem list")
         counts[name] = ProblemCount(kind=name, total=total, acknowledged=acknowledged, check=check)
     return tuple(counts.values())
 

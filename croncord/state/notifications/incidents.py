@@ -14,6 +14,7 @@ from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
 from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.node_alerts import NODE_ALERTS
 from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import INCIDENTS, finish, gets_changes
@@ -76,6 +77,7 @@ def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
     if (alerted_at := state.cluster_delays.alerted_at) is not None:
         yield Notice(kind="delayed", at=alerted_at)
     yield from NODE_ALERTS.of(state).values()
+    yield from CLUSTER_ALERTS.of(state).values()
     for name, calendar in state.calendars.items():
         if calendar.source is not None and calendar.source.failures >= ALERT_AFTER_FAILURES:
             yield Notice(kind="calendar", at=now, calendar=name, detail=calendar.source.error)

@@ -33,6 +33,7 @@ _NAME_AND_SEVERITY: Final[dict[Kind, tuple[str, str]]] = {
     "delayed": ("CronCordRunsDelayed", "warning"),
     "calendar": ("CronCordCalendarUnavailable", "warning"),
     "source_failure": ("CronCordSourceFailed", "warning"),
+    "cluster_problem": ("CronCordClusterProblem", "warning"),
     "clock": ("CronCordClockSetBack", "warning"),
     "test": ("CronCordTest", "info"),
 }
@@ -64,6 +65,7 @@ def labels_of(state: ClusterState, notice: Notice) -> Labels:
         "node": notice.node if notice.adoption or not notice.job_id else "",
         "adoption": notice.adoption,
         "outage": notice.outage.id if notice.outage else "",
+        "problem": notice.cluster_problem.key if notice.cluster_problem else "",
         "calendar": notice.calendar,
         "source": notice.git_source,
     }

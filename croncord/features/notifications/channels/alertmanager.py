@@ -48,6 +48,7 @@ _QUORUM: Final = ":quorum"
 _RESOLVES: Final[Mapping[Kind, Kind]] = {
     "node_up": "node_down",
     "adoption_recovery": "adoption_problem",
+    "cluster_recovery": "cluster_problem",
 }
 
 _Json = dict[str, Any]
@@ -82,7 +83,7 @@ class _Destination:
         for labels, basic in active.items():
             known = alerts.get(labels)
             # The state has the nodes that are still down, and the first notification has them all.
-            newer = basic if basic.outage else recent.get(labels)
+            newer = basic if basic.outage or basic.cluster_problem else recent.get(labels)
             if known is None or known.resolved_at is not None:
                 notice = newer or basic
                 alerts[labels] = _Alert(notice, starts_at=notice.at)

@@ -21,6 +21,7 @@ from croncord.service.problems.kinds import KINDS, Problem, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.notifications.alerts import result_notice
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.incidents import wants_recovery
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down
 from croncord.state.notifications.outbox import is_muted
@@ -118,7 +119,11 @@ class Findings:
         """Return the event that describes a problem in full, if there is one."""
         problem = found.problem
         if found.alert or problem.kind != "failure":
-            return found.alert or _node_alert(state, problem)
+            return (
+                CLUSTER_ALERTS.of(state).get(problem.key)
+                or found.alert
+                or _node_alert(state, problem)
+            )
         job = state.jobs.get(problem.job_id)
         run = state.run(problem.run_id) or self._record_of(problem.run_id)
         if job is None or run is None:
@@ -131,6 +136,8 @@ class Findings:
         kind, job = known.key.partition("/")[0], state.jobs.get(known.job_id)
         if kind == NODES:
             return _nodes_ending(state, known, row.causes[0].split("\n"))
+        if KINDS[kind].has_stages:  # its detail is the next step, and not a cause
+            known = replace(known, detail="")
         if KINDS[kind].of_job is None:
             return replace(known, summary=KINDS[kind].ended)
         if job is None:

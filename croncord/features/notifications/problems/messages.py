@@ -92,6 +92,9 @@ def _end_of(state: ClusterState, alert: Notice, now: datetime) -> Notice:
         nodes = tuple(it for it in alert.outage.nodes if it in state.nodes)
         removed = tuple(it for it in alert.outage.nodes if it not in nodes)
         return replace(end, outage=Outage(id=alert.outage.id, nodes=nodes, removed=removed))
+    if it := alert.cluster_problem:
+        summary = KINDS[it.key.partition("/")[0]].ended
+        return replace(end, cluster_problem=replace(it, summary=summary))
     if alert.adoption:
         return replace(end, detail="the alert no longer applies")
     exists = alert.calendar in state.calendars or alert.git_source in SOURCES.of(state)

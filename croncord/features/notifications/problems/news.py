@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from croncord.domain.notifications.model import ChangeStatus, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.features.notifications.problems.findings import DELETED, NODES, Finding
+from croncord.service.problems.kinds import KINDS
 from croncord.state.notifications.reports import Reported
 
 STABLE_AFTER: Final = timedelta(minutes=90)
@@ -102,7 +103,10 @@ def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
     if row.heard == "unstable":
         return None
     # The job itself fails after an outage, or another deadline has passed.
-    is_other = (was_external and found.group != row.group) or found.problem.kind == "deadline"
+    kind = found.problem.kind
+    is_other = (
+        (was_external and found.group != row.group) or kind == "deadline" or KINDS[kind].has_stages
+    )
     return "new" if row.is_quiet or (is_new_cause and is_other) else None
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.features.notifications.problems.findings import NODES
 from croncord.features.notifications.problems.news import awaits_end, has_passed, is_unannounced
+from croncord.service.problems.kinds import KINDS
 from croncord.state.notifications.reports import Reported
 
 OUTAGE_WAIT: Final = timedelta(seconds=15)
@@ -144,6 +145,8 @@ def _merged(messages: list[list[Reported]]) -> list[list[Reported]]:
 
 def _needs_reminder(row: Reported, now: datetime) -> bool:
     if row.sent_at is None or row.announced_at is None or row.problem.ended_at is not None:
+        return False
+    if KINDS[row.problem.key.partition("/")[0]].has_stages:
         return False
     first, longest = REMINDER_INTERVALS
     interval = min(max(4 * (row.sent_at - row.announced_at), first), longest)

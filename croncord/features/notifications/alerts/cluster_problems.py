@@ -1,0 +1,94 @@
+"""The leader's check for expiries, and for the problems that members report about themselves."""
+
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from croncord.clock import Clock, sleep_in_step, to_milliseconds
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.feature_level import Rule
+from croncord.domain.health import named
+from croncord.domain.notifications.model import ClusterProblem
+from croncord.errors import CronCordError
+from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.service.problems.expiries import expiry_problems, stored_expiry, tokens_in_use
+from croncord.service.problems.kinds import KINDS
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, SetClusterProblem
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS = 5.0
+
+
+def changes(
+    state: ClusterState, reports: Sequence[NodeReport], policy: SecurityPolicy, now: datetime
+) -> list[tuple[ClusterProblem, bool]]:
+    """Return the problems that differ from the stored ones, each with whether it has ended."""
+    alerts = CLUSTER_ALERTS.of(state)
+    known = {key: it.cluster_problem for key, it in alerts.items() if it.cluster_problem}
+    vitals = {it.vitals.name: it.vitals for it in reports if it.vitals.name in state.nodes}
+    found = {it.key: it for it in _reported(vitals)}
+    expiries = [(name, it) for name, own in vitals.items() for it in own.expiries]
+    expiries += tokens_in_use(state.tokens.values(), policy, now)
+    for key, problem in known.items():  # a node keeps its problems until it reports again
+        absent = [it for it in problem.subjects if it in state.nodes and it not in vitals]
+        if expiry := stored_expiry(problem):
+            expiries += [(name, expiry) for name in absent]
+        elif absent:
+            found.setdefault(key, problem)
+    found |= {it.key: it for it in expiry_problems(expiries, now)}
+    ended = [
+        (replace(it, summary=KINDS[key.partition("/")[0]].ended), True)
+        for key, it in known.items()
+        if key not in found
+    ]
+    return [*((it, False) for key, it in found.items() if it != known.get(key)), *ended]
+
+
+def _reported(vitals: Mapping[str, Vitals]) -> Iterator[ClusterProblem]:
+    """Yield one problem of each kind, in the words of the first node that has it."""
+    nodes: defaultdict[str, list[str]] = defaultdict(list)
+    for name in sorted(vitals):
+        for kind in vitals[name].problems.keys() & KINDS.keys():
+            nodes[kind].append(name)
+    for kind, names in nodes.items():
+        it = vitals[names[0]].problems[kind]
+        yield ClusterProblem(
+            key=kind,
+            name=f"{it.name} of {named(names)}",
+            summary=it.summary,
+            detail=it.detail,
+            advice=it.advice,
+            subjects=tuple(names),
+        )
+
+
+async def watch_cluster_problems(
+    replica: Replica,
+    clock: Clock,
+    reports: Callable[[], Sequence[NodeReport]],
+    policy: SecurityPolicy,
+) -> None:
+    """Store the changes while this member is the leader; cancel to stop."""
+    term = 0
+    while True:
+        await sleep_in_step(clock, CHECK_SECONDS)
+        status, state = replica.status(), replica.state
+        if status.role != "leader" or not state.has(Rule.PROBLEM_REPORTS):
+            continue
+        if term != status.term:  # let the other nodes report first
+            term = status.term
+            continue
+        now, by = to_milliseconds(clock.now()), f"node:{status.name}"
+        try:
+            for it, has_ended in changes(state, reports(), policy, now):
+                await replica.propose(
+                    SetClusterProblem(at=now, by=by, term=term, problem=it, has_ended=has_ended)
+                )
+        except CronCordError as error:
+            log.warning("could not update the open problems: %s", error)

@@ -1,0 +1,138 @@
+"""Derives the problems of certificates and API tokens that expire. Pure."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import Token
+from croncord.domain.expiry import (
+    AUTOMATIC,
+    CA,
+    CERTIFICATE,
+    SHORT_LIFETIME,
+    TOKEN,
+    WORKER_CA,
+    Expiry,
+)
+from croncord.domain.health import named
+from croncord.domain.notifications.model import ClusterProblem
+from croncord.text.format import plural
+
+_USE_PERIOD: Final = timedelta(days=35)
+"""Covers a token that is used once a month."""
+_EXPIRED_TOKEN_LISTED: Final = timedelta(days=7)
+_NEXT_STEPS: Final[Mapping[str, tuple[str, str]]] = {
+    CERTIFICATE: (
+        (
+            "A node with an expired certificate accepts no connections and cannot start. Renew the "
+            "certificates on the host that has the CA key, and replace each node's tls_cert and tls_key."
+        ),
+        "croncord cluster init-tls --dir DIR --renew",
+    ),
+    AUTOMATIC: (
+        (
+            "The automatic renewal keeps failing, for example because the disk is full. The node's log "
+            "has the cause. It tries again every hour, and on SIGHUP."
+        ),
+        "journalctl -u croncord --grep 'TLS certificate'",
+    ),
+    CA: (
+        (
+            "With an expired CA, nodes and clients cannot connect, and members cannot start. Replace "
+            "it; see /docs/secure/tls#replacing-the-ca in the manual."
+        ),
+        "",
+    ),
+    WORKER_CA: (
+        (
+            "With an expired copy, a worker cannot connect. Copy DATA_DIR/ca.pem from a member to the "
+            "worker's tls_ca file or, without that setting, to its DATA_DIR/cluster-ca.pem."
+        ),
+        "",
+    ),
+    TOKEN: (
+        (
+            "Requests with an expired token are rejected. As an admin, create a new token for the "
+            "program that uses it, and revoke the old one."
+        ),
+        "croncord token list",
+    ),
+}
+
+
+def tokens_in_use(
+    tokens: Iterable[Token], policy: SecurityPolicy, now: datetime
+) -> Iterator[tuple[str, Expiry]]:
+    """Yield the ID and the expiry of each token that was still used shortly before its end."""
+    # A token whose name is taken gets a number. The one that was used last has replaced the others.
+    used = [(re.sub(r" \(\d+\)$", "", it.name), it) for it in tokens if it.last_used_on]
+    latest = dict(sorted(used, key=lambda it: (it[1].last_used_on, it[1].created_at)))
+    for name, token in used:
+        ends_at = policy.expiry_of(token)
+        if ends_at is None or now - ends_at > _EXPIRED_TOKEN_LISTED:
+            continue
+        rotated_at = None if ends_at == token.expires_at else token.rotated_at
+        expiry = Expiry(TOKEN, rotated_at or token.created_at, ends_at)
+        if expiry.lifetime <= SHORT_LIFETIME or _is_replaced(token, latest[name]):
+            continue
+        if token.last_used_on >= _day(ends_at - min(expiry.lifetime / 4, _USE_PERIOD)):
+            yield token.id, expiry
+
+
+def _is_replaced(token: Token, other: Token) -> bool:
+    return other.created_at > token.created_at and token.last_used_on <= _day(other.created_at)
+
+
+def expiry_problems(found: Iterable[tuple[str, Expiry]], now: datetime) -> Iterator[ClusterProblem]:
+    """Yield one problem for the nodes, or the token IDs, whose expiries are on the same day."""
+    groups: defaultdict[tuple[str, str], dict[str, Expiry]] = defaultdict(dict)
+    for subject, it in found:
+        # Those that are almost due belong into the same message.
+        if it.what in _NEXT_STEPS and it.is_due(now + it.warning_period / 10):
+            groups[it.what, _day(it.ends_at)][subject] = it
+    for (what, day), group in groups.items():
+        due = [it for it in group.values() if it.is_due(now)]
+        if due and not (what == WORKER_CA and (CA, day) in groups):
+            first = min(due, key=lambda it: (it.ends_at, it.starts_at))
+            yield _problem(f"{what}/{day}", sorted(group), first, now)
+
+
+def stored_expiry(problem: ClusterProblem) -> Expiry | None:
+    """Return the expiry that a problem was derived from."""
+    return problem.validity and Expiry(problem.key.rpartition("/")[0], *problem.validity)
+
+
+def _problem(key: str, subjects: list[str], first: Expiry, now: datetime) -> ClusterProblem:
+    is_plural = len(subjects) > 1 and first.what not in (CA, WORKER_CA)
+    stage, verb = first.stage(now), "expire" if is_plural else "expires"
+    if stage == 0:
+        verb = "expired"
+    elif stage:
+        verb += f" within {plural(stage, 'day')},"
+    detail, advice = _NEXT_STEPS[first.what]
+    return ClusterProblem(
+        key=key,
+        name=_name(first.what, subjects),
+        summary=f"{verb} on {first.ends_at.astimezone(UTC):%Y-%m-%d at %H:%M} UTC",
+        detail=detail,
+        advice=advice,
+        stage="first" if stage is None else str(stage),
+        is_critical=first.what != TOKEN and first.ends_at - now <= timedelta(days=1),
+        subjects=tuple(subjects),
+        validity=(first.starts_at, first.ends_at),
+    )
+
+
+def _name(what: str, subjects: list[str]) -> str:
+    if what == TOKEN:  # only admins may know the names
+        return f"{plural(len(subjects), 'API token')} in use"
+    if what in (CA, WORKER_CA):
+        return f"the CA certificate on {named(subjects)}"
+    return f"the TLS certificate{'s' if len(subjects) > 1 else ''} of {named(subjects)}"
+
+
+def _day(instant: datetime) -> str:
+    return instant.astimezone(UTC).date().isoformat()
