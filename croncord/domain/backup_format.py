@@ -67,6 +67,9 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     output: bool = False
     rows_expected: int = 0
     """Approximate number of run records, for progress display."""
+    local: bool = False
+    """No quorum confirmed that the node's copy of the state was current."""
+    automatic: bool = False
 
 
 class End(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from croncord.errors import ConfigError
+from croncord.raft.applier import Applier
 from croncord.raft.engine.membership import change_entry, founding_members_of, request_of
 from croncord.raft.engine.pysyncobj_base import REGULAR
 from croncord.raft.journal import LmdbJournal
@@ -18,7 +19,8 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.roster import disk_name
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
-from croncord.state.image import decode_nodes
+from croncord.state.image import decode_image, decode_nodes
+from croncord.state.state import ClusterState
 
 
 def voters_of(data_dir: Path, name: str | None = None) -> dict[str, str]:
@@ -41,6 +43,22 @@ def last_entry(data_dir: Path) -> tuple[int, int]:
     """
     with _journal(data_dir) as journal:
         return journal.last_index, journal.entries[-1][2] if journal.entries else 0
+
+
+def last_state(data_dir: Path) -> ClusterState:
+    """Return a stopped node's state after all of its entries, even unconfirmed ones.
+
+    Raises the same errors as `voters_of`.
+    """
+    applier, snapshot = Applier(), data_dir / "raft" / "snapshot"
+    with _journal(data_dir) as journal:
+        if snapshot.exists():
+            meta, restored = read_snapshot(snapshot, decode_image)
+            applier.restore(meta.index, restored)
+        for entry, index, _term in journal.entries:
+            if index > applier.applied_index and entry.startswith(REGULAR):
+                applier.apply(index, entry[len(REGULAR) :])
+    return applier.state
 
 
 def owner_of(data_dir: Path) -> str:

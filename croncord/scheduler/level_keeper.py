@@ -5,6 +5,7 @@ Also registers the attributes of this node that feature level 1 cannot store.
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 
 import msgspec
 
@@ -14,7 +15,7 @@ from croncord.errors import CronCordError
 from croncord.state.cluster.feature_level import RaiseLevel, next_level
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.command import Command
-from croncord.state.port import Replica
+from croncord.state.port import Replica, nothing_to_wait_for
 from croncord.state.saved_views import PutView
 from croncord.state.state import Outcome
 
@@ -28,8 +29,17 @@ _RELEVANT_COMMANDS = (PutNode, PutView, RaiseLevel, RemoveNode)
 class LevelKeeper:
     """Loop that runs on each member; only the leader raises the feature level."""
 
-    def __init__(self, *, name: str, replica: Replica, clock: Clock, boot: str = "") -> None:
-        """`boot` identifies the host's current boot."""
+    def __init__(
+        self,
+        *,
+        name: str,
+        replica: Replica,
+        clock: Clock,
+        boot: str = "",
+        before_rise: Callable[[], Awaitable[None]] = nothing_to_wait_for,
+    ) -> None:
+        """`boot` identifies the host's current boot. Every member calls `before_rise`."""
+        self._before_rise = before_rise
         self._name = name
         self._boot = boot
         self._replica = replica
@@ -78,6 +88,10 @@ class LevelKeeper:
             await self._replica.propose(PutNode(at=now, by=by, node=updated))
         level = next_level(state)
         are_all_known = state.nodes.keys() >= set(status.members)
-        if status.role == "leader" and level > state.level and are_all_known:
+        if level <= state.level or not are_all_known or not status.has_quorum:
+            return
+        await self._before_rise()
+        if status.role == "leader":
+            now = to_milliseconds(self._clock.now())
             await self._replica.propose(RaiseLevel(at=now, by=by, term=status.term, level=level))
             log.info("the cluster feature level is now %d", self._replica.state.level)

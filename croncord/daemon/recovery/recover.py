@@ -6,6 +6,7 @@ clients.
 
 import argparse
 import asyncio
+import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -17,6 +18,7 @@ from yarl import URL
 
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs
+from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.loading import load_settings
 from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import Settings
@@ -27,14 +29,20 @@ from croncord.daemon.setup.cluster_init import add_init
 from croncord.daemon.setup.ownership import checked_place_of
 from croncord.daemon.setup.shrink import add_shrink
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
-from croncord.errors import Conflict
-from croncord.raft.membership import last_entry, stand_alone, voters_of
+from croncord.daemon.stored_ca import encrypted_ca
+from croncord.errors import Conflict, StoreError
+from croncord.features.backups.files import BEFORE_RECOVER
+from croncord.features.backups.rotation import write_backup
+from croncord.features.backups.state_copy import copy_for_backup
+from croncord.raft.membership import last_entry, last_state, stand_alone, voters_of
+from croncord.text.os_errors import os_error_text
 
 _EXAMPLE = """example:
   croncord cluster recover
 
 The command first contacts the other nodes. If this node and the nodes that respond form a majority
-of the voters, quorum is not lost and the command fails.
+of the voters, quorum is not lost and the command fails. Otherwise it backs up this node's copy of
+the state to backup_dir before it changes anything.
 
 Recover only ONE stopped node: the surviving node with the newest Raft entry. To see a node's
 last entry without changing anything, run the command there and do not confirm the prompt.
@@ -76,8 +84,8 @@ def recover(args: argparse.Namespace) -> int:
     # Omit the other members: this command does not listen, so it needs no address or secret.
     settings = load_settings(
         named,
-        {},
-        config_file(args.config, args.data_dir, {}),
+        os.environ,
+        config_file(args.config, args.data_dir, os.environ),
         place_of=lambda path: StoredIdentity(checked_place_of(path).identity),
     )
     node_dir = DataDir(settings.data_dir)
@@ -97,6 +105,8 @@ def recover(args: argparse.Namespace) -> int:
                 "recovery was not confirmed; nothing was changed",
                 hint="Type the node's name at the prompt, or use --yes.",
             )
+        if settings.backups:
+            echo(f"Backed up this node's copy of the state to {_back_up(settings, index, term)}.")
         stand_alone(settings.data_dir, settings.name)
         record = node_dir.record()
         kept = {name: raft for name, raft in record.members.items() if name not in others}
@@ -110,6 +120,26 @@ def recover(args: argparse.Namespace) -> int:
         "their old data: `croncord cluster join-token` here, and `croncord join --replace-data` there."
     )
     return 0
+
+
+def _back_up(settings: Settings, index: int, term: int) -> Path:
+    copy = copy_for_backup(
+        last_state(settings.data_dir),
+        node=settings.name,
+        index=index,
+        term=term,
+        at=to_milliseconds(SystemClock().now()),
+        encrypted_ca=encrypted_ca(DataDir(settings.data_dir)),
+        local=True,
+    )
+    try:
+        return write_backup(settings.backup_directory, copy, BEFORE_RECOVER)
+    except (OSError, StoreError) as error:
+        raise StoreError(
+            f"cannot write a backup to {settings.backup_directory}: {os_error_text(error)}; nothing was changed",
+            hint="Run the command with CRONCORD_BACKUP_DIR=DIR to use another directory, or with "
+            "CRONCORD_BACKUPS=false to recover without a backup.",
+        ) from None
 
 
 def _addresses(settings: Settings, node_dir: DataDir) -> dict[str, str]:

@@ -7,6 +7,7 @@ run from the backup is started; see `Restoring`.
 import argparse
 import asyncio
 import json
+import os
 import secrets
 import shlex
 from collections.abc import Iterable
@@ -24,6 +25,8 @@ from croncord.config.data_files import REPLACED_PREFIX
 from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.disk_space import explaining_file_errors
+from croncord.daemon.recovery.backup_choice import newest_intact
+from croncord.daemon.recovery.old_history import HISTORY_NAMES, keep_history
 from croncord.daemon.recovery.replacement import is_interrupted, roll_back, transaction
 from croncord.daemon.recovery.restore_plan import (
     SETTING_OPTIONS,
@@ -62,6 +65,8 @@ _EXAMPLE = """examples:
       check that this restore can succeed, while the node is still running
   croncord cluster restore croncord.backup --replace-data
       restore on a stopped member, which keeps its name, addresses and cluster secret
+  croncord cluster restore /var/lib/croncord/backups --replace-data
+      restore the member's newest automatic backup, and keep its run history and logs
   croncord cluster restore croncord.backup --old-secret-file cluster.secret
       restore on a new host
 
@@ -95,7 +100,12 @@ def add_restore(verbs: Verbs[Any]) -> None:
     )
     verb.set_defaults(handler=restore)
     add = verb.add_argument
-    add("file", type=Path, metavar="FILE", help="backup file created by `cluster backup`")
+    add(
+        "file",
+        type=Path,
+        metavar="FILE",
+        help="backup file, or a directory of automatic backups to use the newest intact one",
+    )
     add(
         "--dry-run",
         action="store_true",
@@ -164,6 +174,8 @@ def restore(args: argparse.Namespace) -> int:
     if not args.dry_run and is_interrupted(data_dir := find_data_dir(args)):
         with explaining_file_errors(data_dir), editing(data_dir):
             roll_back(data_dir)
+    if os.path.isdir(args.file):  # noqa: PTH112 - `Path.is_dir` raises without permission
+        args.file = newest_intact(args.file, lambda: find_data_dir(args))
     with Progress("backup") as progress:
         state, reader = check_backup(args.file, progress.tell)
     assert reader.header is not None, "a file with an end has a header"
@@ -201,19 +213,23 @@ def _restore(
         for value in plan.reencrypted:
             put_sealed(state, value)
         with transaction(data_dir, replaced):
+            kept = []
+            if replaced and header.automatic:
+                kept = asyncio.run(keep_history(replaced, data_dir, state))
             done = asyncio.run(_make(args, file, settings, state, header))
             _store_node_files(settings, plan)
     absent = (node for name, node in old_nodes.items() if name not in state.nodes)
     done["join_token_commands"] = join_token_commands(absent)
-    leftovers = _leftovers(args, settings)
+    leftovers = _leftovers(args, settings, header)
     moved_to = str(replaced) if str(replaced) in leftovers else None
     if args.json:
-        files = {"replaced_dir": moved_to, "leftovers": leftovers}
+        files = {"replaced_dir": moved_to, "leftovers": leftovers, "kept": kept}
         print_json({**described(header, reader), **done, **_plan_fields(plan), **files})
         return
     _print_result(settings, header, reader, done)
     if moved_to:
         note(f"Moved the previous data to {moved_to}.")
+        _print_history(header, Path(moved_to), kept)
     _print_credentials(settings, header, plan)
     _print_first_start(args, settings, old_nodes.get(settings.name))
     _print_other_nodes(settings, done)
@@ -222,6 +238,15 @@ def _restore(
     )
     for path in leftovers:
         note(f"  {printable(path)}")
+
+
+def _print_history(header: Header, replaced: Path, kept: list[str]) -> None:
+    in_backup = {"ledger": header.ledger, "logs": header.output, "audit": header.ledger}
+    for name, title in HISTORY_NAMES.items():
+        if name in kept:
+            note(f"The restored cluster keeps this node's {title}.")
+        elif not in_backup[name] and (replaced / name).exists():
+            note(f"The restored cluster starts without the {title} in {replaced / name}.")
 
 
 def _store_node_files(settings: Settings, plan: Plan) -> None:
@@ -241,9 +266,11 @@ def _secret_file(settings: Settings) -> Path:
     return settings.secret_file or DataDir(settings.data_dir).secret_file
 
 
-def _leftovers(args: argparse.Namespace, settings: Settings) -> list[str]:
+def _leftovers(args: argparse.Namespace, settings: Settings, header: Header) -> list[str]:
     """Return the paths that hold data or a secret, and that the restored node does not use."""
     paths = [*sorted(settings.data_dir.glob(f"{REPLACED_PREFIX}*")), args.file]
+    if header.automatic:  # the new cluster does not rotate them
+        paths += sorted({*args.file.parent.glob(f"*_{header.cluster_id}_*.backup")} - {args.file})
     old = args.old_secret_file
     if old and old.is_file() and not old.samefile(_secret_file(settings)):
         paths.append(old)

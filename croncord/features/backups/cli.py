@@ -41,6 +41,11 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     verb.add_argument(
         "--output", action="store_true", help="include the logs of runs; implies --ledger"
     )
+    verb.add_argument(
+        "--local",
+        action="store_true",
+        help="back up the node's own copy, which needs no quorum but may lack the latest changes",
+    )
     verb.add_argument("--force", action="store_true", help="overwrite FILE if it exists")
 
 
@@ -49,8 +54,8 @@ async def take_backup(client: Transport, args: argparse.Namespace) -> None:
     path: Path = args.file
     reader = BackupReader("the backup received from the node")
     size = 0
-    order = BackupOrder(ledger=args.ledger or args.output, output=args.output)
-    if order.output:
+    order = BackupOrder(ledger=args.ledger or args.output, output=args.output, local=args.local)
+    if order.output and not order.local:
         await _warn_of_missing_members(client)
     with _atomic_write(path, replace=args.force) as file, Progress("backup") as progress:
         async with client.stream(
@@ -129,6 +134,7 @@ def described(header: Header, reader: BackupReader) -> dict[str, Any]:
         "open_runs": header.open_runs,
         "ledger": header.ledger,
         "output": header.output,
+        "local": header.local,
         "rows": reader.items.get("rows", 0),
         "audit_entries": reader.items.get("audit", 0),
         "missing_logs": reader.finish().missing_logs,
@@ -159,6 +165,11 @@ def print_backup(header: Header, reader: BackupReader) -> None:
             ("logs", logs if header.output else "no"),
         ]
     )
+    if header.local:
+        note(
+            f"warning: this is the local copy of {header.node}. No quorum confirmed it, so it may "
+            "lack the latest changes."
+        )
     if header.key_ids:
         note(
             "The secrets in this backup are encrypted. Their key, the cluster secret, is not included, so back it up separately. "

@@ -3,13 +3,16 @@
 import heapq
 import re
 from collections import defaultdict
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from croncord.domain.backup_format import Header
+from croncord.domain.backup_format import BackupReader, Header, read_backup
+from croncord.errors import StoreError
 
 DAILY: Final = "daily"
+BEFORE_RECOVER: Final = "before-recover"
 _NAME: Final = re.compile(
     r"([0-9]{8}T[0-9]{6}Z)_(.+)_([^_]+)_([0-9]+)_(daily|before-recover|level-[0-9]+)\.backup"
 )
@@ -39,6 +42,14 @@ def automatic_backups(directory: Path) -> list[BackupFile]:
     for file in sorted(files, key=lambda it: it.number, reverse=True):
         by_member[file.cluster_id, file.node].append(file)
     return list(heapq.merge(*by_member.values(), key=lambda it: it.at, reverse=True))
+
+
+def has_jobs(backup: BackupFile) -> bool:
+    """Whether the file has an intact header that counts at least one job. Raises OSError."""
+    reader = BackupReader(backup.path.name)
+    with backup.path.open("rb") as file, suppress(StoreError):
+        next(read_backup(file, reader))
+    return bool(reader.header and reader.header.jobs)
 
 
 def _parse(path: Path) -> BackupFile | None:

@@ -15,6 +15,8 @@ class BackupOrder(Value, frozen=True, kw_only=True):
     """Include the run history and the audit log."""
     output: bool = False
     """Include logs and artifacts. Implies `ledger`, which is needed to find them."""
+    local: bool = False
+    """Back up this node's own copy, which needs no quorum but may lack the latest changes."""
 
     @property
     def contents(self) -> str:

@@ -3,19 +3,15 @@
 The tables are copied in one event loop step after a read barrier, and the copy is encoded while the
 cluster keeps running. Run records and logs are read later, so they can show a run as finished that
 is active in the state. A restore then uses the run record.
-
-The backup omits the session key, sign-in links, join tokens and request IDs. A restored cluster
-creates its own.
 """
 
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 
 import msgspec
 
-from croncord import __version__
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.backup_format import (
@@ -29,18 +25,16 @@ from croncord.domain.backup_format import (
 )
 from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
 from croncord.domain.totals import TotalsPage
-from croncord.errors import CronCordError
+from croncord.errors import Conflict, CronCordError, NoLeader
 from croncord.features.backups.operations import BackupOrder
+from croncord.features.backups.state_copy import FRAME_BYTES, StateCopy, copy_for_backup
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import LogKey, RunFilter
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.state.image import encode_image
-from croncord.state.snapshot import StateFields, copy_state
 
 ROWS_AT_ONCE = 200
 _ENTRIES_PER_FRAME = 500
-_FRAME_BYTES = 256 * 1024
 _NO_ROWS = msgspec.msgpack.encode([])
 _log = logging.getLogger(__name__)
 
@@ -61,29 +55,15 @@ class BackupService:
     async def begin(self, caller: Caller, order: BackupOrder) -> AsyncIterator[bytes]:
         """Copy the state and return the chunks of the file. Raises Forbidden, NoLeader."""
         caller.require("admin")
-        await self._state_client.replica.barrier()
-        state = self._state_client.state
-        status = self._state_client.replica.status()
-        copy = copy_state(state)
-        header = Header(
-            version=__version__,
-            cluster_id=state.cluster_id,
-            index=status.applied_index,
-            term=status.term,
-            at=self._state_client.now(),
-            node=self._name,
-            state_digest=state.digest(),
-            jobs=len(state.jobs),
-            users=len(state.users),
-            tokens=len(state.tokens),
-            secrets=len(state.secrets),
-            calendars=len(state.calendars),
-            open_runs=len(state.open_runs),
-            nodes=tuple(sorted(state.nodes)),
-            key_ids=tuple(sorted({it.key_id for it in state.secrets.values() if not it.reference})),
-            encrypted_ca=self._encrypted_ca(),
-            ledger=order.ledger or order.output,
-            output=order.output,
+        if not order.local:
+            await self._catch_up()
+        copy = self.copy(local=order.local)
+        if not copy.header.cluster_id:
+            raise Conflict(
+                f"{self._name} has no copy of the cluster state", hint="Back up another member."
+            )
+        header = msgspec.structs.replace(
+            copy.header, ledger=order.ledger or order.output, output=order.output
         )
         if header.ledger:
             await self._ledger.flush()
@@ -91,17 +71,36 @@ class BackupService:
             expected = sum(count for count, _ in counts.values())
             header = msgspec.structs.replace(header, rows_expected=expected)
         _log.info("backup started by %s at Raft log index %d", caller.name, header.index)
-        return self._pieces(header, _without_keys(copy))
+        return self._pieces(header, copy)
 
-    def _encrypted_ca(self) -> bytes:
-        ca = self._ca_with_key()
-        return self._vault.seal(CA_SECRET_NAME, ca) if self._vault and ca else b""
+    async def _catch_up(self) -> None:
+        try:
+            await self._state_client.replica.barrier()
+        except NoLeader as error:
+            error.hint = (
+                "Try again when the cluster has a quorum. To back up this node's own copy, which "
+                "may lack the latest changes, run `croncord cluster backup --local FILE`."
+            )
+            raise
 
-    async def _pieces(self, header: Header, copy: StateFields) -> AsyncIterator[bytes]:
+    def copy(self, *, local: bool = False) -> StateCopy:
+        """Copy the state as this node has it now."""
+        status, ca = self._state_client.replica.status(), self._ca_with_key()
+        return copy_for_backup(
+            self._state_client.state,
+            node=self._name,
+            index=status.applied_index,
+            term=status.term,
+            at=self._state_client.now(),
+            encrypted_ca=self._vault.seal(CA_SECRET_NAME, ca) if self._vault and ca else b"",
+            local=local,
+        )
+
+    async def _pieces(self, header: Header, copy: StateCopy) -> AsyncIterator[bytes]:
         writer = BackupWriter()
         gaps: Counter[str] = Counter()
         yield writer.header(header)
-        for body in _frame_bodies(encode_image(copy, [])):
+        for body in copy.frame_bodies():
             yield await _framed(writer, "state", body, 1)
         if header.output:
             seen = 0
@@ -117,7 +116,7 @@ class BackupService:
             async for part in self._totals():
                 totals = msgspec.msgpack.encode(part)
                 yield await asyncio.to_thread(writer.frame, "rows", _NO_ROWS, 0, totals)
-            async for entries in self._entries(copy.audit_head):
+            async for entries in self._entries(copy.fields.audit_head):
                 body = msgspec.msgpack.encode(entries)
                 yield await _framed(writer, "audit", body, len(entries))
         yield writer.end(missing_logs=gaps["missing"], partial_logs=gaps["partial"])
@@ -256,30 +255,12 @@ async def _merged_chunks(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     waiting = bytearray()
     async for data in source:
         waiting += data
-        if len(waiting) >= _FRAME_BYTES:
+        if len(waiting) >= FRAME_BYTES:
             yield bytes(waiting)
             waiting.clear()
     if waiting:
         yield bytes(waiting)
 
 
-def _frame_bodies(parts: Iterator[bytes]) -> Iterator[bytes]:
-    """Rechunk the parts to equal size: one job's versions can exceed the frame size limit."""
-    waiting = bytearray()
-    for part in parts:
-        waiting += part
-        while len(waiting) >= _FRAME_BYTES:
-            yield bytes(waiting[:_FRAME_BYTES])
-            del waiting[:_FRAME_BYTES]
-    if waiting:
-        yield bytes(waiting)
-
-
 async def _framed(writer: BackupWriter, kind: Kind, body: bytes, items: int) -> bytes:
     return await asyncio.to_thread(writer.frame, kind, body, items)
-
-
-def _without_keys(copy: StateFields) -> StateFields:
-    return msgspec.structs.replace(
-        copy, session_key=b"", links={}, join_tokens={}, ended_sessions={}
-    )

@@ -1,0 +1,67 @@
+"""Keeps a node's run history and logs when an automatic backup, which has neither, replaces its data.
+
+They are copied, so that the restore can still be undone. The audit log is not: its hash chain
+continues from the backup, and would fork.
+"""
+
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from croncord.cli.format import size
+from croncord.cli.output import note
+from croncord.errors import StoreError
+from croncord.logs.history.run_history import RunHistoryStore
+from croncord.logs.log_store import LogStore
+from croncord.state.state import ClusterState
+from croncord.storage.disk_reserve import free_bytes
+from croncord.text.os_errors import os_error_text
+
+HISTORY_NAMES: Final = {"ledger": "run history", "logs": "run logs", "audit": "audit log"}
+_SPARE_BYTES: Final = 128 * 2**20
+
+
+async def keep_history(replaced: Path, data_dir: Path, state: ClusterState) -> list[str]:
+    """Copy the stores that are usable, and return their names."""
+    kept = []
+    for name in ("ledger", "logs"):
+        source, target = replaced / name, data_dir / name
+        if not source.is_dir():
+            break
+        try:
+            _copy(source, target)
+            if name == "ledger":
+                await _check_ledger(target, state)
+            else:
+                await (await LogStore.start(target)).stop()
+        except (OSError, StoreError) as error:
+            if target.exists():
+                shutil.rmtree(target)
+            note(f"warning: cannot keep the {HISTORY_NAMES[name]}: {os_error_text(error)}")
+            break
+        kept.append(name)
+    return kept
+
+
+def _copy(source: Path, target: Path) -> None:
+    needed = _SPARE_BYTES + sum(it.stat().st_size for it in source.rglob("*"))
+    if free_bytes(target.parent) < needed:
+        raise StoreError(f"a copy needs {size(needed)} of free disk space")
+    shutil.copytree(source, target)
+    for path in (*target.rglob("*"), target):
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+async def _check_ledger(path: Path, state: ClusterState) -> None:
+    ledger = await RunHistoryStore.start(path)
+    try:
+        job_ids = ledger.job_ids()
+    finally:
+        await ledger.stop()
+    if job_ids and not any(it in state.jobs or it in state.versions for it in job_ids):
+        raise StoreError("it has no runs of the backup's jobs")
