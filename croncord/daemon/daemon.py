@@ -59,6 +59,8 @@ from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
+from croncord.features.backups.automatic import AutomaticBackups
+from croncord.features.backups.service import BackupService
 from croncord.features.discovery.host_process import wait_after_local_release
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.secrets.checks import SecretChecks
@@ -101,6 +103,7 @@ from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.cluster.worker_orders import members_of
+from croncord.state.port import nothing_to_wait_for
 from croncord.storage.heap import keep_returning_free_memory
 from croncord.text.host_names import spelling
 from croncord.tls.node_certificate import NodeTls
@@ -404,6 +407,15 @@ class Daemon(BackgroundTasks):
         identity = MemberIdentity(
             name=settings.name, instance=instance, replica=replica, clock=clock
         )
+        self._backups = AutomaticBackups(
+            settings.backup_directory,
+            replica=replica,
+            clock=clock,
+            ages=self._ages,
+            copy=lambda: self._services.get(BackupService).copy(),
+        )
+        if settings.backups:
+            self._supervise("backups", self._backups.run)
         programs = ProgramCheck(replica)
         execution = build_execution(
             settings,
@@ -557,8 +569,15 @@ class Daemon(BackgroundTasks):
 
     async def _keep_level(self) -> None:
         await self._execution.mounts.wait(self._clock.machine)
-        name = self._settings.name
-        await LevelKeeper(name=name, replica=self._replica, clock=self._clock, boot=boot_id()).run()
+        await LevelKeeper(
+            name=self._settings.name,
+            replica=self._replica,
+            clock=self._clock,
+            boot=boot_id(),
+            before_rise=self._backups.before_rise
+            if self._settings.backups
+            else nothing_to_wait_for,
+        ).run()
 
     async def _introduce(self) -> None:
         has_joined = await join_listed_cluster(
