@@ -50,6 +50,9 @@ def test_jobs_work(start, uid, options):
     assert "horse" not in masked
     node.sh(f"croncord run artifacts {report} --to /dev/shm")
     assert node.sh("cat /dev/shm/report.txt") == "content"
+    if uid:
+        node.create_job("write", "touch file ~/other")
+        node.run_job("write")
 
     node.create_job("endless", "sleep 600 & sleep 600")
     endless = node.json("job", "run", "endless")["id"]

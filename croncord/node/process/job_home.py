@@ -1,4 +1,4 @@
-"""A separate `HOME` for the scripts of a user whose home directory is the node's data directory.
+"""A separate `HOME` for the scripts of a user whose home is the node's data directory, or who has none.
 
 The user's files stay reachable from both directories; `croncord/node/DESIGN.md` explains how.
 """
@@ -60,6 +60,10 @@ class JobHome:
         """Return `HOME` for the user with that home directory. Blocks. Raises OSError."""
         if home in self._other_homes:
             return home
+        if home == "/" and uid == os.geteuid() != 0:
+            # A UID without an account, or with one that Podman or CRI-O has generated.
+            _create_directory(self._home, (uid, gid))
+            return str(self._home)
         # Other users cannot change the node's files, and their homes may be on a mount that hangs.
         if Path(home) != self._data_dir and uid not in (os.geteuid(), self._data_dir.stat().st_uid):
             return home

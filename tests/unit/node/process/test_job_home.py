@@ -36,6 +36,16 @@ def data(tmp_path):
     return tmp_path / "data"
 
 
+@pytest.mark.parametrize(
+    ("own", "uid", "gets_home"), [(54321, 54321, True), (0, 65534, False), (0, 0, False)]
+)
+def test_a_node_s_user_without_a_home_gets_one(data, monkeypatch, own, uid, gets_home):
+    monkeypatch.setattr(os, "geteuid", lambda: own)
+    home = Path(JobHome(data / "runs").prepare("/", uid, 0))
+    assert home == (data / "job-home" if gets_home else Path("/"))
+    assert home.is_dir()
+
+
 def test_a_script_that_empties_its_home_leaves_the_node_s_files(data):
     shell(data, "mkdir replaced-1 keys; touch .node.json.new agent.new keys/tls.pem")
     home = prepare(data, node_files=[data, data / "keys/tls.pem", Path("/etc/secret")])
