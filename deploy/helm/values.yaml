@@ -55,6 +55,12 @@ members:
   podAnnotations: {}
   podLabels: {}
 
+# The pod that runs before each upgrade has the members' podLabels and podAnnotations, and these override them.
+# Use them to disable an injected sidecar that never exits. Example: {sidecar.istio.io/inject: "false"}
+hook:
+  podAnnotations: {}
+  podLabels: {}
+
 # Pools of ephemeral workers. Each worker has the label pool=NAME. Example:
 #   reports:
 #     replicas: 2  # omit it if an autoscaler sets it

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the wheel, the sdist and all packages of HEAD into dist/release, with checksums: `make release`.
+# Builds the wheel, the sdist, the Helm chart and all packages of HEAD into dist/release, with checksums: `make release`.
 # The build runs in an archive of the commit with a new virtual environment, so ignored files cannot affect it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -35,11 +35,18 @@ build --old-file=wheel deb DEBIAN=13
 build --old-file=wheel deb UBUNTU=24.04
 build --old-file=wheel rpm
 
+archive() {
+  tar --create --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "$@" |
+    gzip --no-name
+}
+
 # setuptools ignores SOURCE_DATE_EPOCH in an sdist, and stores the user's name.
 sdist=$(basename dist/*.tar.gz .tar.gz)
 tar -xzf "dist/$sdist.tar.gz"
-tar --create --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "$sdist" |
-  gzip --no-name >"dist/$sdist.tar.gz"
+archive "$sdist" >"dist/$sdist.tar.gz"
+
+chart=croncord-chart-$(sed -n 's/^version: //p' deploy/helm/Chart.yaml)
+archive --directory=deploy --transform='s/^helm/croncord/' helm >"dist/$chart.tgz"
 
 cd dist
 LC_ALL=C  # the order of the files

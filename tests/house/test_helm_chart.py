@@ -113,6 +113,46 @@ def test_the_hook_needs_no_cluster_and_no_secret_unless_members_leave(monkeypatc
     assert "No member leaves" in capsys.readouterr().out
 
 
+def test_the_hook_has_the_members_labels_and_annotations_unless_it_overrides_them():
+    of_members = {"team": "a", "inject": "true", "app.kubernetes.io/component": "member"}
+    values = [
+        f"--set-json={owner}.{kind}={json.dumps(value)}"
+        for owner, value in (("members", of_members), ("hook", {"inject": "false"}))
+        for kind in ("podLabels", "podAnnotations")
+    ]
+    objects = rendered("production", *values)
+    hook = objects["Job/croncord-scale-down"]["spec"]["template"]["metadata"]
+    member = objects["StatefulSet/croncord"]["spec"]["template"]["metadata"]
+    assert hook["labels"]["app.kubernetes.io/component"] == "scale-down"
+    for kind in ("labels", "annotations"):
+        assert (hook[kind]["team"], hook[kind]["inject"]) == ("a", "false")
+        assert member[kind]["inject"] == "true"
+
+
+def test_the_values_of_the_previous_chart_are_enough():
+    """`helm upgrade --reuse-values` does not add new defaults."""
+    assert rendered("production", "--set", "hook=null") == rendered("production")
+
+
+def test_the_ingress_accepts_large_requests():
+    annotations = rendered("production")["Ingress/croncord"]["metadata"]["annotations"]
+    assert annotations["nginx.ingress.kubernetes.io/proxy-body-size"] == "64m"
+
+
+def test_the_maintenance_container_has_the_member_s_files_and_ends_by_default():
+    pod = pod_of(rendered("production"), "StatefulSet/croncord")
+    (maintenance,), (node,) = pod["initContainers"], pod["containers"]
+    for field in ("image", "env", "volumeMounts", "securityContext", "resources"):
+        assert maintenance[field] == node[field]
+    assert subprocess.check_output(maintenance["command"]) == b""
+
+
+def test_openshift_can_choose_the_ids():
+    ids = {"runAsUser", "runAsGroup", "fsGroup"}
+    objects = rendered("production", *(f"--set=podSecurityContext.{it}=null" for it in ids))
+    assert not ids & set(pod_of(objects, "StatefulSet/croncord")["securityContext"])
+
+
 def test_no_secret_is_generated_without_access_to_the_cluster():
     error = template("--set", "image=croncord,workers.batch.replicas=1").stderr
     assert "clusterSecret.existingSecret, tls.existingSecret, workerToken.existingSecret" in error

@@ -62,6 +62,6 @@ def test_two_clones_release_identical_files(tmp_path):
     release = full / "dist/release"
     checked = run("sha256sum", "--check", tmp_path / "shallow/dist/release/SHA256SUMS", cwd=release)
     debs = ("*+deb12_*.deb", "*+deb13_*.deb", "*+ubuntu24.04_*.deb")
-    for pattern in ("*.whl", "*.tar.gz", *debs, "*.rpm"):
+    for pattern in ("*.whl", "*.tar.gz", "croncord-chart-*.tgz", *debs, "*.rpm"):
         (file,) = release.glob(pattern)
         assert f"{file.name}: OK" in checked

@@ -47,7 +47,7 @@ def add_rejoin(verbs: Verbs[Any]) -> None:
 
 
 def rejoin(args: argparse.Namespace) -> int:
-    """Raises ConfigError, Conflict, StoreError."""
+    """Replace the data with a record of whom to join. Raises ConfigError, Conflict, StoreError."""
     config = config_file(args.config, None, os.environ)
     # The stored identity may be damaged.
     settings = load_settings({}, os.environ, config, place_of=no_stored_identity)

@@ -45,6 +45,31 @@ terminationMessagePolicy: FallbackToLogsOnError
 resources: {{ .node.resources | default .root.Values.resources | toJson }}
 {{- end -}}
 
+{{/* The fields of a container with a node's settings and data. Takes the arguments of `croncord.nodePod`. */}}
+{{- define "croncord.nodeContainerFields" -}}
+{{ include "croncord.containerFields" . }}
+env:
+  - {name: CRONCORD_DATA_DIR, value: /var/lib/croncord}
+  - {name: CRONCORD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  {{- if .isMember }}
+  - {name: CRONCORD_POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+  - {name: CRONCORD_PEER, valueFrom: {configMapKeyRef: {name: {{ include "croncord.name" .root }}-peers, key: peers}}}
+  {{- end }}
+  {{- range .node.env }}
+  - {{ toJson . }}
+  {{- end }}
+volumeMounts:
+  - {name: data, mountPath: /var/lib/croncord}
+  - {name: tmp, mountPath: /tmp}
+  - {name: config, mountPath: /run/croncord/config, readOnly: true}
+  {{- range $directory, $_ := .secrets }}
+  - {name: {{ $directory }}, mountPath: /run/croncord/{{ $directory }}, readOnly: true}
+  {{- end }}
+  {{- range .node.volumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end -}}
+
 {{/*
 The pod template of a member or a worker. Takes `root`, `node`, `labels`, `configMap` (a name), `configFile` (its
 text), `secrets` (names of Secrets, by directory below /run/croncord) and `isMember`.
@@ -53,7 +78,7 @@ text), `secrets` (names of Secrets, by directory below /run/croncord) and `isMem
 {{- $values := .root.Values -}}
 metadata:
   labels: {{ merge (fromYaml .labels) (.node.podLabels | default dict) | toJson }}
-  annotations: {{ merge (dict "checksum/config" (sha256sum .configFile)) (.node.podAnnotations | default dict) | toJson }}
+  annotations: {{ merge (dict "checksum/config" (sha256sum .configFile)) (.node.podAnnotations | default dict) (dict "kubectl.kubernetes.io/default-container" "croncord") | toJson }}
 spec:
   {{- include "croncord.podFields" . | nindent 2 }}
   {{- if and .isMember (not .node.affinity) }}
@@ -69,20 +94,26 @@ spec:
   serviceAccountName: {{ .node.serviceAccountName | default (include "croncord.serviceAccount" .root) | quote }}
   automountServiceAccountToken: {{ or $values.serviceAccount.mountToken (contains "\nvault_kubernetes_role = " .configFile) }}
   terminationGracePeriodSeconds: {{ include "croncord.shutdownWait" . | add 45 }}
+  {{- if .isMember }}
+  {{- /* A ConfigMap and not a value, because a rollout does not proceed while no member is ready. */}}
+  {{- $switch := printf "%s-maintenance" (include "croncord.name" .root) }}
+  initContainers:
+    - name: maintenance
+      {{- include "croncord.nodeContainerFields" . | nindent 6 }}
+      envFrom: [{prefix: MAINTENANCE_, configMapRef: {name: {{ $switch }}, optional: true}}]
+      command:
+        - sh
+        - -c
+        - |
+          [ -n "$MAINTENANCE_reason" ] || exit 0
+          echo "Stopped for $MAINTENANCE_reason. To start this member, delete the ConfigMap {{ $switch }}, and then this pod."
+          trap 'exit 1' TERM
+          sleep infinity & wait $!
+  {{- end }}
   containers:
     - name: croncord
-      {{- include "croncord.containerFields" . | nindent 6 }}
+      {{- include "croncord.nodeContainerFields" . | nindent 6 }}
       command: [croncord, serve, --config, /run/croncord/config/croncord.toml]
-      env:
-        - {name: CRONCORD_DATA_DIR, value: /var/lib/croncord}
-        - {name: CRONCORD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-        {{- if .isMember }}
-        - {name: CRONCORD_POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
-        - {name: CRONCORD_PEER, valueFrom: {configMapKeyRef: {name: {{ include "croncord.name" .root }}-peers, key: peers}}}
-        {{- end }}
-        {{- range .node.env }}
-        - {{ toJson . }}
-        {{- end }}
       ports:
         {{- if .isMember }}
         - {name: api, containerPort: 8470}
@@ -92,16 +123,6 @@ spec:
       startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 150}
       livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
       readinessProbe: {httpGet: {path: /readyz, port: health}, periodSeconds: 3, timeoutSeconds: 3}
-      volumeMounts:
-        - {name: data, mountPath: /var/lib/croncord}
-        - {name: tmp, mountPath: /tmp}
-        - {name: config, mountPath: /run/croncord/config, readOnly: true}
-        {{- range $directory, $_ := .secrets }}
-        - {name: {{ $directory }}, mountPath: /run/croncord/{{ $directory }}, readOnly: true}
-        {{- end }}
-        {{- range .node.volumeMounts }}
-        - {{ toJson . }}
-        {{- end }}
   volumes:
     {{- if not .isMember }}
     - {name: data, emptyDir: {}}

@@ -21,9 +21,10 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      labels:
-        {{- include "croncord.labels" . | nindent 8 }}
-        app.kubernetes.io/component: scale-down
+      {{- $hook := .Values.hook | default dict }}
+      {{- $labels := set (include "croncord.labels" . | fromYaml) "app.kubernetes.io/component" "scale-down" }}
+      labels: {{ merge $labels ($hook.podLabels | default dict) (.Values.members.podLabels | default dict) | toJson }}
+      annotations: {{ merge (dict) ($hook.podAnnotations | default dict) (.Values.members.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "croncord.podFields" $pod | nindent 6 }}
       restartPolicy: Never

@@ -38,7 +38,7 @@ kind: Ingress
 metadata:
   name: {{ $name }}
   labels: {{- include "croncord.labels" . | nindent 4 }}
-  annotations: {{ merge (dict) $ingress.annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" (upper $scheme)) | toJson }}
+  annotations: {{ merge (dict) $ingress.annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" (upper $scheme) "nginx.ingress.kubernetes.io/proxy-body-size" "64m") | toJson }}
 spec:
   {{- with $ingress.className }}
   ingressClassName: {{ quote . }}
