@@ -144,6 +144,7 @@ class Rule(Enum):
     TIMED_PAUSES = 6, "Every member reads the end time and the note of a pause request"
     LASTING_ACKNOWLEDGMENTS = 6, "An acknowledgment lasts while the same work fails in the same way"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
+    SHARED_ZONE_RULES = 6, "All members use the newest time zone rules that one of them has"
     RETENTION_EXEMPTIONS = 6, "Every member retains a job's last runs and those of open failures"
 
     def __init__(self, level: int, _summary: str) -> None:

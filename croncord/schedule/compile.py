@@ -13,7 +13,7 @@ from croncord.schedule.cron import cron_table
 from croncord.schedule.day_table import Origin
 from croncord.schedule.dialect import ALIASES, canonical_cron
 from croncord.schedule.extended import compile_extended, parse_extended
-from croncord.schedule.instants import wall_second
+from croncord.schedule.instants import first_reached
 from croncord.schedule.kinds import (
     AtSchedule,
     CronSchedule,
@@ -183,19 +183,18 @@ def compile_schedule(
     `@after-end` has no times of its own.
     """
     text = normalise(expr, hash_key)
+    place = zone(tz)
     if text.startswith("@every"):
-        zone(tz)
         clock_rule(dst, wildcard=False)
         return EverySchedule(int(text[7:-1]), to_seconds(anchor))
-    return _compile(text, tz, dst) or compile_extended(text, tz, dst, business, processed)
+    return _compile(text, place, dst) or compile_extended(text, place, dst, business, processed)
 
 
 @lru_cache(maxsize=65536)
-def _compile(text: str, tz: str, dst: str) -> Schedule | None:
+def _compile(text: str, place: Zone, dst: str) -> Schedule | None:
     """Return None for an extended expression, whose cache key includes the business days."""
     if is_extended(text):
         return None
-    place = zone(tz)
     if text == "@manual" or is_after_end(text):
         clock_rule(dst, wildcard=False)
         return ManualSchedule()
@@ -203,12 +202,12 @@ def _compile(text: str, tz: str, dst: str) -> Schedule | None:
         clock_rule(dst, wildcard=False)
         return AtSchedule(_instant(text[4:], place))
     table = cron_table(text)
-    return CronSchedule((text, tz, dst), table, place, clock_rule(dst, wildcard=table.wildcard))
+    return CronSchedule((text, place, dst), table, place, clock_rule(dst, wildcard=table.wildcard))
 
 
 def _instant(text: str, place: Zone) -> int:
     moment = datetime.fromisoformat(text)
-    return wall_second(moment, place) if moment.tzinfo is None else to_seconds(moment)
+    return first_reached(moment, place) if moment.tzinfo is None else to_seconds(moment)
 
 
 def compile_all(

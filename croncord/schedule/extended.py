@@ -15,7 +15,7 @@ from croncord.schedule.kinds import CronSchedule
 from croncord.schedule.on_calendar import calendar_base
 from croncord.schedule.rrule_days import rrule_base
 from croncord.schedule.rules import clock_rule
-from croncord.schedule.zones import DAY, zone, zone_near
+from croncord.schedule.zones import DAY, Zone, zone, zone_near
 
 _CLAUSES = ("every", "roll", "shift")
 _ROLLS = ("next", "previous", "next-in-month", "previous-in-month")
@@ -65,15 +65,19 @@ def parse_extended(text: str, hash_key: str = "") -> Extended:
     )
 
 
-@lru_cache(maxsize=16384)
 def compile_extended(
-    text: str, tz: str, dst: str, business: BusinessCalendar, processed: frozenset[Origin]
+    text: str, place: Zone, dst: str, business: BusinessCalendar, processed: frozenset[Origin]
 ) -> CronSchedule:
     """Compile the canonical form of an expression."""
+    own_zone = parse_extended(text).base.zone
+    return _compile(text, zone(own_zone) if own_zone else place, dst, business, processed)
+
+
+@lru_cache(maxsize=16384)
+def _compile(
+    text: str, place: Zone, dst: str, business: BusinessCalendar, processed: frozenset[Origin]
+) -> CronSchedule:
     base, every, roll, shift = parse_extended(text)
-    place = zone(tz)
-    if base.zone:
-        place = zone(base.zone)
     days, last = base.days, base.last
     if every:
         days &= every_nth(every.periods, every.unit, day_number(every.start))
@@ -85,7 +89,7 @@ def compile_extended(
         days &= span(0, end)
     own = frozenset(it for it in processed if it.expression == text)
     table = DayTable(base._replace(text=text, days=days, last=last), roll, shift, business, own)
-    key = (text, tz, dst, business, own) if table.uses_business_days else (text, tz, dst)
+    key = (text, place, dst, business, own) if table.uses_business_days else (text, place, dst)
     return CronSchedule(key, table, place, clock_rule(dst, wildcard=base.times.wildcard))
 
 

@@ -46,3 +46,12 @@ def wall_second(moment: datetime, place: Zone) -> int:
     while wall - here.offset >= here.end:
         here = place.stretch(here.end)
     return max(wall - here.offset, here.start)
+
+
+def first_reached(moment: datetime, place: Zone) -> int:
+    """Like `wall_second`, on a clock that each update of the zone's rules has corrected."""
+    found = wall_second(moment, place)
+    for rules, until in reversed(place.earlier):
+        before = wall_second(moment, rules)
+        found = before if before <= until else max(found, until + 1)
+    return found

@@ -13,11 +13,12 @@ import heapq
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from itertools import pairwise
 from typing import ClassVar
 
 from croncord.errors import ScheduleError
 from croncord.schedule.cron import END_YEAR
-from croncord.schedule.rules import ClockRule, WallTimes, next_instant
+from croncord.schedule.rules import ClockRule, WallTimes, changeover, next_instant
 from croncord.schedule.zones import Zone
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -77,6 +78,10 @@ class Schedule:
             yield at
             at = _following(self, at)
 
+    def rules_as_of(self, tick: datetime) -> datetime:
+        """Return when the time zone rules that a scheduled time follows were current."""
+        return tick
+
     def next_second(self, after: int) -> int | None:
         """Like `next`, in Unix seconds."""
         found = self._search(after) if after < _END else None
@@ -104,7 +109,7 @@ def _following(schedule: Schedule, time: datetime) -> datetime | None:
 class CronSchedule(Schedule):
     """Wall times in a time zone, with a DST rule."""
 
-    __slots__ = ("rule", "table", "zone")
+    __slots__ = ("_changeovers", "rule", "table", "zone")
 
     def __init__(
         self, key: tuple[object, ...], table: WallTimes, zone: Zone, rule: ClockRule
@@ -113,8 +118,26 @@ class CronSchedule(Schedule):
         self.table = table
         self.zone = zone
         self.rule = rule
+        self._changeovers: list[tuple[Zone, int, int]] = []
+        """The rules before each update, its time, and how long this schedule has followed them."""
+        last = 0
+        for (old, updated_at), (new, _) in pairwise((*zone.earlier, (zone, 0))):
+            last = changeover(table, old, new, max(last, updated_at))
+            self._changeovers.append((old, updated_at, last))
+
+    def rules_as_of(self, tick: datetime) -> datetime:
+        for _, updated_at, last in self._changeovers:
+            if updated_at < to_seconds(tick) <= last:
+                return to_datetime(updated_at)
+        return tick
 
     def _search(self, after: int) -> int | None:
+        for old, _, last in self._changeovers:
+            if after < last:
+                found = next_instant(self.table, old, self.rule, after)
+                if found is not None and found <= last:
+                    return found
+                after = last
         return next_instant(self.table, self.zone, self.rule, after)
 
 
@@ -170,6 +193,11 @@ class UnionSchedule(Schedule):
     def __init__(self, members: frozenset[Schedule]) -> None:
         super().__init__((members,))
         self.members = members
+
+    def rules_as_of(self, tick: datetime) -> datetime:
+        earlier = ((it.rules_as_of(tick), it) for it in self.members)
+        due = (at for at, it in earlier if at < tick and it.next(tick - _SECOND) == tick)
+        return min(due, default=tick)
 
     def _search(self, after: int) -> int | None:
         found = (m.next_second(after) for m in self.members)

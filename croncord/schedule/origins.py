@@ -9,9 +9,9 @@ from datetime import date, datetime
 
 from croncord.schedule.day_sets import day_number, month_of, month_start
 from croncord.schedule.day_table import DayTable, Landing, Origin
-from croncord.schedule.instants import wall_second
+from croncord.schedule.instants import first_reached
 from croncord.schedule.kinds import CronSchedule, Schedule, UnionSchedule, to_datetime, to_seconds
-from croncord.schedule.zones import DAY
+from croncord.schedule.zones import DAY, Zone
 
 
 def origins_of(schedule: Schedule, instant: datetime) -> list[Origin]:
@@ -22,7 +22,7 @@ def origins_of(schedule: Schedule, instant: datetime) -> list[Origin]:
         if member.next_second(at - 1) != at:
             continue
         # A time that a clock change skips runs at the end of the change.
-        offset = min(member.zone.stretch(it).offset for it in (at - 1, at))
+        offset = min(_zone(member, instant).stretch(it).offset for it in (at - 1, at))
         wall = table.next_wall(at + offset - 1)
         if wall is not None:
             day, second = divmod(wall, DAY)
@@ -38,7 +38,7 @@ def time_of(schedule: Schedule, origin: Origin) -> datetime | None:
     """Return the scheduled time that `origin` has in `schedule`, or None if it has none."""
     for member, table in _members(schedule):
         if table.base.text == origin.expression and (landing := _landing(table, origin)):
-            at = wall_second(to_datetime(landing.day * DAY + origin.second), member.zone)
+            at = first_reached(to_datetime(landing.day * DAY + origin.second), member.zone)
             return to_datetime(at) if member.next_second(at - 1) == at else None
     return None
 
@@ -54,7 +54,7 @@ def processed_origins(old: Schedule, new: Schedule, until: datetime) -> frozense
     found: set[Origin] = set()
     for member, before in _members(old):
         after = tables[before.base.text]
-        today, second = divmod(at + member.zone.stretch(at).offset, DAY)
+        today, second = divmod(at + _zone(member, until).stretch(at).offset, DAY)
         start = month_start(month_of(after.earliest_unmoved(today)))
         seconds = dict(before.processed)
         for it in before.landings(start):
@@ -78,7 +78,7 @@ def overdue_times(old: Schedule, new: Schedule, until: datetime) -> Iterator[dat
     at = to_seconds(until)
     tables = {table.base.text: table for _, table in _members(new)}
     for member, before in _members(old):
-        today, now = divmod(at + member.zone.stretch(at).offset, DAY)
+        today, now = divmod(at + _zone(member, until).stretch(at).offset, DAY)
         start = month_start(month_of(before.earliest_unmoved(today)))
         for it in tables[before.base.text].landings(start):
             if it.day > today:
@@ -88,7 +88,7 @@ def overdue_times(old: Schedule, new: Schedule, until: datetime) -> Iterator[dat
                 continue
             second = before.next_time(was, now if was.day == today else -1)
             while second is not None:
-                moved = wall_second(to_datetime(it.day * DAY + second), member.zone)
+                moved = first_reached(to_datetime(it.day * DAY + second), member.zone)
                 if moved > at:
                     break
                 yield to_datetime(moved)
@@ -108,8 +108,13 @@ def origins_on(schedule: Schedule, day: date) -> list[Origin]:
 def local_day(schedule: Schedule, instant: datetime) -> date | None:
     """Return the date on the clock of the expressions that use business days; None if none does."""
     return min(
-        (instant.astimezone(it.zone.info).date() for it, _ in _members(schedule)), default=None
+        (instant.astimezone(_zone(it, instant).info).date() for it, _ in _members(schedule)),
+        default=None,
     )
+
+
+def _zone(member: CronSchedule, instant: datetime) -> Zone:
+    return member.zone.as_of(to_seconds(member.rules_as_of(instant)))
 
 
 def _landing(table: DayTable, origin: Origin) -> Landing | None:

@@ -103,3 +103,19 @@ def next_instant(table: WallTimes, zone: Zone, rule: ClockRule, after: int) -> i
             found = table.next_wall(opens - 1)
         here = there
     return None
+
+
+def changeover(table: WallTimes, old: Zone, new: Zone, updated_at: int) -> int:
+    """Return the last instant at which a schedule follows the rules from before an update.
+
+    If the update corrects the current offset, a changeover skips or repeats some local times. So it
+    waits until none of them is scheduled. A schedule without such a gap just keeps its rhythm.
+    """
+    at = updated_at
+    while at <= updated_at + DAY + _CLOCK_SET:
+        low, high = sorted((old.stretch(at).offset, new.stretch(at).offset))
+        wall = table.next_wall(at + low)
+        if wall is None or wall > at + high:
+            return at
+        at = max(wall - low, at + 60)
+    return updated_at

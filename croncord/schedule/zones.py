@@ -1,51 +1,112 @@
-"""Time zones from the `tzdata` package, as intervals of constant UTC offset.
+"""The time zones that this process uses, as intervals of constant UTC offset.
 
-The host's zone files are never read, so all nodes with the same package compute the same times.
 Instants are Unix seconds; "wall" values are instant + offset.
 """
 
 import difflib
 import re
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import datetime
-from functools import cache, lru_cache
-from importlib import resources
+from functools import cached_property, lru_cache
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from croncord.errors import ScheduleError
+from croncord.schedule.zone_files import (
+    Release,
+    ZoneFile,
+    bundled_release,
+    newer_host_release,
+    parse_zone,
+)
 
 DAY = 86400
+UTC_NAMES: Final = frozenset({"UTC", "Etc/UTC"})
 _REACH = 400 * DAY
 _HOST_DEPENDENT = {"localtime", "posixrules", "factory"}
 
 
-@cache
+class Edition(NamedTuple):
+    """A zone's file that the cluster used until an update."""
+
+    data: bytes
+    until: int
+
+
+class Rules:
+    """The cluster's rules for the zones that it uses, and this machine's newest for the others."""
+
+    def __init__(self) -> None:
+        self._shared: Mapping[str, tuple[bytes, tuple[Edition, ...]]] = {}
+        self._loaded: dict[str, Zone] = {}
+        self._names: tuple[str, ...] = ()
+
+    @cached_property
+    def host(self) -> Release | None:
+        return newer_host_release()
+
+    def use_host(self, host: Release | None) -> None:
+        if host != self.host:
+            self.host = host
+            self._loaded, self._names = {}, ()
+
+    def use_shared(self, zones: Mapping[str, tuple[bytes, tuple[Edition, ...]]]) -> None:
+        """Set each zone's current file and its earlier editions, oldest first."""
+        self._shared = zones
+        self._loaded, self._names = {}, ()
+
+    def names(self) -> tuple[str, ...]:
+        if names := self._names:
+            return names
+        found = {
+            *bundled_release().targets,
+            *self._shared,
+            *(self.host.targets if self.host else ()),
+        }
+        names = self._names = tuple(sorted(it for it in found if it.lower() not in _HOST_DEPENDENT))
+        return names
+
+    def local_file(self, name: str) -> ZoneFile | None:
+        return (self.host and self.host.read(name)) or bundled_release().read(name)
+
+    def zone(self, name: str) -> "Zone":
+        loaded = self._loaded  # a thread must not add old rules to the cache of the new ones
+        if name not in loaded:
+            if name in self._shared:
+                loaded[name] = _zone(name, *self._shared[name])
+            elif name in self.names() and (file := self.local_file(name)):
+                loaded[name] = _zone(name, file.data, ())
+            else:
+                raise _unknown(name)
+        return loaded[name]
+
+
+RULES: Final = Rules()
+
+
 def tzdata_version() -> str:
-    """Return the IANA release in use, such as `2026f`. Nodes compare their releases."""
-    with (resources.files("tzdata") / "zoneinfo" / "tzdata.zi").open(encoding="ascii") as source:
-        return source.readline().removeprefix("# version").strip()
+    """Return this machine's newest IANA release, such as `2026f`."""
+    return (RULES.host or bundled_release()).version
 
 
-@cache
 def zone_names() -> tuple[str, ...]:
     """Return the zone names that a job can use, sorted."""
-    names = (resources.files("tzdata") / "zones").read_text("ascii").split()
-    return tuple(sorted(n for n in names if n.lower() not in _HOST_DEPENDENT))
+    return RULES.names()
 
 
-@cache
-def _known() -> frozenset[str]:
-    return frozenset(zone_names())
-
-
-def zone_info(name: str) -> ZoneInfo:
-    """Load a time zone. Raises ScheduleError on field `timezone` if it is unknown."""
-    if not isinstance(name, str) or name not in _known():
+def zone(name: str) -> "Zone":
+    """Return a shared `Zone`. Raises ScheduleError on field `timezone` if the name is unknown."""
+    if not isinstance(name, str):
         raise _unknown(name)
-    return _load(name)
+    return RULES.zone(name)
+
+
+def zone_info(name: str, as_of: datetime | None = None) -> ZoneInfo:
+    """Like `zone`. With `as_of`, return the rules that the cluster used at that time."""
+    place = zone(name)
+    return place.as_of(int(as_of.timestamp())).info if as_of and place.earlier else place.info
 
 
 def zone_in_expression(kind: str, name: str) -> str:
@@ -54,12 +115,6 @@ def zone_in_expression(kind: str, name: str) -> str:
     if found is None:
         raise ScheduleError(f"{kind}: {_unknown(name).errors[0].message}", hint=_HINT)
     return found
-
-
-@lru_cache(maxsize=1024)
-def _load(name: str) -> ZoneInfo:
-    with (resources.files("tzdata") / "zoneinfo").joinpath(*name.split("/")).open("rb") as data:
-        return ZoneInfo.from_file(data, key=name)
 
 
 def _unknown(name: object) -> ScheduleError:
@@ -105,7 +160,7 @@ _ABBREVIATIONS = MappingProxyType(
 def _fixed(sign: str, hours: int) -> str:
     """Suggest the zone for a fixed UTC offset. `Etc/GMT` names have the opposite sign."""
     name = f"Etc/GMT{'-' if sign == '+' else '+'}{hours}"
-    if name not in _known():
+    if name not in zone_names():
         return "; use a name such as Europe/Berlin"
     return f"; for a fixed UTC{sign}{hours} offset, use {name}; to follow daylight saving time, use a name such as Europe/Berlin"
 
@@ -164,12 +219,21 @@ class Zone:
     threads compute the same changes.
     """
 
-    __slots__ = ("_table", "fixed", "info")
+    __slots__ = ("_table", "earlier", "fixed", "info")
 
-    def __init__(self, info: ZoneInfo) -> None:
+    def __init__(self, info: ZoneInfo, earlier: tuple[tuple["Zone", int], ...] = ()) -> None:
         self.info = info
-        self.fixed = info.key in {"UTC", "Etc/UTC"}
+        self.earlier = earlier
+        """The rules before each update and the time of that update, oldest first."""
+        self.fixed = info.key in UTC_NAMES
         self._table = _Table(0, 0, ((0, self._offset(0)),))
+
+    def __str__(self) -> str:
+        return self.info.key
+
+    def as_of(self, instant: int) -> "Zone":
+        """Return the zone with the rules that were in use at that time."""
+        return next((rules for rules, until in self.earlier if instant <= until), self)
 
     def stretch(self, instant: int) -> OffsetInterval:
         """Return the interval that contains `instant`. It may be truncated, never too long."""
@@ -218,22 +282,30 @@ class Zone:
             yield changed, offset
 
 
-@lru_cache(maxsize=1024)
-def _zone(name: str) -> Zone:
-    return Zone(_load(name))
+@lru_cache(maxsize=2048)
+def _zone(name: str, data: bytes, earlier: tuple[Edition, ...]) -> Zone:
+    return Zone(
+        parse_zone(name, data), tuple((_zone(name, it.data, ()), it.until) for it in earlier)
+    )
 
 
 def zone_near(place: Zone, instant: int) -> Zone:
     """Return `place` with a separate table for a distant time, to skip the years in between."""
-    return _distant_zone(place.info.key, instant // _REACH)
+    return _distant_zone(place.info, instant // _REACH)
 
 
 @lru_cache(maxsize=1024)
-def _distant_zone(name: str, _period: int) -> Zone:
-    return Zone(_load(name))
+def _distant_zone(info: ZoneInfo, _period: int) -> Zone:
+    return Zone(info)
 
 
-def zone(name: str) -> Zone:
-    """Return the shared `Zone` for `name`. Raises ScheduleError as `zone_info` does."""
-    zone_info(name)
-    return _zone(name)
+def offsets_differ(name: str, old: bytes, new: bytes, now: int) -> bool:
+    """Whether two files of a zone differ between about a year ago and ten years from now."""
+    before, after = Zone(parse_zone(name, old)), Zone(parse_zone(name, new))
+    at = now - _REACH
+    while old != new and at < now + 10 * _REACH:
+        one, other = before.stretch(at), after.stretch(at)
+        if one.offset != other.offset:
+            return True
+        at = min(one.end, other.end)
+    return False

@@ -20,6 +20,7 @@ from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import assign_along, early_claims, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
+from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.state.cluster.clock import RescheduleJobs
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.cluster.nodes import PutNode
@@ -59,7 +60,9 @@ class Dispatcher:
         clock: ClusterClock,
         node_reports: NodeReports,
         limits: PlannerTimeouts | None = None,
+        zones: ZoneKeeper | None = None,
     ) -> None:
+        self._zones = zones
         self._name = name
         self._replica = replica
         self._clock = clock
@@ -126,6 +129,8 @@ class Dispatcher:
             self._elected_at = self._clock.monotonic()
             self._elected_boottime = self._clock.machine.boottime()
             await self._replica.barrier()
+            if self._zones is not None:
+                await self._zones.share_first()
             await self._wait_for_reports()
             self._term = status.term
         state = self._replica.state

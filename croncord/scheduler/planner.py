@@ -29,6 +29,7 @@ from croncord.scheduler.rescheduling import reschedule
 from croncord.scheduler.stranded import StrandedRuns
 from croncord.scheduler.ticks import decide_due
 from croncord.scheduler.waits import decide_waits
+from croncord.scheduler.zone_updates import correct_next_times
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.command import Command
 from croncord.state.runs.backlog import BACKLOG, RecordBacklog
@@ -61,6 +62,8 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     """Decide everything that can be decided now."""
     if facts.knows_time and (command := reschedule(state, facts, limits.batch)):
         return Plan(commands=(command,), wake_at=facts.now)
+    if corrections := correct_next_times(state, facts, limits.batch):
+        return Plan(commands=(corrections,), wake_at=facts.now, node_waits=facts.node_waits)
     ends, next_end = due_ends(state, facts)
     if ends:
         return Plan(commands=(ends,), wake_at=facts.now, node_waits=facts.node_waits)

@@ -6,7 +6,7 @@ locks, node availability.
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from enum import Enum, auto
 from itertools import count, islice
 from typing import NamedTuple
@@ -44,6 +44,7 @@ from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.pause_ends import decidable_until
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerTimeouts
+from croncord.scheduler.zone_updates import postponement
 from croncord.state.business_days import calendar_revision
 from croncord.state.runs.backlog import as_ranges
 from croncord.state.runs.scheduling import Decision, JobDecisions
@@ -135,7 +136,7 @@ def decide_due(
             state, placer, locks, deferrals, timetable=due.timetable, lateness=lateness
         )
         try:
-            decided.append(ticks.decide(due))
+            decided.append(postponement(state, due.timetable) or ticks.decide(due))
         except ScheduleError as error:  # the same for a calendar's time zone
             failures[due.timetable.job.id] = error.message
     return DueDecisions(jobs=tuple(decided), wake_at=min(wakes, default=None), failures=failures)
@@ -231,6 +232,10 @@ class _JobTicks:
             calendar_revision=calendar_revision(self._state, job.spec),
             decisions=tuple(decisions),
         )
+
+    def _business_date(self, tick: datetime) -> date | None:
+        as_of = self._timetable.schedule.rules_as_of(tick)
+        return date_for_command(self._state.level, self._job.spec, tick, as_of)
 
     def _is_open(self, tick: datetime) -> bool:
         return self._timetable.allows(tick)
@@ -474,7 +479,7 @@ class _JobTicks:
         return Decision(
             run_id=tick_run_id(self._job, tick, target),
             nominal_time=tick,
-            business_date=date_for_command(self._state.level, self._job.spec, tick),
+            business_date=self._business_date(tick),
             due_at=starts_at,
             trigger=trigger,
             state=RunState.PENDING,
@@ -503,7 +508,7 @@ class _JobTicks:
         return Decision(
             run_id=tick_run_id(self._job, tick, target),
             nominal_time=tick,
-            business_date=date_for_command(self._state.level, self._job.spec, tick),
+            business_date=self._business_date(tick),
             due_at=due_at(self._job, tick),
             trigger=trigger,
             state=state,

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from croncord.domain.calendar_model import MovedRun
 from croncord.domain.model import Instant, Job, JobSpec, MovedTimes
 from croncord.state.adoptions.table import put_rescheduled
+from croncord.state.cluster.zone_rules import REPLACED_RULES, zone_revision
 from croncord.state.command import Part
 from croncord.state.state import ClusterState, refuse
 from croncord.text.schedule_syntax import is_extended
@@ -58,11 +59,17 @@ def can_move(spec: JobSpec) -> bool:
 
 
 def calendar_revision(state: ClusterState, spec: JobSpec) -> int:
-    """Return a number that grows with each calendar change that can move the job's times."""
+    """Return a number that grows with each change of the job's calendars or of time zone rules."""
     names = spec.business_days.calendars
     if not names or not can_move(spec):
-        return 0
-    return sum(state.calendars[name].revision for name in names if name in state.calendars)
+        return zone_revision(state)
+    calendars = (state.calendars[name] for name in names if name in state.calendars)
+    return zone_revision(state) + sum(it.revision for it in calendars)
+
+
+def timetables_stamp(state: ClusterState) -> tuple[object, ...]:
+    """Return a cache key for everything outside of a job that determines its times."""
+    return state.calendars.digest, REPLACED_RULES.of(state).digest
 
 
 def jobs_counting(state: ClusterState, calendar: str) -> list[Job]:

@@ -20,7 +20,7 @@ def deadline(must_end_by: str, timezone: str, due: datetime) -> datetime:
     Raises ValueError if `must_end_by` is neither.
     """
     if clock := _CLOCK.fullmatch(must_end_by):
-        at = time(int(clock[1]), int(clock[2]), tzinfo=zone_info(timezone))
+        at = time(int(clock[1]), int(clock[2]), tzinfo=zone_info(timezone, as_of=due))
         day = due.astimezone(at.tzinfo).date()
         instants = (datetime.combine(day + timedelta(days=n), at) for n in range(3))
         return next(

@@ -14,7 +14,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import zone_info, zones_of
-from croncord.schedule.instants import wall_second
+from croncord.schedule.instants import first_reached
 from croncord.schedule.kinds import to_datetime
 from croncord.schedule.zones import zone
 
@@ -31,9 +31,11 @@ def date_zone(spec: JobSpec, level: int = LEVEL) -> str:
     return zones[0] if len(zones) == 1 else spec.timezone
 
 
-def business_date(spec: JobSpec, at: datetime, level: int = LEVEL) -> date:
+def business_date(
+    spec: JobSpec, at: datetime, level: int = LEVEL, rules_as_of: datetime | None = None
+) -> date:
     """Return the business date of an instant. Raises ScheduleError for an unknown time zone."""
-    local = at.astimezone(zone_info(date_zone(spec, level)))
+    local = at.astimezone(zone_info(date_zone(spec, level), rules_as_of or at))
     day = local.date() if local.time() >= _start_time(spec) else local.date() - _DAY
     # A day that has begun continues when the clock is set back to before its start.
     return day + _DAY if local.fold and at >= day_start(spec, day + _DAY, level) else day
@@ -42,7 +44,7 @@ def business_date(spec: JobSpec, at: datetime, level: int = LEVEL) -> date:
 def day_start(spec: JobSpec, day: date, level: int = LEVEL) -> datetime:
     """Return the first instant at which the job's clock has reached the start of that date."""
     start = datetime.combine(day, _start_time(spec))
-    return to_datetime(wall_second(start, zone(date_zone(spec, level))))
+    return to_datetime(first_reached(start, zone(date_zone(spec, level))))
 
 
 def _start_time(spec: JobSpec) -> time:
@@ -54,14 +56,20 @@ def date_of_run(run: Run, spec: JobSpec) -> date | None:
     return run.business_date or _if_zone_is_known(spec, run.nominal_time, Rule.BUSINESS_DATES.level)
 
 
-def date_for_command(level: int, spec: JobSpec, at: datetime) -> date | None:
+def date_for_command(
+    level: int, spec: JobSpec, at: datetime, rules_as_of: datetime | None = None
+) -> date | None:
     """Return the date for a command that creates a run; None below feature level 4."""
-    return _if_zone_is_known(spec, at, level) if Rule.BUSINESS_DATES.applies_at(level) else None
+    if not Rule.BUSINESS_DATES.applies_at(level):
+        return None
+    return _if_zone_is_known(spec, at, level, rules_as_of)
 
 
-def _if_zone_is_known(spec: JobSpec, at: datetime, level: int) -> date | None:
+def _if_zone_is_known(
+    spec: JobSpec, at: datetime, level: int, rules_as_of: datetime | None = None
+) -> date | None:
     try:
-        return business_date(spec, at, level)
+        return business_date(spec, at, level, rules_as_of)
     except ScheduleError:  # only other nodes know the zone, which the scheduler reports
         return None
 

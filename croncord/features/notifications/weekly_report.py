@@ -6,7 +6,7 @@ notification.
 
 import logging
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime, time, timedelta
+from datetime import datetime, time, timedelta
 from typing import Final, NamedTuple
 
 from croncord.clock import Clock
@@ -18,7 +18,9 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.totals import Total
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunHistory
-from croncord.schedule.zones import zone_info
+from croncord.schedule.instants import first_reached
+from croncord.schedule.kinds import to_datetime
+from croncord.schedule.zones import zone
 from croncord.service.problems.listing import ProblemList
 from croncord.service.runs.totals import job_name, last_failed_run
 from croncord.state.failures.reading import jobs_with_failures, still_failing
@@ -59,11 +61,12 @@ Week = Mapping[str, Tally]
 
 def last_due(report: ReportPlan, now: datetime) -> datetime:
     """Return the most recent time at which a report was due."""
-    zone = zone_info(report.timezone)
-    local = now.astimezone(zone)
+    place = zone(report.timezone)
+    local = now.astimezone(place.info)
     back = (local.weekday() - WEEKDAYS.index(report.weekday)) % 7
-    due = datetime.combine(local.date() - timedelta(days=back), time(report.hour), zone)
-    return (due if due <= now else due - WEEK).astimezone(UTC)
+    wall = datetime.combine(local.date() - timedelta(days=back), time(report.hour))
+    due = to_datetime(first_reached(wall, place))
+    return due if due <= now else to_datetime(first_reached(wall - WEEK, place))
 
 
 async def tallies_of(state: ClusterState, history: RunHistory, until: datetime) -> Week:

@@ -79,7 +79,7 @@ class TotalsService:
     async def _cached(self, job_id: str, dates: Sequence[date], zone: ZoneInfo) -> list[Total]:
         if not dates:
             return []
-        key = ("totals", job_id, zone.key, dates[0], dates[-1])
+        key = ("totals", job_id, zone, dates[0], dates[-1])
         stamp = self._history.totals.revision(start_of(dates[-1] + DAY, zone))
         totals: list[Total] | None = self._cache.find(key, stamp)
         if totals is None:

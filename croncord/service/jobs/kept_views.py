@@ -16,6 +16,7 @@ from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.views import job_definition, job_view, run_stamp, with_script
 from croncord.service.plans.managed_views import managed_by
 from croncord.service.problems.index import ProblemIndex
+from croncord.state.business_days import timetables_stamp
 from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
@@ -65,7 +66,7 @@ class KeptViews:
             quiet = pauses.get(job.id), mutes.get(job.id)
             problems = self._problems.of_job(job.id)
             due = (
-                (state.watches.stamp(job.id), state.calendars.digest)
+                (state.watches.stamp(job.id), timetables_stamp(state))
                 if job.spec.heartbeat
                 else next_run
             )

@@ -24,6 +24,7 @@ from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
 from croncord.service.lookup import job_ids_with_tags, jobs_of
 from croncord.service.state_client import StateClient
+from croncord.state.business_days import timetables_stamp
 from croncord.text.timestamps import iso_utc
 
 FRESH_SECONDS = (5.0, 60.0)
@@ -95,7 +96,7 @@ class TimelineService:
         """Count 25 hours from the last full hour, without paused jobs and times blocked by calendars."""
         caller.require("viewer")
         state = self._state_client.state
-        stamp = (state.definitions_digest, state.calendars.digest, frozenset(state.paused_jobs))
+        stamp = (state.definitions_digest, timetables_stamp(state), frozenset(state.paused_jobs))
         return await self._counted(self._count_ahead, caller, query, stamp)
 
     @implements(ops.LIST_UPCOMING_RUNS)
@@ -106,7 +107,7 @@ class TimelineService:
         job_ids = job_ids_with_tags(state, caller, values_of(query.tag))
         minute = _floor(now, 1)
         key = ("coming", visibility_key(caller), values_of(query.tag))
-        stamp = (minute, state.jobs.digest, state.calendars.digest, state.open_runs.digest)
+        stamp = (minute, state.jobs.digest, timetables_stamp(state), state.open_runs.digest)
         found: ops.Coming | None = self._cache.find(key, stamp)
         if found is None:
             found = await coming(state, job_ids, minute, self._open_ticks)

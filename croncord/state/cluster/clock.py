@@ -17,6 +17,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.adoptions.table import put_rescheduled
 from croncord.state.business_days import calendar_revision
+from croncord.state.cluster.zone_rules import REPLACED_RULES, end_replaced_rules
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.notifications.alerts import store_watch
 from croncord.state.notifications.outbox import notify_cluster
@@ -36,8 +37,9 @@ def is_ahead(job: Job, at: datetime) -> bool:
 
 
 def has_future_timers(state: ClusterState, at: datetime) -> bool:
-    """Check whether a run or an alert timer counts from a time in the future."""
-    since = (watch.since for watch in state.watches.values())
+    """Check whether a run, an alert timer or a time zone update counts from a time in the future."""
+    since = [watch.since for watch in state.watches.values()]
+    since += (it.until for it in REPLACED_RULES.of(state).values())
     return any(_counted_from(run) > at + AHEAD for run in state.open_runs.values()) or any(
         instant is not None and instant > at + AHEAD for instant in since
     )
@@ -95,6 +97,7 @@ class RescheduleJobs(
             )
             store_watch(state, job_id, watch, rewound)
         drop_backlog_after(state, at)
+        end_replaced_rules(state, at)
         if jobs:
             _notify_clock_set_back(state, self)
         return Outcome(tuple(jobs), rows=tuple(rows))

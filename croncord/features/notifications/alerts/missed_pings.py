@@ -9,6 +9,7 @@ from croncord.domain.heartbeats import expected_pings, grace_time
 from croncord.domain.jobs.scheduled_times import with_omission
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
+from croncord.state.business_days import timetables_stamp
 from croncord.state.heartbeats import MissedPing
 from croncord.state.state import ClusterState
 
@@ -36,7 +37,7 @@ class MissedPings:
         ]
         found: list[MissedPing] = []
         for last, job in sorted(late, key=lambda it: it[0]):  # so that every job gets its turn
-            key = (job.id, job.version, last, state.calendars.digest)
+            key = (job.id, job.version, last, timetables_stamp(state))
             late_at = self._late_at[key] = known.get(key) or _next_late_at(state, job, last)
             if late_at < now and len(found) < _PER_CHECK:
                 found += _missed(state, job, last, now)

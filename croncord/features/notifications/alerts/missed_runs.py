@@ -15,6 +15,7 @@ from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.service.jobs.heartbeats import next_ping
+from croncord.state.business_days import timetables_stamp
 from croncord.state.state import ClusterState
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
@@ -49,7 +50,7 @@ class Expectations:
         return expected.is_found and expected.at < now
 
     def _ping_deadline(self, state: ClusterState, job: Job, since: datetime) -> datetime:
-        key = (job.version, since, state.calendars.digest)
+        key = (job.version, since, timetables_stamp(state))
         if job.id not in self._known or self._known[job.id][0] != key:
             ping = next_ping(state, job)
             self._known[job.id] = key, _Expected(ping.late_at if ping else _NEVER)

@@ -1,0 +1,167 @@
+"""Gives this member the cluster's time zone rules, and the cluster this member's newer ones."""
+
+import asyncio
+import contextlib
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from croncord.clock import Clock, to_milliseconds
+from croncord.domain.feature_level import Rule
+from croncord.errors import CronCordError
+from croncord.schedule.kinds import to_seconds
+from croncord.schedule.zone_files import newer_host_release
+from croncord.schedule.zones import RULES, UTC_NAMES, Edition, offsets_differ, tzdata_version
+from croncord.scheduler.zone_updates import zones_in
+from croncord.state.cluster.clock import RescheduleJobs
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.zone_rules import (
+    REPLACED_RULES,
+    ZONE_RULES,
+    ShareZoneRules,
+    ZoneRules,
+    ZoneUpdate,
+)
+from croncord.state.command import Command
+from croncord.state.jobs import PutJob
+from croncord.state.port import Replica
+from croncord.state.state import ClusterState, Outcome
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 60.0
+RETRY_SECONDS: Final = 5.0
+_PER_COMMAND: Final = 100
+
+
+def use_rules_of(state: ClusterState) -> None:
+    """Make this process compute times with the cluster's rules."""
+    earlier: defaultdict[str, tuple[Edition, ...]] = defaultdict(tuple)
+    for _, it in sorted(REPLACED_RULES.of(state).items()):
+        earlier[it.zone] += (Edition(it.data, to_seconds(it.until)),)
+    RULES.use_shared({name: (it.data, earlier[name]) for name, it in ZONE_RULES.of(state).items()})
+
+
+class ZoneKeeper:
+    """Runs on every member."""
+
+    def __init__(self, *, name: str, replica: Replica, clock: Clock) -> None:
+        self._name = name
+        self._replica = replica
+        self._clock = clock
+        self._wakeup = asyncio.Event()
+        self._lock = asyncio.Lock()
+        self._has_shared = False
+        self._unreadable: set[str] = set()
+
+    async def run(self) -> None:
+        with contextlib.ExitStack() as subscriptions:
+            subscriptions.callback(self._replica.subscribe(self._on_applied))
+            subscriptions.callback(self._replica.on_restored(self._use_rules))
+            # Members of earlier releases know only the bundled rules.
+            RULES.use_host(newer_host_release() if self._is_supported() else None)
+            self._use_rules()
+            while True:
+                self._wakeup.clear()
+                seconds = CHECK_SECONDS
+                try:
+                    await self.share()
+                except CronCordError as error:
+                    log.info("could not share the time zone rules: %s", error.message)
+                    seconds = RETRY_SECONDS
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(seconds):
+                        await self._wakeup.wait()
+
+    async def share_first(self) -> None:
+        """Let rules that were installed during a restart take effect before this node schedules."""
+        if not self._has_shared:
+            await self.share()
+            self._has_shared = True
+
+    async def share(self) -> None:
+        if not self._is_supported():
+            return
+        async with self._lock:
+            state = self._replica.state
+            zones = {*ZONE_RULES.of(state), *_zones_in_use(state)}
+            # Record the rules that the stored times come from, before newer ones replace them.
+            await self._propose(zones.difference(ZONE_RULES.of(state)))
+            RULES.use_host(await asyncio.to_thread(newer_host_release))
+            await self._propose(zones)
+            me = self._replica.state.nodes.get(self._name)
+            if me is not None and not me.joining and me.tzdata != tzdata_version():
+                await self._commit(())
+
+    def _is_supported(self) -> bool:
+        return self._replica.state.has(Rule.SHARED_ZONE_RULES)
+
+    def _use_rules(self) -> None:
+        use_rules_of(self._replica.state)
+        self._wakeup.set()
+
+    def _on_applied(self, _index: int, command: Command, _outcome: Outcome) -> None:
+        if isinstance(command, (ShareZoneRules, RescheduleJobs, RaiseLevel)):
+            self._use_rules()
+        elif isinstance(command, PutJob):
+            shared = ZONE_RULES.of(self._replica.state)
+            if any(it not in shared for it in zones_in(command.spec)):
+                self._wakeup.set()
+
+    async def _propose(self, zones: set[str]) -> None:
+        if not zones:
+            return
+        stored = dict(ZONE_RULES.of(self._replica.state))
+        now = to_seconds(self._clock.now())
+        updates = await asyncio.to_thread(self._updates, sorted(zones), stored, now)
+        for first in range(0, len(updates), _PER_COMMAND):
+            await self._commit(tuple(updates[first : first + _PER_COMMAND]))
+
+    async def _commit(self, updates: tuple[ZoneUpdate, ...]) -> None:
+        await self._replica.barrier()  # an update must not be dated before an election
+        command = ShareZoneRules(
+            at=to_milliseconds(self._clock.now()),
+            by=f"node:{self._name}",
+            node=self._name,
+            tzdata=tzdata_version(),
+            updates=updates,
+        )
+        for change in (await self._replica.propose(command)).value or ():
+            log.info("updated the time zone rules of %s", change)
+
+    def _updates(
+        self, zones: Iterable[str], stored: Mapping[str, ZoneRules], now: int
+    ) -> list[ZoneUpdate]:
+        updates = []
+        for name in zones:
+            file, old = RULES.local_file(name), stored.get(name)
+            if file is None:  # only other members know this zone
+                continue
+            if file.version < tzdata_version() and name not in self._unreadable:
+                self._unreadable.add(name)
+                log.warning("cannot read the host's rules for %s; reinstall its tzdata", name)
+            new = ZoneRules(version=file.version, data=file.data, node=self._name)
+            if old is None:
+                updates.append(ZoneUpdate(zone=name, rules=new))
+            elif _supersedes(new, old):
+                differ = offsets_differ(name, old.data, new.data, now)
+                updates.append(
+                    ZoneUpdate(zone=name, rules=new, replaces=old, changes_offsets=differ)
+                )
+        return updates
+
+
+def _supersedes(new: ZoneRules, old: ZoneRules) -> bool:
+    # The member may have read the file while the package was being installed.
+    is_correction = (new.version, new.node) == (old.version, old.node) and new.data != old.data
+    return new.version > old.version or is_correction
+
+
+def _zones_in_use(state: ClusterState) -> set[str]:
+    zones = {it.spec.timezone for it in state.calendars.values()}
+    if report := state.notify_rule.report:
+        zones.add(report.timezone)
+    for job in state.jobs.values():
+        zones |= zones_in(job.spec)
+    return zones - UTC_NAMES

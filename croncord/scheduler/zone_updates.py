@@ -1,0 +1,113 @@
+"""Corrects next scheduled times that were computed with other time zone rules. Pure."""
+
+import heapq
+from contextlib import suppress
+from datetime import datetime, timedelta
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.timetable import Timetable
+from croncord.domain.model import Job, JobSpec
+from croncord.errors import ScheduleError
+from croncord.schedule import zones_of
+from croncord.schedule.zones import UTC_NAMES
+from croncord.scheduler.planner_input import PlannerInput
+from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.business_days import calendar_revision
+from croncord.state.cluster.zone_rules import (
+    CorrectedTime,
+    CorrectNextTimes,
+    pending_recalculation,
+    zone_revision,
+)
+from croncord.state.runs.scheduling import JobDecisions
+from croncord.state.state import ClusterState
+from croncord.text.schedule_syntax import is_extended
+
+_SHIFT_MAX: Final = timedelta(hours=3)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+
+
+def zones_in(spec: JobSpec) -> set[str]:
+    """Return the time zones of a job whose rules can change."""
+    zones = {spec.timezone}
+    if any(map(is_extended, spec.schedule)):
+        with suppress(ScheduleError):  # reported when the job is due
+            zones.update(zones_of(spec.schedule, spec.timezone))
+    return zones - UTC_NAMES
+
+
+def correct_next_times(
+    state: ClusterState, facts: PlannerInput, limit: int
+) -> CorrectNextTimes | None:
+    """Return the next batch of the pending recalculation, if there is one."""
+    pending = pending_recalculation(state)
+    if pending is None:
+        return None
+    batch = heapq.nsmallest(limit, (it for it in state.jobs if it > pending.last_job))
+    corrected = []
+    for job in (state.jobs[it] for it in batch):
+        if zones_in(job.spec).isdisjoint(pending.zones):
+            continue
+        with suppress(ScheduleError):  # reported when the job is due
+            if (due := _next_due(state, job, pending.after)) != job.next_due:
+                corrected.append(
+                    CorrectedTime(
+                        job_id=job.id, job_version=job.version, due=job.next_due, next_due=due
+                    )
+                )
+    return CorrectNextTimes(
+        at=facts.now,
+        by=facts.by,
+        term=facts.term,
+        recalculation=pending,
+        zone_revision=zone_revision(state),
+        jobs=tuple(corrected),
+        last_job=batch[-1] if len(batch) == limit else "",
+    )
+
+
+def _next_due(state: ClusterState, job: Job, after: datetime) -> datetime | None:
+    stored, adoption = job.next_due, ADOPTIONS.of(state).get(job.id)
+    if after_end_delay(job.spec) or (adoption and adoption.is_stopped):
+        return stored
+    timetable = Timetable(job, state.calendars)
+    after = max(after, job.anchor, (adoption and adoption.handed_over_at) or after)
+    if (last := job.decided_until) is not None:
+        # The last time of an earlier schedule stands for no time of this one.
+        after = max(after, last, _meant_time(timetable, last) if last >= job.anchor else last)
+    if stored is not None and min(stored, _meant_time(timetable, stored)) <= after:
+        return stored  # it is overdue, or would move into the past
+    following = Timetable(replace(job, next_due=after + _MILLISECOND), state.calendars)
+    return next(following.undecided(), None)
+
+
+def postponement(state: ClusterState, timetable: Timetable) -> JobDecisions | None:
+    """Return the decision that moves a due time to the later time that it stands for, if any.
+
+    This covers the times that no recalculation has reached, as during an upgrade.
+    """
+    job, due = timetable.job, timetable.job.next_due
+    if due is None or not zones_in(job.spec) or (job.moved and due in job.moved.overdue):
+        return None
+    meant = _meant_time(timetable, due)
+    if meant <= due:
+        return None
+    return JobDecisions(
+        job_id=job.id,
+        job_version=job.version,
+        due=due,
+        next_due=meant,
+        decisions=(),
+        calendar_revision=calendar_revision(state, job.spec),
+    )
+
+
+def _meant_time(timetable: Timetable, stored: datetime) -> datetime:
+    """Return the scheduled time nearest to one that unknown rules have produced, or else that one."""
+    if after_end_delay(timetable.job.spec) or timetable.has(stored):
+        return stored
+    near = timetable.between(stored - _SHIFT_MAX, stored + _SHIFT_MAX + _MILLISECOND)
+    return min(near, key=lambda it: (abs(it - stored), it < stored), default=stored)
