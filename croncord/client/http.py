@@ -30,7 +30,7 @@ from croncord.errors import CronCordError, NotFound, NotReady, OutcomeUnknown, U
 from croncord.net.proxies import ProxyError, bypass_hint, proxy_refusal
 from croncord.operations import Operation
 from croncord.text.os_errors import os_error_text
-from croncord.tls import UNTRUSTED_CODES
+from croncord.tls import EXPIRED_CODE, EXPIRED_HINT, UNTRUSTED_CODES
 
 ANSWER_SECONDS = 30
 PATIENCE_SECONDS = 10.0
@@ -291,6 +291,9 @@ def _with_new_key(request: Request) -> Request:
 def _untrusted(url: URL, error: Exception) -> Unreachable:
     code = getattr(error, "verify_code", 0)
     cause = getattr(error, "verify_message", "") or str(error)
+    if code == EXPIRED_CODE:
+        message = f"{url}: the node's certificate or the CA certificate has expired"
+        return Unreachable(message, hint=EXPIRED_HINT)
     if code in UNTRUSTED_CODES:
         return Unreachable(
             f"{url}: the node's certificate is not signed by a trusted certificate authority (CA): "

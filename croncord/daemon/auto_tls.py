@@ -28,6 +28,7 @@ from croncord.node.vault import SecretVault
 from croncord.storage.private_file import write_private
 from croncord.text.host_names import spelling
 from croncord.text.os_errors import os_error_text
+from croncord.tls import EXPIRED_HINT
 from croncord.tls.authority import (
     Authority,
     ends_at,
@@ -132,7 +133,7 @@ class AutoTls:
         if ends_at(self._ca.certificate) <= at:
             raise ConfigError(
                 f"tls_auto: the cluster's CA expired on {ends_at(self._ca.certificate):%Y-%m-%d}",
-                hint="Check the system clock. To replace the CA, see /docs/secure/tls#replacing-the-ca in the manual.",
+                hint=EXPIRED_HINT,
             )
         if not self.renew(at) and own.stat().st_mode & 0o077:  # a pod's fsGroup does this
             write_private(own, own.read_bytes())

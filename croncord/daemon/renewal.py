@@ -8,6 +8,7 @@ import asyncio
 import logging
 import signal
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,11 +20,11 @@ from croncord.clock import Clock
 from croncord.config.settings import Settings
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.sd_notify import ServiceManager
-from croncord.domain.expiry import AUTOMATIC, CERTIFICATE, Expiry
+from croncord.domain.expiry import AUTOMATIC, CA, CERTIFICATE, Expiry
 from croncord.errors import ConfigError, CronCordError
 from croncord.metrics import Family, gauge
 from croncord.tls.file_watch import FileWatch, log_failed_reload
-from croncord.tls.node_certificate import WARN_SECONDS, NodeTls
+from croncord.tls.node_certificate import NodeTls
 from croncord.tls.node_files import Identity, TlsFiles
 
 if TYPE_CHECKING:
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 3600.0
-_DAY_SECONDS: Final = 86400
 
 
 def node_tls(settings: Settings, clock: Clock, *, received_ca_file: Path) -> NodeTls | None:
@@ -189,16 +189,18 @@ class Renewal:
             await self._clock.sleep(CHECK_SECONDS)
 
     def _warn_about_expiry(self) -> None:
-        left = self._tls.seconds_left(self._clock.now()) if self._tls else WARN_SECONDS
-        if self._tls is not None and left < WARN_SECONDS:
-            log.warning(
-                "the TLS certificate %s %s; %s",
-                self._tls.files.cert,
-                "has expired" if left < 0 else f"expires in {left / _DAY_SECONDS:.0f} days",
-                "it cannot be renewed if the disk is full or the CA expires; see /docs/secure/tls#replacing-the-ca in the manual"
-                if self._auto
-                else "renew it with `croncord cluster init-tls --renew`, then replace the node's files",
-            )
+        now = self._clock.now()
+        for it in self.expiries():
+            if it.is_due(now):
+                days = (it.ends_at - now) / timedelta(days=1)
+                log.warning(
+                    "this node's %s certificate %s; see %s in the manual",
+                    "CA" if it.what == CA else "TLS",
+                    "has expired" if days < 0 else f"expires in {days:.0f} days",
+                    "/docs/secure/tls#replacing-the-ca"
+                    if it.what == CA
+                    else "/docs/secure/tls#renewing-certificates",
+                )
 
 
 def _error_text(error: CronCordError) -> str:

@@ -62,8 +62,11 @@ def is_expected(node: NodeView) -> bool:
 
 def spare_now(cluster: ClusterFacts) -> int:
     """Return how many more voters may fail, besides those that are down or joining."""
-    absent = sum(1 for node in voters_in(cluster.nodes) if node.state in {"down", "joining"})
-    return max(0, cluster.survives - absent)
+    return max(0, cluster.survives - _absent_voters(cluster))
+
+
+def _absent_voters(cluster: ClusterFacts) -> int:
+    return sum(1 for node in voters_in(cluster.nodes) if node.state in {"down", "joining"})
 
 
 # Summary
@@ -189,7 +192,7 @@ def _quorum(cluster: ClusterFacts) -> HealthCheck:
         return HealthCheck("quorum", "bad", summary, advice)
     advice = (
         f"Start nodes until {majority} of the {cluster.voters} voters are running and can reach each other's "
-        "Raft port. If all nodes have new addresses, start one node with --join and the URL of another node. "
+        "Raft port. If all members have new addresses, choose one, and restart every other member and worker with --join and its new URL. "
         "Use `cluster recover` only if half or more of the voters have permanently lost their disks. See: croncord cluster recover --help"
     )
     return HealthCheck("quorum", "bad", f"{summary}; {_reasons(unreachable)}", advice)
@@ -239,6 +242,9 @@ def _spare(cluster: ClusterFacts) -> HealthCheck:
             advice,
         )
     tolerate = f"{voters} voters tolerate {plural(spare, 'node failure')}"
+    if (absent := _absent_voters(cluster)) > spare and not has_leader(cluster):
+        summary = f"{tolerate}, but {cluster.node} is missing {plural(absent, 'voter')}"
+        return HealthCheck("spare", "warning", summary, "Follow the advice of the quorum check.")
     if voters % 2 == 0:
         summary = f"{tolerate}; an even number of voters adds no fault tolerance"
         return HealthCheck(
@@ -264,6 +270,7 @@ def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[HealthCheck]:
             advice = "Check the service on that node: systemctl status croncord."
             if can_remove:
                 advice += (
+                    " If it runs, but the members have new addresses, restart it with --join and a member's URL."
                     f" If the node is permanently gone: croncord node remove {shlex.quote(name)}"
                 )
             found.append(HealthCheck("nodes", "bad", _problem(node), advice))

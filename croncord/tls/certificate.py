@@ -13,6 +13,7 @@ from croncord.domain.expiry import CA, CERTIFICATE, Expiry
 from croncord.errors import ConfigError, StartBlocked
 from croncord.storage.file_modes import check_private, chown_hint
 from croncord.text.host_names import spelling
+from croncord.tls import EXPIRED_HINT
 from croncord.tls.authority import (
     Authority,
     authority_with_key,
@@ -29,12 +30,11 @@ _RENEW = "Renew it on the host that has the CA key: croncord cluster init-tls --
 
 def check_files(files: TlsFiles, identity: Identity, at: datetime) -> x509.Certificate:
     """Validate the files and return the node's certificate. Raises ConfigError."""
-    certificate = check_pair(files.cert, files.key, identity, at)
+    # An expired CA comes first, because it cannot renew the certificate that has ended with it.
     authorities = _certificates("tls_ca", files.ca)
     if not any(_is_current(each, at) for each in authorities):
-        hint = "Create a new CA by running `croncord cluster init-tls` with a different --dir."
-        _check_time("tls_ca", files.ca, authorities[0], at, hint)
-    return certificate
+        _check_time("tls_ca", files.ca, authorities[0], at, EXPIRED_HINT)
+    return check_pair(files.cert, files.key, identity, at)
 
 
 def check_pair(cert: Path, key: Path, identity: Identity, at: datetime) -> x509.Certificate:

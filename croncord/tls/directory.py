@@ -14,6 +14,7 @@ from cryptography import x509
 
 from croncord.domain.model import Name
 from croncord.errors import ConfigError
+from croncord.tls import EXPIRED_HINT
 from croncord.tls.authority import (
     Authority,
     hosts_of,
@@ -84,8 +85,7 @@ class Directory:
         if authority.certificate.not_valid_after_utc <= self._at:
             raise ConfigError(
                 f"dir: the CA certificate {self.ca} has expired",
-                hint="Create a new CA in another --dir. To make nodes trust the old and the new CA, put both CA "
-                "certificates in the --tls-ca file.",
+                hint=EXPIRED_HINT,
             )
         return authority
 

@@ -12,8 +12,6 @@ from croncord.domain.expiry import Expiry
 from croncord.tls.contexts import Contexts, make_contexts
 from croncord.tls.node_files import Identity, TlsFiles
 
-WARN_SECONDS: Final = 14 * 86400
-"""Warn this long before a certificate expires."""
 _PRIVATE_KEY: Final = re.compile(
     r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END \1-----", re.DOTALL
 )

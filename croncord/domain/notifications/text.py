@@ -237,8 +237,6 @@ def link_to(url: str, notice: Notice) -> str:
 def _path(notice: Notice) -> str:
     if notice.outage is not None:
         return "/nodes"
-    if notice.cluster_problem is not None:
-        return "/"
     if notice.git_source:
         return f"/sources/{notice.git_source}"
     if notice.adoption and not notice.job_id:
@@ -249,7 +247,7 @@ def _path(notice: Notice) -> str:
     if notice.job_id:
         return f"/jobs/{notice.job_id}"
     pages = {_PAGE_OF_KIND.get(it.key.partition("/")[0], "/") for it in notice.problems}
-    return "/" if len(pages) > 1 else next(iter(pages), "")
+    return "/" if notice.cluster_problem or len(pages) > 1 else next(iter(pages), "")
 
 
 def payload(
@@ -306,6 +304,8 @@ def payload(
     }
     if notice.outage is not None:
         body["outage"] = asdict(notice.outage) | {"still_down": notice.still}
+    if notice.cluster_problem is not None:
+        body["problem_key"] = notice.cluster_problem.key
     return body
 
 

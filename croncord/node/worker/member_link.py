@@ -39,7 +39,7 @@ from croncord.protocol.worker import (
     revocation_of,
 )
 from croncord.text.os_errors import os_error_text
-from croncord.tls import UNTRUSTED_CODES
+from croncord.tls import EXPIRED_CODE, EXPIRED_HINT, UNTRUSTED_CODES
 
 CONNECT_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 20.0
@@ -189,11 +189,15 @@ async def connect(
                 writer.close()
                 raise
     except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
-        if getattr(error, "verify_code", None) in UNTRUSTED_CODES:
+        code = getattr(error, "verify_code", None)
+        if code == EXPIRED_CODE:
+            message = f"the certificate of {url} or this worker's CA certificate has expired"
+            raise Unreachable(message, hint=EXPIRED_HINT) from error
+        if code in UNTRUSTED_CODES:
             raise Unreachable(
                 f"{url} belongs to another cluster or uses another CA: {os_error_text(error)}",
                 hint="To join that cluster, run `croncord join --replace-data` with a new join token. "
-                "If only the CA has changed, update tls_ca.",
+                "If only the CA has changed, update the tls_ca file, or else DATA_DIR/cluster-ca.pem.",
             ) from error
         raise Unreachable(f"{url} is not responding: {os_error_text(error)}") from error
     nonces = {"worker_nonce": nonce, "member_nonce": member_nonce}

@@ -7,6 +7,7 @@ logs, and forwards its status reports with the member's own.
 import asyncio
 import hmac
 import itertools
+import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
 from functools import partial
@@ -198,15 +199,28 @@ class WorkerSessions:
         oldest = self.clock.monotonic() - DUPLICATE_FORGOTTEN_SECONDS
         self._rejected = {name: it for name, it in self._rejected.items() if it.last_at > oldest}
         return tuple(
-            HealthCheck(
-                "duplicate-node",
-                "warning",
-                f"refusing a second process that runs as the worker {name}, from {it.address}",
-                f"That host has a copy of the data directory of {name}. Stop CronCord there, delete "
-                "the data directory, and join the host under its own name.",
-            )
+            self._refusal_check(name, it.address)
             for name, it in sorted(self._rejected.items())
             if it.last_at - it.first_at >= DUPLICATE_SECONDS
+        )
+
+    def _refusal_check(self, name: str, address: str) -> HealthCheck:
+        node = self.replica.state.nodes.get(name)
+        if node is not None and not node.up:  # so there is no first process
+            return HealthCheck(
+                "worker keys",
+                "warning",
+                f"refusing the worker {name} from {address}: its key is outdated, as after a "
+                "restore from a snapshot",
+                f"Run `croncord cluster join-token --role worker --name {shlex.quote(name)}`, and "
+                "then the printed command with --replace-data on the worker.",
+            )
+        return HealthCheck(
+            "duplicate-node",
+            "warning",
+            f"refusing a second process that runs as the worker {name}, from {address}",
+            f"That host has a copy of the data directory of {name}. Stop CronCord there, delete "
+            "the data directory, and join the host under its own name.",
         )
 
     def note(self, vitals: Vitals) -> None:

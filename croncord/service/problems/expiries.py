@@ -19,6 +19,7 @@ from croncord.domain.expiry import (
 )
 from croncord.domain.health import named
 from croncord.domain.notifications.model import ClusterProblem
+from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
 _USE_PERIOD: Final = timedelta(days=35)
@@ -44,7 +45,7 @@ _NEXT_STEPS: Final[Mapping[str, tuple[str, str]]] = {
             "With an expired CA, nodes and clients cannot connect, and members cannot start. Replace "
             "it; see /docs/secure/tls#replacing-the-ca in the manual."
         ),
-        "",
+        "croncord cluster init-tls --dir new-ca --name NODE --host HOST",
     ),
     WORKER_CA: (
         (
@@ -55,8 +56,8 @@ _NEXT_STEPS: Final[Mapping[str, tuple[str, str]]] = {
     ),
     TOKEN: (
         (
-            "Requests with an expired token are rejected. As an admin, create a new token for the "
-            "program that uses it, and revoke the old one."
+            "An expired token is rejected, and so are the webhook and ping URLs that it created. "
+            "As an admin, give its program a new token, replace those URLs, and revoke the old token."
         ),
         "croncord token list",
     ),
@@ -64,34 +65,58 @@ _NEXT_STEPS: Final[Mapping[str, tuple[str, str]]] = {
 
 
 def tokens_in_use(
-    tokens: Iterable[Token], policy: SecurityPolicy, now: datetime
+    state: ClusterState, policy: SecurityPolicy, now: datetime
 ) -> Iterator[tuple[str, Expiry]]:
-    """Yield the ID and the expiry of each token that was still used shortly before its end."""
-    # A token whose name is taken gets a number. The one that was used last has replaced the others.
-    used = [(re.sub(r" \(\d+\)$", "", it.name), it) for it in tokens if it.last_used_on]
-    latest = dict(sorted(used, key=lambda it: (it[1].last_used_on, it[1].created_at)))
-    for name, token in used:
-        ends_at = policy.expiry_of(token)
-        if ends_at is None or now - ends_at > _EXPIRED_TOKEN_LISTED:
-            continue
-        rotated_at = None if ends_at == token.expires_at else token.rotated_at
-        expiry = Expiry(TOKEN, rotated_at or token.created_at, ends_at)
-        if expiry.lifetime <= SHORT_LIFETIME or _is_replaced(token, latest[name]):
-            continue
-        if token.last_used_on >= _day(ends_at - min(expiry.lifetime / 4, _USE_PERIOD)):
+    """Yield the ID and the expiry of each token that is still used shortly before its end."""
+    used = [it for it in state.tokens.values() if it.last_used_on]
+    ending = [(it, expiry) for it in used if (expiry := _near_expiry(it, policy, now))]
+    if not ending:
+        return
+    newest = {_base_name(it): it for it in sorted(used, key=lambda it: it.created_at)}
+    url_uses = _last_url_uses(state)
+    for token, expiry in ending:
+        since = expiry.ends_at - min(expiry.lifetime / 4, _USE_PERIOD)
+        other = newest[_base_name(token)]
+        is_replaced = other is not token and token.last_used_on <= _day(other.created_at)
+        has_requests = token.last_used_on >= _day(since) and not is_replaced
+        if has_requests or url_uses.get(f"token:{token.name}", since) > since:
             yield token.id, expiry
 
 
-def _is_replaced(token: Token, other: Token) -> bool:
-    return other.created_at > token.created_at and token.last_used_on <= _day(other.created_at)
+def _near_expiry(token: Token, policy: SecurityPolicy, now: datetime) -> Expiry | None:
+    ends_at = policy.expiry_of(token)
+    if ends_at is None or not -_EXPIRED_TOKEN_LISTED <= ends_at - now <= _USE_PERIOD:
+        return None
+    rotated_at = None if ends_at == token.expires_at else token.rotated_at
+    expiry = Expiry(TOKEN, rotated_at or token.created_at, ends_at)
+    return expiry if expiry.lifetime > SHORT_LIFETIME and _is_almost_due(expiry, now) else None
+
+
+def _base_name(token: Token) -> str:
+    """Return the name without the number that a token gets if its name is taken."""
+    return re.sub(r" \(\d+\)$", "", token.name)
+
+
+def _last_url_uses(state: ClusterState) -> dict[str, datetime]:
+    """Return the last use of each account's webhook and ping URLs, which expire with it."""
+    found: dict[str, datetime] = {}
+    for urls in state.addresses.values():
+        for it in urls:
+            if it.used_at and it.used_at >= found.get(it.created_by, it.used_at):
+                found[it.created_by] = it.used_at
+    return found
+
+
+def _is_almost_due(expiry: Expiry, now: datetime) -> bool:
+    """Whether it belongs in the message about another expiry of its day."""
+    return expiry.is_due(now + expiry.warning_period / 10)
 
 
 def expiry_problems(found: Iterable[tuple[str, Expiry]], now: datetime) -> Iterator[ClusterProblem]:
     """Yield one problem for the nodes, or the token IDs, whose expiries are on the same day."""
     groups: defaultdict[tuple[str, str], dict[str, Expiry]] = defaultdict(dict)
     for subject, it in found:
-        # Those that are almost due belong into the same message.
-        if it.what in _NEXT_STEPS and it.is_due(now + it.warning_period / 10):
+        if it.what in _NEXT_STEPS and _is_almost_due(it, now):
             groups[it.what, _day(it.ends_at)][subject] = it
     for (what, day), group in groups.items():
         due = [it for it in group.values() if it.is_due(now)]

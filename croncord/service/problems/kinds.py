@@ -445,7 +445,7 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
             of_alert=_adoption,
             redact=_redact_adoption,
         ),
-        "ca": _expiry_kind("CA", "is no longer about to expire", "CA"),
+        "ca": _expiry_kind("CA", "got renewed or replaced", "CA"),
         "certificate": _expiry_kind("Certificate", "got renewed or removed", "certificates"),
         "token": _expiry_kind(
             "API token", "got replaced or revoked, or expired a week ago", "API tokens"

@@ -1,6 +1,5 @@
 """The cluster page: quorum, feature level and cluster pause."""
 
-from datetime import timedelta
 from typing import Any
 
 from aiohttp import web
@@ -10,7 +9,6 @@ from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
 from croncord.service.auth.rbac import Caller
 from croncord.text.timestamps import iso_utc
-from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth
 from croncord.web.charts import Quorum
 from croncord.web.forms import form_of
@@ -22,7 +20,7 @@ from croncord.web.pages.paging import shown, sliced
 async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
     """Return the template context shared by the cluster page and the nodes page."""
     cluster = await frame.services.cluster.show(caller, ReadInput())
-    nodes = cluster.nodes
+    nodes, now = cluster.nodes, frame.services.clock.now()
     voters = voters_in(cluster.nodes)
     answering = sum(1 for node in voters if node.state != "down")
     return {
@@ -34,7 +32,11 @@ async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
         "versions": sorted({node.version for node in nodes if node.version}),
         "applied_most": max((n.applied_index or 0 for n in nodes), default=0),
         "clock_warning_ms": CLOCK_WARNING_MS,
-        "certificates_until": iso_utc(frame.services.clock.now() + timedelta(seconds=WARN_SECONDS)),
+        "expiring": {
+            report.vitals.name: iso_utc(min(due))
+            for report in frame.services.state_client.node_reports()
+            if (due := [it.ends_at for it in report.vitals.expiries if it.is_due(now)])
+        },
     }
 
 

@@ -34,7 +34,7 @@ def changes(
     vitals = {it.vitals.name: it.vitals for it in reports if it.vitals.name in state.nodes}
     found = {it.key: it for it in _reported(vitals)}
     expiries = [(name, it) for name, own in vitals.items() for it in own.expiries]
-    expiries += tokens_in_use(state.tokens.values(), policy, now)
+    expiries += tokens_in_use(state, policy, now)
     for key, problem in known.items():  # a node keeps its problems until it reports again
         absent = [it for it in problem.subjects if it in state.nodes and it not in vitals]
         if expiry := stored_expiry(problem):
