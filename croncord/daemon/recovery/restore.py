@@ -52,6 +52,7 @@ from croncord.features.backups.cli import described, print_backup
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names
+from croncord.scheduler.zone_keeper import use_rules_of
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import put_sealed
@@ -351,6 +352,7 @@ def _nodes(settings: Settings, now: datetime) -> list[Node]:
 
 def _load_schedules(state: ClusterState) -> None:
     """Load time zones and libraries that the owner of the data directory may be unable to read."""
+    use_rules_of(state)
     zones = {job.spec.timezone for job in state.jobs.values()}
     zones |= {calendar.spec.timezone for calendar in state.calendars.values()}
     for zone in zones.intersection(zone_names()):
