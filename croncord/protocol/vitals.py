@@ -60,7 +60,9 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     expiries: tuple[Expiry, ...] = ()
     """Of its certificate and its CA."""
     problems: dict[str, NodeProblem] = {}
-    """Members only: see `Services.own_problems`."""
+    """Members only: its entries for the list of open problems, by kind."""
+    backup_at: datetime | None = None
+    """Members only: the time of its newest automatic backup."""
     checks: tuple[HealthCheck, ...] = ()
     """Problems that the node detected in itself."""
     faults: dict[str, str] = {}

@@ -96,6 +96,9 @@ class Restoring:
                 _pass_over_known(state, job, history)
             else:
                 yield self._skip_gap(job)
+        # Their real results were lost with the old cluster's disks.
+        state.lost.clear()
+        state.unclosed.clear()
         for job_id, rows in list(state.recent.items()):
             state.recent[job_id] = tuple(
                 _with_local_replicas(row, beginning, history) for row in rows
@@ -144,13 +147,10 @@ class Restoring:
             row = _with_local_replicas(row, beginning, self._history)
             self._close(row)
             yield [row]
-        # Their real results were lost with the old cluster's disks.
-        state.lost.clear()
         GROUPS.of(state).clear()
         HANDOVERS.of(state).clear()
         for job_id in list(DATES.of(state)):
             forget_results(state, job_id)
-        state.unclosed.clear()
         state.external_runs.clear()  # their results may have gone to the old cluster
 
     def _close(self, row: Run) -> None:
@@ -161,7 +161,7 @@ class Restoring:
         record_run(self._state, row, self._beginning.at)
 
     def _skip_gap(self, job: Job) -> list[Run]:
-        """Record the runs due between the backup and now as skipped, and advance the job."""
+        """Advance the job. Runs due since the backup are skipped, unless the history has a result."""
         state, beginning, history = self._state, self._beginning, self._history
         if job.next_due is None or job.next_due > beginning.at:
             return []
@@ -173,14 +173,20 @@ class Restoring:
                 next_due = tick
                 break
             newest.append(tick)
-        fresh = [
+        records = [
             row
             for tick in newest
             for row in _skipped_records(state, job, tick, beginning)
-            if history.row(row.id) is None and not state.has_row(job.id, row.id)
+            if not state.has_row(job.id, row.id)
         ]
-        for row in fresh[-RECENT_KEPT:]:
-            state.close_run(row)
+        fresh = []
+        for position, row in enumerate(records):
+            if finished := history.row(row.id):
+                self._close(finished)
+                continue
+            fresh.append(row)
+            if position >= len(records) - RECENT_KEPT:
+                state.close_run(row)
         decided = newest[-1] if newest else job.decided_until
         state.put_job(msgspec.structs.replace(job, next_due=next_due, decided_until=decided))
         self.ticks += len(fresh)

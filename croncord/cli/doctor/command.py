@@ -11,6 +11,7 @@ import msgspec
 from yarl import URL
 
 from croncord.cli.cluster.health import print_checks
+from croncord.cli.doctor.backups import backup_checks
 from croncord.cli.doctor.grants import grant_checks
 from croncord.cli.doctor.workers import worker_checks
 from croncord.cli.output import echo, print_json
@@ -18,6 +19,7 @@ from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
 from croncord.client.connection import Connection, find_connection, is_this_machine, local_data_dir
 from croncord.client.http import Transport
+from croncord.clock import SystemClock
 from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError, NotFound
@@ -75,6 +77,7 @@ async def _checks(
         return [
             *found,
             *(it for it in health_of(cluster).checks if (it.check, it.advice) not in replaced),
+            *backup_checks(cluster.nodes, SystemClock().now()),
             *_limit_checks(cluster.nodes),
             *await _consistency_checks(client),
             *detailed,

@@ -16,7 +16,9 @@ from croncord.features.backups.files import DAILY
 from croncord.features.backups.rotation import own_backups, rotate, write_backup
 from croncord.features.backups.state_copy import StateCopy
 from croncord.node.pace import in_own_thread
+from croncord.protocol.vitals import NodeProblem
 from croncord.state.command import Command
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.port import Replica
 from croncord.state.state import Outcome
 from croncord.text.os_errors import os_error_text
@@ -31,6 +33,7 @@ BYTES_PER_SECOND: Final = 10_000
 RETRY_SECONDS: Final = 60.0
 HUNG_SECONDS: Final = 300.0
 LEVEL_WAIT_SECONDS: Final = 30.0
+_KIND: Final = "backup"
 _ROUTINE_ACTIONS: Final = ("job.run", "job.try", "run.", "session.", "link.")
 """Audited actions that change no definition."""
 
@@ -58,7 +61,26 @@ class AutomaticBackups:
         """By kind. They cannot be made again, so they stay here until a write succeeds."""
         self._was_tried = asyncio.Event()
         self.newest_at: datetime | None = None
-        self.failure = ""
+        self._failure: str | None = None
+        """Why the last attempt failed; None before the first."""
+        self._keeps_failing = False
+
+    def problems(self) -> dict[str, NodeProblem]:
+        """Return the value of `Vitals.problems`. A restart alone does not end an open problem."""
+        alert = CLUSTER_ALERTS.of(self._replica.state).get(_KIND)
+        stored = alert.cluster_problem if alert else None
+        if self._keeps_failing:
+            detail = (
+                f"Cannot write to {self._directory}: {self._failure}. Free up disk space, let the "
+                "node's user write there, or change backup_dir. The node retries every minute."
+            )
+        elif self._failure != "" and stored and self._replica.status().name in stored.subjects:
+            detail = stored.detail
+        else:
+            return {}
+        return {
+            _KIND: NodeProblem(name="the automatic backups", summary="are failing", detail=detail)
+        }
 
     async def run(self) -> None:
         """Take backups until cancelled."""
@@ -124,10 +146,11 @@ class AutomaticBackups:
         await wait_at_most(self._clock, ended, HUNG_SECONDS)
         if not writing.done():
             self._fail("the disk does not respond")
+            self._keeps_failing = True
         await writing
-        if self.failure:
+        if self._failure:
             log.info("backups to %s work again", self._directory)
-        self.failure = ""
+        self._failure, self._keeps_failing = "", False
 
     def _write(self, copy: StateCopy, kind: str, now: datetime) -> None:
         earlier = own_backups(self._directory, copy.header.node, copy.header.cluster_id)
@@ -138,7 +161,6 @@ class AutomaticBackups:
         rotate(self._directory, copy.header, now)
 
     def _fail(self, reason: str) -> None:
-        failure = f"cannot write a backup to {self._directory}: {reason}"
-        if failure != self.failure:
-            log.warning("%s", failure)
-        self.failure = failure
+        if reason != self._failure:
+            log.warning("cannot write a backup to %s: %s", self._directory, reason)
+        self._failure, self._keeps_failing = reason, bool(self._failure)

@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from croncord.config.data_files import JOB_HOME, JOB_HOME_RECORD, is_node_file
+from croncord.config.data_files import (
+    BACKUPS,
+    BACKUPS_MARK,
+    JOB_HOME,
+    JOB_HOME_RECORD,
+    is_node_file,
+)
 from croncord.node.shim import rundir
 from croncord.node.shim.order import read_order
 
@@ -113,7 +119,7 @@ class JobHome:
         return sorted(
             path.name
             for path in self._data_dir.iterdir()
-            if not is_node_file(path.name)
+            if not _is_of_node(path)
             and path.name not in self._node_names
             and not _is_link(path, self._home)
         )
@@ -142,7 +148,7 @@ class JobHome:
         is_personal_home = self._data_dir == Path("/root") or self._data_dir.parent.name == "home"
         is_configuration = name.startswith(".") or name.endswith(".toml")
         path = self._data_dir / name
-        if is_personal_home or is_configuration or path.is_symlink():
+        if is_personal_home or is_configuration or name == BACKUPS or path.is_symlink():
             return False
         return path.lstat().st_uid == owner[0] and _is_link(self._home / name, self._data_dir)
 
@@ -165,6 +171,10 @@ class JobHome:
             old,
             self._home,
         )
+
+
+def _is_of_node(path: Path) -> bool:
+    return os.path.lexists(path / BACKUPS_MARK) if path.name == BACKUPS else is_node_file(path.name)
 
 
 def _create_directory(path: Path, owner: tuple[int, int]) -> bool:

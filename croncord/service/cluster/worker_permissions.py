@@ -87,6 +87,7 @@ def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) ->
         applied_index=0,
         checks=(),
         problems={},
+        backup_at=None,
         workers=(),
     )
     return bounded_vitals(vitals, now)

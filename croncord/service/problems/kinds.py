@@ -332,7 +332,7 @@ def _delay(alert: Notice) -> Problem:
 
 
 def cluster_problem(alert: Notice) -> Problem:
-    """Describe an expiry, or a problem from `Services.own_problems`."""
+    """Describe an expiry, or a problem from `Vitals.problems`."""
     it = alert.cluster_problem
     assert it is not None, "the alert's key comes from it"
     return Problem(
@@ -444,6 +444,9 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
             of_cluster=_unowned_entries,
             of_alert=_adoption,
             redact=_redact_adoption,
+        ),
+        "backup": ProblemKind(
+            "Backup", "warning", "no longer fail", "backups", "problem", of_alert=cluster_problem
         ),
         "ca": _expiry_kind("CA", "got renewed or replaced", "CA"),
         "certificate": _expiry_kind("Certificate", "got renewed or removed", "certificates"),

@@ -68,6 +68,17 @@ def test_ticks_between_backup_and_restore_are_skipped_with_a_reason_and_the_next
     assert [row.id for row in state.recent[job.id]] == [row.id for row in rows]
 
 
+def test_a_run_that_failed_after_the_backup_is_an_open_failure_if_the_history_has_it():
+    cluster = Cluster("n1")
+    job = cluster.add_job()
+    last = restored(cluster)[1][-1]
+    failed = msgspec.structs.replace(last, state=RunState.FAILED, reason=None, exit_code=1)
+    state, rows, _ = restored(cluster, history=Disk([failed]))
+    assert failed.id not in {row.id for row in rows}
+    assert state.recent[job.id][-1] == failed
+    assert len(state.failures) == 1
+
+
 def test_the_planner_of_the_new_cluster_launches_nothing_of_the_past():
     cluster = Cluster("n1")
     cluster.add_job(misfire=Misfire(policy="run_all"))

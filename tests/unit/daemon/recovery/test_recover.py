@@ -8,8 +8,11 @@ from croncord.__main__ import main
 from croncord.config.node_identity import NodeIdentity
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.recovery import recover
+from croncord.daemon.recovery.unpack import check_backup
 from croncord.daemon.setup.ownership import acting_as
+from croncord.raft.installing import install
 from tests.support.backend.services import fast_directory
+from tests.support.builders import Cluster
 from tests.support.system.system_service import SERVICE_USER, install_service, needs_root, owners
 
 
@@ -24,6 +27,27 @@ def test_a_node_that_others_reached_needs_no_secret_to_be_recovered(tmp_path, mo
     assert "n1 is already the only voter" in capsys.readouterr().out
 
 
+@pytest.mark.heavy
+def test_recover_changes_nothing_until_it_has_a_backup(tmp_path, monkeypatch, capsys):
+    cluster, recovered = Cluster("n1"), []
+    job = cluster.add_job()
+    install(tmp_path, cluster.state, name="n1", address="127.0.0.1:1", index=5, term=1)
+    DataDir(tmp_path).store_identity(NodeIdentity(name="n1"))
+    monkeypatch.setenv("CRONCORD_DATA_DIR", str(tmp_path))
+    monkeypatch.setattr(recover, "voters_of", lambda _path, name: {name, "n2", "n3"})
+    monkeypatch.setattr(recover, "stand_alone", lambda *_: recovered.append(True))
+    (tmp_path / "backups").touch()
+    assert main(["cluster", "recover", "--yes"]) != 0
+    assert "CRONCORD_BACKUP_DIR" in capsys.readouterr().err
+    assert not recovered
+
+    monkeypatch.setenv("CRONCORD_BACKUP_DIR", str(tmp_path / "other"))
+    assert main(["cluster", "recover", "--yes"]) == 0
+    (file,) = tmp_path.glob("other/*_before-recover.backup")
+    state, reader = check_backup(file, lambda *_: None)
+    assert (list(state.jobs), reader.header.local, recovered) == ([job.id], True, [True])
+
+
 @needs_root
 @pytest.mark.parametrize("user", ["nobody", "root"])
 def test_root_recovers_as_the_user_of_the_service(monkeypatch, user):
@@ -34,6 +58,7 @@ def test_root_recovers_as_the_user_of_the_service(monkeypatch, user):
         writers = []
         monkeypatch.setattr(recover, "voters_of", lambda _path, name: {name, "n2", "n3"})
         monkeypatch.setattr(recover, "last_entry", lambda _path: (7, 1))
+        monkeypatch.setattr(recover, "last_state", lambda _path: Cluster("n1").state)
         monkeypatch.setattr(recover, "stand_alone", lambda *_: writers.append(os.geteuid()))
         assert main(["cluster", "recover", "--data-dir", str(data_dir), "--yes"]) == 0
         assert DataDir(data_dir).record().lost == ("n2", "n3")

@@ -1,7 +1,12 @@
 import json
 
+import pytest
+
 from croncord.domain.node_model import Node
+from croncord.errors import NoLeader
+from croncord.features.backups.operations import BackupOrder
 from croncord.state.cluster.nodes import MarkNodes, PutNode
+from tests.support.backend.services import ADMIN
 
 
 def test_a_backup_of_logs_warns_while_a_member_is_down(croncord, node, tmp_path):
@@ -44,3 +49,16 @@ def test_a_backup_counts_the_logs_that_it_lacks(croncord, node, tmp_path, monkey
     )
     summary = json.loads(back_up("--json")[1])
     assert (summary["missing_logs"], summary["partial_logs"]) == (2, 1)
+
+
+def test_without_a_quorum_only_a_marked_local_backup_works(croncord, node, tmp_path, monkeypatch):
+    async def barrier(**_options):
+        raise NoLeader("no quorum")
+
+    monkeypatch.setattr(node.backend.replica, "barrier", barrier)
+    with pytest.raises(NoLeader) as raised:
+        node.do(node.backend.backup.begin(ADMIN, BackupOrder()))
+    assert "--local" in raised.value.hint
+    file = str(tmp_path / "b")
+    assert json.loads(croncord("cluster", "backup", "--local", "--json", file)[1])["local"]
+    assert "local copy of n1" in croncord("cluster", "backup", "--local", "--force", file)[2]

@@ -70,6 +70,14 @@ def test_files_of_scripts_move_and_keep_their_absolute_paths(data):
     assert shell(data, listing) == before
 
 
+def test_scripts_reach_a_backups_directory_only_if_the_node_did_not_create_it(data):
+    shell(data, "mkdir backups; touch backups/db.sql")
+    assert job(data, "ls backups/") == ["db.sql"]
+    assert not (data / "backups").is_symlink()
+    shell(data, "touch backups/.croncord")
+    assert job(data, "ls") == []
+
+
 def test_hidden_files_stay_where_ssh_and_podman_look_for_them(data):
     shell(data, "echo old >.pgpass")
     job(data, "mkdir -p .ssh; echo host >.ssh/known_hosts")

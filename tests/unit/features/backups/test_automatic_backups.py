@@ -1,0 +1,158 @@
+"""When a member takes backups, how it reports failures, and what a restore keeps."""
+
+import asyncio
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from croncord.__main__ import main
+from croncord.cli.doctor.backups import backup_checks
+from croncord.daemon.recovery.unpack import check_backup
+from croncord.domain.feature_level import LEVEL
+from croncord.domain.notifications.model import ClusterProblem
+from croncord.features.backups import automatic
+from croncord.features.backups.files import automatic_backups
+from croncord.logs.history.run_history import RunHistoryStore
+from croncord.logs.log_store import LogStore
+from croncord.protocol.ports import LogKey
+from croncord.scheduler.level_keeper import LevelKeeper
+from croncord.state.notifications.cluster_problems import SetClusterProblem
+from tests.support.backend.services import Backend, fast_directory
+from tests.support.builders import NOON
+from tests.support.manual_clock import ManualClock
+
+
+def backups_of(backend):
+    clock = backend.clock
+    return automatic.AutomaticBackups(
+        backend.path / "backups",
+        replica=backend.replica,
+        clock=clock,
+        ages=clock,
+        copy=backend.backup.copy,
+    )
+
+
+class Member:
+    def __init__(self, backend):
+        self.backend, self.directory = backend, backend.path / "backups"
+        self.backups = backups_of(backend)
+        self.tasks = [asyncio.create_task(self.backups.run())]
+
+    async def after(self, seconds):
+        for step in (0, seconds):
+            await self.backend.clock.advance(step)
+            for _ in range(50):
+                await asyncio.sleep(0)
+        return automatic_backups(self.directory)
+
+    def begin_upgrade(self):
+        replica = self.backend.replica
+        replica.state.level = LEVEL - 1
+        keeper = LevelKeeper(
+            name="n1",
+            replica=replica,
+            clock=self.backend.clock,
+            before_rise=self.backups.before_rise,
+        )
+        self.tasks.append(asyncio.create_task(keeper.run()))
+
+
+@pytest.fixture
+async def member(monkeypatch):
+    async def on_loop(call):
+        return call()
+
+    monkeypatch.setattr(automatic, "in_own_thread", lambda call: asyncio.create_task(on_loop(call)))
+    with fast_directory() as path:
+        member = Member(await Backend.open(path, clock=ManualClock(NOON)))
+        await member.backend.job()
+        yield member
+        for task in member.tasks:
+            task.cancel()
+        await asyncio.wait(member.tasks)
+        await member.backend.close()
+
+
+def state_in(file):
+    return check_backup(file.path, lambda *_: None)[0]
+
+
+async def test_a_start_a_change_and_a_day_cause_a_backup_but_a_run_does_not(member):
+    (first,) = await member.after(10)
+    await member.backend.run()
+    assert await member.after(3600) == [first]
+    await member.backend.job("second")
+    (fresh,) = await member.after(11)
+    assert len(state_in(fresh).jobs) == 2
+    newest, older = await member.after(86_400)
+    assert (older, member.backups.newest_at.replace(microsecond=0)) == (fresh, newest.at)
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+async def test_the_feature_level_rises_and_its_backup_has_the_old_one(member, is_broken):
+    if is_broken:
+        member.directory.touch()
+    member.begin_upgrade()
+    files = await member.after(0)
+    assert member.backend.replica.state.level == LEVEL
+    if is_broken:
+        member.directory.unlink()
+        files = await member.after(60)
+    assert (files[-1].kind, state_in(files[-1]).level) == (f"level-{LEVEL - 1}", LEVEL - 1)
+
+
+async def test_a_hung_disk_is_a_problem_and_does_not_hold_the_feature_level(member, monkeypatch):
+    monkeypatch.setattr(automatic, "in_own_thread", lambda _call: asyncio.Future())
+    member.begin_upgrade()
+    await member.after(automatic.HUNG_SECONDS)
+    assert member.backend.replica.state.level == LEVEL
+    assert "does not respond" in member.backups.problems()["backup"].detail
+
+
+async def test_a_problem_lasts_from_the_second_failure_over_restarts_until_a_success(member):
+    member.directory.touch()
+    await member.after(10)
+    assert not member.backups.problems()
+    await member.after(60)
+    problems, backend = member.backups.problems(), member.backend
+    stored = ClusterProblem(
+        key="backup", name="", summary="", detail=problems["backup"].detail, subjects=("n1",)
+    )
+    await backend.do(SetClusterProblem(at=NOON, term=backend.replica.state.term, problem=stored))
+    assert backups_of(backend).problems() == problems
+    member.directory.unlink()
+    assert await member.after(60)
+    assert not member.backups.problems()
+
+
+@pytest.mark.parametrize(("days", "verdict"), [(1, "ok"), (3, "warning")])
+def test_doctor_judges_the_age_of_the_newest_backup(days, verdict):
+    times = {"n1": "2001-01-01T00:00:00Z", "n2": NOON.isoformat(), "n3": None}
+    nodes = [SimpleNamespace(name=name, backup_at=at) for name, at in times.items()]
+    (check,) = backup_checks(nodes, NOON + timedelta(days=days))
+    assert (check.verdict, check.message.endswith("old, on n2")) == (verdict, True)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_damaged", [False, True])
+async def test_a_restore_keeps_later_runs_and_their_logs_if_they_are_intact(is_damaged, capsys):
+    with fast_directory() as path:
+        backend = await Backend.open(path)
+        await backend.job()
+        await backups_of(backend).back_up()
+        run_id = await backend.ran("backup", b"text")
+        await backend.close()
+        if is_damaged:
+            (path / "ledger/data.mdb").write_bytes(b"x" * 20_000)
+        words = ["cluster", "restore", f"{path}/backups", f"--data-dir={path}", "--replace-data"]
+        assert await asyncio.to_thread(main, words) == 0
+        assert ("starts without the run history" in capsys.readouterr().err) == is_damaged
+        assert automatic_backups(path / "backups")
+        ledger = await RunHistoryStore.start(path / "ledger")
+        logs = await LogStore.start(path / "logs")
+        found = ledger.get(run_id), logs.status(LogKey(run_id, 1))
+        await ledger.stop()
+        await logs.stop()
+        assert [it is None for it in found] == [is_damaged] * 2
