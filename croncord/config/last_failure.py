@@ -25,23 +25,28 @@ class LastFailure(msgspec.Struct, frozen=True):
 @contextlib.contextmanager
 def recording_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None]:
     """Clear the previous failure, and record any exception that the block raises."""
-    file = data_dir / _FILE
-    with contextlib.suppress(OSError):  # startup itself reports an unwritable disk
-        file.unlink(missing_ok=True)
+    clear_failure(data_dir)
     try:
         yield
     except Exception as error:
-        if isinstance(error, CronCordError):
-            failure = LastFailure(now(), error.message, error.hint)
-        else:
-            message = f"{type(error).__name__}: {error}"
-            failure = LastFailure(
-                now(), message, "See the daemon log for details: journalctl -u croncord -n 50"
-            )
-        with contextlib.suppress(OSError):  # the error is also in the daemon log
-            file.touch(mode=0o600)
-            file.write_bytes(msgspec.json.encode(failure))
+        record_failure(data_dir, error, now())
         raise
+
+
+def clear_failure(data_dir: Path) -> None:
+    with contextlib.suppress(OSError):  # startup itself reports an unwritable disk
+        (data_dir / _FILE).unlink(missing_ok=True)
+
+
+def record_failure(data_dir: Path, error: Exception, at: datetime) -> None:
+    if isinstance(error, CronCordError):
+        failure = LastFailure(at, error.message, error.hint)
+    else:
+        hint = "See the daemon log for details: journalctl -u croncord -n 50"
+        failure = LastFailure(at, f"{type(error).__name__}: {error}", hint)
+    with contextlib.suppress(OSError):  # the error is also in the daemon log
+        (data_dir / _FILE).touch(mode=0o600)
+        (data_dir / _FILE).write_bytes(msgspec.json.encode(failure))
 
 
 def last_failure(data_dir: Path) -> LastFailure | None:

@@ -164,8 +164,11 @@ def _check_names(own: str, peers: Sequence[str]) -> None:
 
 
 def _has_secret(data_dir: Path) -> bool:
-    """Whether the data directory holds a generated or received cluster secret."""
-    return (data_dir / "cluster.secret").exists()
+    """Whether the data directory holds a generated or received cluster secret.
+
+    For a registered member, startup reports a missing secret, with the steps for its case.
+    """
+    return (data_dir / "cluster.secret").exists() or (data_dir / "introduced").exists()
 
 
 def _is_worker(settings: Settings) -> bool:

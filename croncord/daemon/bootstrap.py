@@ -18,7 +18,7 @@ import msgspec
 from croncord import __version__
 from croncord.clock import Clock, to_milliseconds
 from croncord.config.settings import Settings, read_token
-from croncord.daemon.data_dir import DataDir
+from croncord.daemon.data_dir import DataDir, read_credential
 from croncord.domain.auth.credentials import Token
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node, NodeRole
@@ -140,12 +140,11 @@ def _check_directory_mode(data_dir: Path) -> None:
 def admin_token(data_dir: Path) -> str:
     """Return the node's admin token (DATA_DIR/admin.token, mode 0600), creating it if needed.
 
-    An empty file, which a power failure could leave in earlier releases, is replaced.
+    An empty or truncated file is replaced.
     """
     path = data_dir / "admin.token"
-    with contextlib.suppress(FileNotFoundError):
-        if token := path.read_text(encoding="ascii").strip():
-            return token
+    if stored := read_credential(path):
+        return stored.decode("ascii")
     token = secrets.token_urlsafe(32)
     write_private(path, f"{token}\n".encode())
     return token
@@ -199,7 +198,7 @@ class NodeRegistration:
 
         The bootstrap token is proposed only the first time, so that a revoked one stays revoked.
         """
-        marker = self._settings.data_dir / "introduced"
+        marker = DataDir(self._settings.data_dir).registered_file
         is_first_time = not marker.exists()
         while True:
             try:

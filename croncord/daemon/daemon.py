@@ -11,7 +11,7 @@ import logging
 import os
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -50,6 +50,13 @@ from croncord.daemon.history_writer import HistoryWriter
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.log_tasks import LogMaintenance
 from croncord.daemon.peer_list import join_listed_cluster, start_over_in_new_pod
+from croncord.daemon.recovery.advice import Advice
+from croncord.daemon.recovery.damage import (
+    check_stopped_member,
+    explaining_damage,
+    report_unreadable_secrets,
+    wait_for_intact_members,
+)
 from croncord.daemon.renewal import Renewal, load_tls, node_tls, watch_certificate
 from croncord.daemon.role_change import become_worker
 from croncord.daemon.sd_notify import ServiceManager
@@ -96,6 +103,7 @@ from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.file_watches import follow_watches
 from croncord.scheduler.level_keeper import LevelKeeper
+from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.service import Services
 from croncord.service.cluster.admission import host_of
 from croncord.service.cluster.shrinking import ShrinkService
@@ -126,6 +134,7 @@ HANDOVER_SECONDS: Final = 3.0
 async def serve(
     settings: Settings,
     *,
+    flags: Mapping[str, Any],
     echo: Callable[[str], None] = print,
     reread: Callable[[], Settings] | None = None,
 ) -> int:
@@ -136,10 +145,12 @@ async def serve(
     """
     configure_log(settings.log_level, settings.log_format)
     log.info("starting CronCord %s as node %s", __version__, settings.name)
+    advice = Advice(settings, flags)
     manager = ServiceManager.from_environment(os.environ, os.getpid())
     with (
         prepare_data_dir(settings.data_dir),
         recording_failure(settings.data_dir, SystemClock().now),
+        explaining_damage(advice, SystemClock()),
     ):
         start_over_in_new_pod(settings, SystemClock())
         await check_addresses(settings)
@@ -149,8 +160,16 @@ async def serve(
             await stack.enter_async_context(probes.served_at("health_http", settings.health_http))
             await room.wait_for_start(manager)
             with explaining_file_errors(settings.data_dir):
+                await asyncio.to_thread(check_stopped_member, settings, advice)
                 daemon = Daemon(
-                    settings, stack, echo, manager, room=room, probes=probes, reread=reread
+                    settings,
+                    stack,
+                    echo,
+                    manager,
+                    room=room,
+                    probes=probes,
+                    advice=advice,
+                    reread=reread,
                 )
             try:
                 with explaining_file_errors(settings.data_dir):
@@ -192,12 +211,14 @@ class Daemon(BackgroundTasks):
         *,
         room: DiskSpace,
         probes: Probes,
+        advice: Advice,
         reread: Callable[[], Settings] | None = None,
     ) -> None:
         super().__init__(stack)
         self._settings = settings
         self._room = room
         self._probes = probes
+        self._advice = advice
         self._is_serving = False
         self._say = echo
         self._clock = ClusterClock(SystemClock())
@@ -245,6 +266,10 @@ class Daemon(BackgroundTasks):
 
     async def _find_place(self) -> None:
         settings = self._settings
+        if self._node_dir.has_lost_journal:
+            with self.liveness.waiting("lost its Raft data; waiting for the other members"):
+                async with self._probes.served_at("http", settings.http):
+                    await wait_for_intact_members(settings, self._advice, self._clock)
         must_join = settings.join and not self._node_dir.has_journal
         with self.liveness.waiting("waiting to join the cluster"):
             async with self._probes.served_at("http", settings.http if must_join else ""):
@@ -454,8 +479,14 @@ class Daemon(BackgroundTasks):
         if checks := checks_for(settings, os.environ, self._secret_stores):
             self._in_background("capabilities", watch_capabilities(checks, probe, clock.machine))
         self._execution = execution
+        zones = ZoneKeeper(name=settings.name, replica=replica, clock=clock)
+        self._in_background("time-zones", zones.run())
         self._dispatcher = Dispatcher(
-            name=settings.name, replica=replica, clock=clock, node_reports=self._node_reports
+            name=settings.name,
+            replica=replica,
+            clock=clock,
+            node_reports=self._node_reports,
+            zones=zones,
         )
         self._in_background("dispatcher", self._dispatcher.run())
         self._in_background("level", self._keep_level())
@@ -600,6 +631,7 @@ class Daemon(BackgroundTasks):
         await self._execution.mounts.wait(self._clock.machine)
         is_first_time = await introduction.run()
         self._node_dir.settle(self._replica.state.nodes.get(self._settings.name))
+        report_unreadable_secrets(self._replica.state, self._vault)
         needs_access = is_founder and self._first_token is None
         needs_user = self._settings.password_sign_in and not self._replica.state.users
         if is_first_time and needs_access and needs_user:

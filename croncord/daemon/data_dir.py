@@ -7,6 +7,7 @@
 - node.json: this node's name and addresses
 - cluster.json: the last known other nodes, so that a restart needs no --join
 - removed.json: marks a removed node, whose data must never rejoin the cluster
+- introduced: marks a member that has registered in the replicated state
 - restoring: marks an unfinished restore from a backup
 """
 
@@ -14,6 +15,7 @@ import contextlib
 import logging
 import os
 import secrets
+import shlex
 import shutil
 import sys
 from collections.abc import Iterable, Mapping
@@ -32,11 +34,12 @@ from croncord.config.data_files import (
     SIGNS_OF_USE,
 )
 from croncord.config.node_identity import NodeIdentity, StoredIdentity, no_stored_identity
-from croncord.config.settings import Settings, read_secret
+from croncord.config.settings import SECRET_CHARACTERS_MIN, Settings, read_secret
 from croncord.domain.model import Instant
 from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError, NodeRemoved, StoreError
 from croncord.protocol.worker import OwnKey
+from croncord.storage.lock_table import has_data
 from croncord.storage.private_file import write_private
 from croncord.text.os_errors import os_error_text
 from croncord.text.timestamps import iso_utc
@@ -61,6 +64,8 @@ class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
     settings."""
     worker_disk: str = ""
     """Its former `disk`, so that it can remain a worker if it is not admitted as a member."""
+    worker_name: str = ""
+    """A copy of the name in node.json. A member has one in its Raft data."""
     join_token_id: str = ""
     """ID of the token that admitted this node; lets `croncord join` detect a repeated call."""
     awaits_first_start: bool = False
@@ -97,6 +102,8 @@ class DataDir:
         self._key_file = data_dir / "worker.key"
         self.authority_file = data_dir / "cluster-ca.pem"
         self.tls_dir = data_dir / "tls"
+        self.journal_dir = data_dir / "raft" / "journal"
+        self.registered_file = data_dir / "introduced"
         self._identity_file = data_dir / "node.json"
         self._record_file = data_dir / "cluster.json"
         self._removed_file = data_dir / "removed.json"
@@ -104,7 +111,29 @@ class DataDir:
     @property
     def has_journal(self) -> bool:
         """Whether this node has been a member of a cluster, even a single-node one."""
-        return (self._data_dir / "raft" / "journal").exists()
+        return self.journal_dir.exists()
+
+    @property
+    def had_state(self) -> bool:
+        """Whether this member has held its cluster's state, so that a missing file means damage.
+
+        Each sign is written after the journal and the secret, so an interrupted first start has none.
+        """
+        record = self.record()
+        if record.role == "worker" or record.joins_anew or record.replaces_history:
+            return False
+        is_founder = bool(record.cluster_id) and record.role is None
+        has_snapshot = self.journal_dir.with_name("snapshot").exists()
+        return self.registered_file.exists() or is_founder or has_snapshot
+
+    @property
+    def has_lost_journal(self) -> bool:
+        return self.had_state and not has_data(self.journal_dir)
+
+    @property
+    def has_lost_worker_record(self) -> bool:
+        has_run = self._key_file.exists() and self._identity_file.exists()
+        return has_run and not self._record_file.exists() and not self.has_journal
 
     def check_not_removed(self) -> None:
         """Raise NodeRemoved for a removed node, and ConfigError after an interrupted restore."""
@@ -136,10 +165,7 @@ class DataDir:
 
     def secret(self) -> bytes | None:
         """Return the stored cluster secret, if any."""
-        try:
-            return self.secret_file.read_bytes().strip()
-        except FileNotFoundError:
-            return None
+        return read_credential(self.secret_file)
 
     def make_secret(self) -> bytes:
         """Return the stored cluster secret, generating it on first use."""
@@ -162,7 +188,8 @@ class DataDir:
         except (OSError, msgspec.MsgspecError) as error:
             raise ConfigError(
                 f"{self._key_file}: {error}",
-                hint="If the file is damaged, run `croncord join --replace-data` with a new join token.",
+                hint="If the file is damaged, delete it. "
+                + rejoin_hint(self.place().identity.name),
             ) from None
 
     def store_worker_key(self, key: OwnKey | None) -> None:
@@ -183,7 +210,7 @@ class DataDir:
         except FileNotFoundError:
             return ClusterRecord()
         except msgspec.MsgspecError as error:
-            raise ConfigError(f"{self._record_file}: {error}") from None
+            raise _damaged_file(self._record_file, error) from None
 
     def store_cluster_record(self, record: ClusterRecord) -> None:
         """Store the membership if it has changed."""
@@ -198,7 +225,7 @@ class DataDir:
         try:
             identity = msgspec.json.decode(self._identity_file.read_bytes(), type=NodeIdentity)
         except FileNotFoundError:
-            identity = NodeIdentity(name=self._name_from_state())
+            identity = NodeIdentity(name=self._from_raft_data()[0] or self.record().worker_name)
         except NotADirectoryError:  # startup reports this error for the directory itself
             return no_stored_identity(self._data_dir)
         except OSError as error:
@@ -207,21 +234,40 @@ class DataDir:
                 hint="Run this command as the user that runs the node.",
             ) from None
         except msgspec.MsgspecError as error:
-            raise ConfigError(f"{self._identity_file}: {error}") from None
-        return StoredIdentity(identity, self.record().urls)
+            raise _damaged_file(self._identity_file, error) from None
+        record = self._from_raft_data()[1] if self._has_lost_record else self.record()
+        return StoredIdentity(identity, record.urls)
 
-    def _name_from_state(self) -> str:
+    @property
+    def _has_lost_record(self) -> bool:
+        is_member = self.registered_file.exists() and not self._removed_file.exists()
+        return is_member and not self._record_file.exists()
+
+    def rebuild_record(self) -> None:
+        """Write a member's cluster.json again if it is missing."""
+        if self._has_lost_record:
+            log.warning("%s is missing; rebuilding it from the Raft data", self._record_file)
+            self.store_cluster_record(self._from_raft_data()[1])
+
+    def _from_raft_data(self) -> tuple[str, ClusterRecord]:
+        """Return the node's name and membership; empty if they are unknown."""
         if not self.has_journal:
-            return ""
-        from croncord.raft.membership import owner_of  # noqa: PLC0415  # a worker has no use for it
+            return "", ClusterRecord()
+        from croncord.raft.membership import membership_of  # noqa: PLC0415  # not for workers
 
         try:
-            return owner_of(self._data_dir)
+            stored = membership_of(self._data_dir)
         except (StoreError, ValueError) as error:
             # Startup reports a damaged disk or data from a newer release, and a running node does
             # not need the name here.
             log.debug("cannot read the node name from %s: %s", self._data_dir, error)
-            return ""
+            return "", ClusterRecord()
+        return stored.name, ClusterRecord(
+            cluster_id=stored.cluster_id,
+            role=stored.role if stored.role in ("voter", "observer") else None,
+            members={node.name: node.raft for node in stored.other_voters},
+            urls=tuple(node.http for node in stored.other_voters),
+        )
 
     def store_identity(self, identity: NodeIdentity) -> None:
         """Store the node identity if it has changed."""
@@ -322,6 +368,46 @@ class DataDir:
                 path.unlink()
         with contextlib.suppress(FileNotFoundError):
             shutil.rmtree(self.tls_dir)
+
+
+def _damaged_file(path: Path, error: Exception) -> ConfigError:
+    return ConfigError(
+        f"{path} is damaged: {error}",
+        hint=f"Run `rm {shlex.quote(str(path))}` and try again. A member rebuilds the file from its Raft "
+        "data, and a worker says what it needs.",
+    )
+
+
+def rejoin_hint(name: str) -> str:
+    """Return how a worker gets a new identity."""
+    return (
+        f"Run `croncord cluster join-token --role worker --name {name or 'NAME'}` on a member. Then run the "
+        "command that it prints on this host, and add --replace-data if that is `croncord join`. In a "
+        "container, pass the token in CRONCORD_JOIN_TOKEN."
+    )
+
+
+def check_worker_files(settings: Settings, node_dir: DataDir) -> None:
+    """Raise ConfigError if a worker has lost its membership and cannot join again by itself."""
+    if not node_dir.has_lost_worker_record:
+        return
+    has_credential = settings.read_join_token() or cluster_secret(settings, node_dir)
+    if not (settings.role == "worker" and settings.join and has_credential):
+        raise ConfigError(
+            f"this node was a worker, but {settings.data_dir / 'cluster.json'} is missing",
+            hint=rejoin_hint(settings.name),
+        )
+
+
+def read_credential(path: Path) -> bytes | None:
+    """Return the line in a file; None if the file is missing, empty, or cut off too short to use."""
+    try:
+        content = path.read_bytes()
+    except FileNotFoundError:
+        return None
+    if len(content) < SECRET_CHARACTERS_MIN and not content.endswith(b"\n"):
+        return None
+    return content.strip() or None
 
 
 def new_cluster_secret() -> bytes:

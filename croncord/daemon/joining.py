@@ -161,6 +161,20 @@ async def cluster_id_at(urls: Sequence[str]) -> str:
     )
 
 
+async def is_cluster_ready(urls: Sequence[str], cluster_id: str) -> bool:
+    """Return whether one of the nodes is ready, and does not claim to be of another cluster."""
+    async with _unverified_session(PROBE_SECONDS) as session:
+        for url in urls:
+            try:
+                async with session.get(URL(url) / "readyz", allow_redirects=False) as response:
+                    is_ready = response.status == 200
+                if is_ready and len({cluster_id, await cluster_id_at([url])} - {""}) <= 1:
+                    return True
+            except (aiohttp.ClientError, OSError, Unreachable) as error:
+                log.debug("%s %s", url, _describe_error(error))
+    return False
+
+
 def _describe_error(error: Exception) -> str:
     is_tls_error = any(isinstance(it, ssl.SSLError) for it in (error, error.__cause__))
     if isinstance(error, OSError) and not is_tls_error:

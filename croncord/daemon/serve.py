@@ -153,7 +153,7 @@ def _run_node(args: argparse.Namespace) -> int:
     environment = dict(os.environ)
     try:
         was_worker = _starts_as_worker(settings, node_dir)
-        run = _entry_point(settings, node_dir)
+        run = _entry_point(settings, node_dir, args)
         gc.freeze()  # these objects are permanent, and scanning them delays requests
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, echo=print_flushed, reread=partial(read_settings, args)))
@@ -179,10 +179,14 @@ def _wait_for_mounts() -> None:
 
 
 def _starts_as_worker(settings: Settings, node_dir: DataDir) -> bool:
-    return node_dir.is_worker_dir or (settings.role == "worker" and not node_dir.has_journal)
+    if node_dir.is_worker_dir or node_dir.has_lost_worker_record:
+        return True
+    return settings.role == "worker" and not node_dir.has_journal
 
 
-def _entry_point(settings: Settings, node_dir: DataDir) -> Callable[..., Coroutine[Any, Any, int]]:
+def _entry_point(
+    settings: Settings, node_dir: DataDir, args: argparse.Namespace
+) -> Callable[..., Coroutine[Any, Any, int]]:
     """Return the entry point for a member or a worker, importing only what it needs.
 
     A node that is configured with the other role starts in its current one, and switches when it
@@ -197,7 +201,7 @@ def _entry_point(settings: Settings, node_dir: DataDir) -> Callable[..., Corouti
     with _without_ca_file():
         from croncord.daemon.daemon import serve  # noqa: PLC0415  # likewise
 
-    return serve
+    return partial(serve, flags=vars(args))
 
 
 @contextmanager
@@ -221,7 +225,7 @@ def _check_config(args: argparse.Namespace) -> int:
     from croncord.daemon.setup.config_check import startup_errors  # noqa: PLC0415  # not for workers
 
     try:
-        found = startup_errors(read_settings(args))
+        found = startup_errors(read_settings(args), vars(args))
     except ConfigError as error:
         found = [error]
     if args.json:

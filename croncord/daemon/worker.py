@@ -20,13 +20,19 @@ import msgspec
 from croncord import __version__
 from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.last_failure import recording_failure
-from croncord.config.node_identity import NodeIdentity
 from croncord.config.settings import Settings
 from croncord.daemon.bootstrap import RETRY_SECONDS, matches_stored_node, prepare_data_dir
 from croncord.daemon.container import shutdown
 from croncord.daemon.container.probes import Probes
 from croncord.daemon.daemon_log import configure_log
-from croncord.daemon.data_dir import DataDir, cluster_secret, reexec_process, removal_message
+from croncord.daemon.data_dir import (
+    DataDir,
+    check_worker_files,
+    cluster_secret,
+    reexec_process,
+    rejoin_hint,
+    removal_message,
+)
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
@@ -72,6 +78,7 @@ async def serve_worker(
     ):
         node_dir = DataDir(settings.data_dir)
         node_dir.check_not_removed()
+        check_worker_files(settings, node_dir)
         node_dir.stay_worker()
         probes = Probes()
         async with probes.served_at("health_http", settings.health_http):
@@ -117,10 +124,12 @@ async def _join(settings: Settings, node_dir: DataDir) -> NoReturn:
 def _store_identity(settings: Settings, node_dir: DataDir) -> None:
     """Store the node name and disk ID, which an interrupted start may not have written."""
     record = node_dir.record()
-    if not record.disk:
-        node_dir.store_cluster_record(msgspec.structs.replace(record, disk=secrets.token_hex(8)))
-    if node_dir.place().identity.name != settings.name:  # a former member keeps its addresses
-        node_dir.store_identity(NodeIdentity(name=settings.name))
+    disk = record.disk or secrets.token_hex(8)
+    node_dir.store_cluster_record(
+        msgspec.structs.replace(record, disk=disk, worker_name=settings.name)
+    )
+    identity = node_dir.place().identity  # a former member keeps its addresses
+    node_dir.store_identity(msgspec.structs.replace(identity, name=settings.name))
 
 
 class _LazyVault:
@@ -228,9 +237,8 @@ class Worker:
         if key is None and secret is None:
             raise ConfigError(
                 "this worker has no key of its own, and was started without the cluster secret",
-                hint="Start the worker with the same --secret-file as before. If worker.key was "
-                "lost, start it with a token from `croncord cluster join-token --role worker "
-                f"--name {settings.name}`.",
+                hint="If it ran with --secret-file, pass the same file as before. Otherwise worker.key "
+                f"was lost. {rejoin_hint(settings.name)}",
             )
         if settings.role in _MEMBER_ROLES and secret is None and not settings.read_join_token():
             raise ConfigError(
@@ -387,7 +395,12 @@ class Worker:
         """Load the CA, and the certificate if the worker has no key yet. Raises ConfigError."""
         settings, stored = self._settings, self._node_dir.authority_file
         authority = settings.tls_ca or (stored if stored.exists() else None)
+        copy_hint = f"Copy DATA_DIR/ca.pem from a member to {stored}, and start the worker again."
         if authority is None:
+            if {url.partition(":")[0] for url in (*self._record.urls, *settings.join)} == {"https"}:
+                raise ConfigError(
+                    f"the cluster requires TLS, but {stored} is missing", hint=copy_hint
+                )
             return
         name, path = "tls_ca", authority
         try:
@@ -403,9 +416,14 @@ class Worker:
                 name, path = "tls_cert", settings.tls_cert
                 without_key = calling_context(settings.tls_cert, settings.tls_key, authority)
         except (ssl.SSLError, OSError) as error:
+            hint = (
+                copy_hint
+                if path == stored
+                else "Use the files created by `croncord cluster init-tls`."
+            )
             raise ConfigError(
                 f"{name}: {path} cannot be used: {os_error_text(error)}",
-                hint=chown_hint(path) or "Use the files created by `croncord cluster init-tls`.",
+                hint=chown_hint(path) or hint,
             ) from None
         self._tls, self._tls_without_key = with_key, without_key
         self._expiries = ca_expiries(with_key)

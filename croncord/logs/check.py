@@ -37,10 +37,19 @@ from croncord.logs.output.disk import (
     row_values,
     unpack_inline,
 )
-from croncord.logs.output.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
+from croncord.logs.output.keys import (
+    KEY_BYTES,
+    LogRow,
+    block_offset,
+    day_of,
+    day_start,
+    is_day,
+    unpack_row,
+)
 from croncord.logs.store import Store
 from croncord.storage.lmdb_env import is_resource_error
 from croncord.storage.lock_table import inherit_lock_tables
+from croncord.storage.truncation import has_used_pages, is_short
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
 """Read rate of a scrub in compressed bytes. It costs about 5% of a core."""
@@ -71,6 +80,10 @@ def main(arguments: list[str]) -> int:
 
 def check_structure(path: Path) -> None:
     """Traverse one LMDB environment. Corruption raises DamagedError or crashes the process."""
+    if is_short(path) and not has_used_pages(path):
+        raise DamagedError(f"{path} is truncated")
+    if path.name != "index" and not is_day(path.name):
+        return
     tables = INDEX_TABLES if path.name == "index" else (BLOCKS,)
     store = Store(path, tables, read_only=True)
     for table in tables:

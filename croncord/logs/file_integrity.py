@@ -4,14 +4,13 @@ Reading a corrupted page, or one beyond the end of the file, can crash the reade
 """
 
 import logging
-import signal
-import struct
 import subprocess
 import sys
 from pathlib import Path
 from typing import Final
 
-from croncord.storage.lock_table import DATA_FILE, lock_tables
+from croncord.storage.lock_table import lock_tables
+from croncord.storage.truncation import CRASHES
 
 PATIENCE_SECONDS: Final = 30.0
 """On timeout, the file is used anyway; the scrub checks it again later."""
@@ -20,33 +19,7 @@ SOUND: Final = "sound"
 DAMAGED: Final = "damaged"
 """The last line that `CHECK` prints is one of these two, if it reaches a verdict."""
 
-_CRASHES = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT, -signal.SIGFPE})
-_PAGE_SIZE = struct.Struct("=40xI")
-_META = struct.Struct("=136xQQ")
-"""Last page and transaction of a meta page, as LMDB 0.9 lays it out on 64-bit machines."""
 _log = logging.getLogger(__name__)
-
-
-def is_short(path: Path) -> bool:
-    """Check whether an environment's file is missing or ends before its last page.
-
-    A page that was never written causes a false positive, so confirm with `is_damaged`.
-    """
-    file = path / DATA_FILE
-    try:
-        with file.open("rb") as data:
-            first = data.read(_META.size)
-            if len(first) < _META.size:
-                return True
-            (page_size,) = _PAGE_SIZE.unpack_from(first)
-            data.seek(page_size)
-            second = data.read(_META.size)
-            if len(second) < _META.size:
-                return True
-            newest = max(_META.unpack(first), _META.unpack(second), key=lambda meta: meta[1])
-            return file.stat().st_size < (int(newest[0]) + 1) * int(page_size)
-    except OSError:
-        return True
 
 
 def is_damaged(path: Path) -> bool:
@@ -74,12 +47,12 @@ def shows_damage(path: Path, status: int, stdout: str, stderr: str) -> bool:
     A check that could not start, ran out of a resource or was stopped says nothing about the file.
     """
     verdict = stdout.splitlines()[-1:]
-    if verdict == [DAMAGED] or status in _CRASHES:
+    if verdict == [DAMAGED] or status in CRASHES:
         _log.error(
             "%s is corrupted (the integrity check exited with code %d): %s",
             path,
             status,
-            stderr[-500:],
+            stderr.strip().rpartition("\n")[2] or "it crashed",
         )
         return True
     if verdict != [SOUND]:

@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from croncord.errors import StoreError
-from croncord.logs.file_integrity import is_damaged, is_short
+from croncord.logs.file_integrity import is_damaged
 from croncord.logs.output.days import name_aside
 from croncord.logs.output.keys import is_day
+from croncord.storage.truncation import is_short
 
 NEWEST_DAYS: Final = 2
 """Days checked at startup. The scrub checks the others."""
@@ -62,7 +63,7 @@ def set_aside(path: Path) -> None:
     except OSError as error:
         raise StoreError(f"{path} is corrupted and cannot be moved aside: {error}") from error
     _log.error(
-        "moved the corrupted %s aside as %s; its data will be copied from other nodes",
+        "moved the corrupted %s aside as %s; its data will be copied from other nodes, and is lost if none has it",
         path,
         target.name,
     )

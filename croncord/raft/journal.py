@@ -28,7 +28,7 @@ from croncord.domain.feature_level import LEVEL, Rule
 from croncord.errors import StoreError
 from croncord.raft.disk_retry import DiskRetryPolicy
 from croncord.raft.entrylog import Entry, EntryLog
-from croncord.raft.tail import GENERATION_BYTES, DamagedTail, Tail
+from croncord.raft.tail import GENERATION_BYTES, TAIL_BYTES, DamagedTail, Tail
 from croncord.storage.lmdb_env import (
     Environment,
     LmdbError,
@@ -37,6 +37,8 @@ from croncord.storage.lmdb_env import (
     is_full,
     next_step,
 )
+from croncord.storage.lock_table import has_data
+from croncord.storage.truncation import is_truncated
 
 MAP_BYTES: Final = 16 * 1024**3
 """Maximum size of the journal. The file is sparse and grows as needed."""
@@ -65,11 +67,20 @@ _encoder = msgspec.msgpack.Encoder()
 _record_decoder = msgspec.msgpack.Decoder(tuple[bytes, list[list[Any]]])
 """A tail record: the packed metadata as in LMDB, and the writes."""
 
-_RECOVERY = (
-    "Only this node is affected. If the cluster has other nodes, stop this node, move its raft directory away and "
-    "start the node again. It rejoins as a new node and copies all data from the other nodes. In a single-node "
-    "cluster, restore the directory from a backup."
-)
+
+class RaftDamaged(StoreError):
+    """The journal or the snapshot is unusable. A starting node replaces the hint with its commands."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(
+            message,
+            hint="If the other members have a quorum, move this node's raft directory away and start it. It "
+            "rejoins as a new node and copies all data from the other nodes. Otherwise restore a backup.",
+        )
+
+
+class TailLost(RaftDamaged):
+    """The tail is missing or truncated. After a normal shutdown, it held no entries."""
 
 
 def _entry_crc(index: int, term: int, command: bytes) -> int:
@@ -114,6 +125,9 @@ class LmdbJournal(EntryLog):
         self._meta_dirty = False
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._lock = self._lock_directory()
+        if has_data(directory) and is_truncated(directory):
+            os.close(self._lock)
+            raise self._damaged("the file 'data.mdb' is truncated")
         try:
             publish_directory(directory.parent)
             self._env = Environment(
@@ -196,8 +210,11 @@ class LmdbJournal(EntryLog):
 
     def _open_tail(self, *, must_exist: bool) -> Tail:
         path = self._directory / "tail"
-        if must_exist and not path.exists():
-            raise self._damaged("the file 'tail', which holds the newest entries, is missing")
+        if must_exist and (not path.exists() or path.stat().st_size < TAIL_BYTES):
+            raise TailLost(
+                f"The Raft journal in {self._directory} is corrupted: the file 'tail', which holds the "
+                "newest entries, is missing or truncated"
+            )
         try:
             tail = Tail(path)
         except OSError as error:
@@ -255,9 +272,7 @@ class LmdbJournal(EntryLog):
         self.entries.append((command, index, term))
 
     def _damaged(self, what: str) -> StoreError:
-        return StoreError(
-            f"The Raft journal in {self._directory} is corrupted: {what}", hint=_RECOVERY
-        )
+        return RaftDamaged(f"The Raft journal in {self._directory} is corrupted: {what}")
 
     def store_entry(self, entry: Entry) -> None:
         self._writes.append(entry)

@@ -8,19 +8,22 @@ lets an operator make that decision for one surviving node.
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
+from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError
 from croncord.raft.applier import Applier
 from croncord.raft.engine.membership import change_entry, founding_members_of, request_of
 from croncord.raft.engine.pysyncobj_base import REGULAR
-from croncord.raft.journal import LmdbJournal
-from croncord.raft.snapshotfile import check_snapshot, read_snapshot
+from croncord.raft.journal import LmdbJournal, RaftDamaged
+from croncord.raft.snapshotfile import SNAPSHOT_MISSING, check_snapshot, read_snapshot
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.roster import disk_name
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import decode_image, decode_nodes
 from croncord.state.state import ClusterState
+from croncord.storage.lock_table import has_data
 
 
 def voters_of(data_dir: Path, name: str | None = None) -> dict[str, str]:
@@ -61,26 +64,46 @@ def last_state(data_dir: Path) -> ClusterState:
     return applier.state
 
 
-def owner_of(data_dir: Path) -> str:
-    """Return the committed name of the node that owns this data directory, or "" if unknown.
-
-    Raises StoreError if the node is running or its data is corrupted.
-    """
+def check_files(data_dir: Path) -> None:
+    """Raise RaftDamaged if a stopped node's journal or snapshot is unusable, or else StoreError."""
+    snapshot = data_dir / "raft" / "snapshot"
     with _journal(data_dir) as journal:
-        disk = disk_name(journal.identity)
-        for entry, _index, _term in reversed(journal.entries):
+        if snapshot.exists():
+            check_snapshot(snapshot)
+        elif journal.entries and journal.first_index > 1:
+            raise RaftDamaged(SNAPSHOT_MISSING)
+
+
+class StoredMembership(NamedTuple):
+    """What a stopped node's Raft data says about the node and its cluster."""
+
+    name: str
+    """Empty if unknown."""
+    role: NodeRole
+    cluster_id: str
+    other_voters: list[Node]
+
+
+def membership_of(data_dir: Path) -> StoredMembership:
+    """Read a stopped node's membership. Raises the same errors as `voters_of`."""
+    snapshot = data_dir / "raft" / "snapshot"
+    with _journal(data_dir) as journal:
+        stored = read_snapshot(snapshot, decode_nodes)[1] if snapshot.exists() else ()
+        nodes: dict[str, Node] = {it.name: it for it in stored}
+        for entry, _index, _term in journal.entries:
             if entry.startswith(REGULAR):
                 command = decode_command(unseal(entry[len(REGULAR) :])[1])
-                if isinstance(command, PutNode) and disk and command.node.disk == disk:
-                    return command.node.name
-        snapshot = data_dir / "raft" / "snapshot"
-        if snapshot.exists():
-            _meta, nodes = read_snapshot(snapshot, decode_nodes)
-            names: list[str] = [it.name for it in nodes if disk and it.disk == disk]
-            if names:
-                return names[0]
-        voters = _voters(data_dir, journal)
-        return next(iter(voters)) if len(voters) == 1 else ""
+                if isinstance(command, PutNode):
+                    nodes[command.node.name] = command.node
+        disk, voters = disk_name(journal.identity), _voters(data_dir, journal)
+        sole_voter = next(iter(voters)) if len(voters) == 1 else ""
+        name = next((it.name for it in nodes.values() if disk and it.disk == disk), sole_voter)
+        return StoredMembership(
+            name=name,
+            role=nodes[name].role if name in nodes else "auto",
+            cluster_id=journal.cluster_id,
+            other_voters=[it for it in nodes.values() if it.name in voters and it.name != name],
+        )
 
 
 @contextmanager
@@ -91,6 +114,8 @@ def _journal(data_dir: Path) -> Iterator[LmdbJournal]:
             f"{data_dir} contains no Raft journal, so no node has used it as its data directory",
             hint="Specify the same --data-dir that you start the node with.",
         )
+    if not has_data(path):
+        raise RaftDamaged(f"The Raft journal in {path} is missing or empty")
     journal = LmdbJournal(path)
     try:
         yield journal

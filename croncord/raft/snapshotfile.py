@@ -23,7 +23,7 @@ from typing import Any, BinaryIO, Final, Protocol
 import msgspec
 
 from croncord.errors import StoreError
-from croncord.raft.journal import publish_directory
+from croncord.raft.journal import RaftDamaged, publish_directory
 
 
 class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -93,6 +93,9 @@ class SnapshotStore(Protocol):
 _log = logging.getLogger(__name__)
 
 MAGIC: Final = b"CCSNAP01"
+SNAPSHOT_MISSING: Final = (
+    "The Raft snapshot is missing, and the journal no longer contains the earliest entries"
+)
 _LENGTH: Final = struct.Struct("<I")
 _SLICE: Final = 1024 * 1024
 _DIGEST_BYTES: Final = 32
@@ -181,12 +184,7 @@ def _as_store_error(path: Path) -> Iterator[None]:
     try:
         yield
     except (ValueError, struct.error, zlib.error) as error:
-        raise StoreError(
-            f"The Raft snapshot {path} is corrupted: {error}",
-            hint="Only this node is affected. If the cluster has other nodes, stop this node, move its raft directory "
-            "away and start the node again. It rejoins as a new node and copies all data from the other nodes. "
-            "In a single-node cluster, restore the directory from a backup.",
-        ) from error
+        raise RaftDamaged(f"The Raft snapshot {path} is corrupted: {error}") from error
 
 
 class FileReader:

@@ -9,6 +9,7 @@ transaction uses it.
 """
 
 import errno
+import os
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -153,6 +154,20 @@ class Environment:
             self._environment = None
             environment.close()
 
+    def read_all_pages(self) -> None:
+        """Read every page in use, including the list of free pages, which only a writer needs.
+
+        Raises LmdbError, or crashes the process, if the file is truncated.
+        """
+        source, sink = os.pipe()  # a write to /dev/null would not read the pages
+        draining = threading.Thread(target=_drain, args=(source,))
+        draining.start()
+        try:
+            self._environment.copyfd(sink, compact=True)
+        finally:
+            os.close(sink)
+            draining.join()
+
     def free_dead_readers(self) -> None:
         """Release the reader slots of killed processes."""
         with self._changed:
@@ -166,6 +181,12 @@ class Environment:
             if self._environment is not None:
                 self._environment.close()
             self._lock_table = None
+
+
+def _drain(descriptor: int) -> None:
+    with os.fdopen(descriptor, "rb") as pipe:
+        while pipe.read(1 << 20):
+            pass
 
 
 def is_corruption(error: BaseException) -> bool:

@@ -24,6 +24,12 @@ _LINK_PLACES: Final = ("/dev/shm", "/tmp")  # noqa: S108  used only through `tem
 _PREFIX: Final = "croncord-lmdb-"
 
 
+def has_data(path: Path) -> bool:
+    """Whether an environment's file exists and is not empty. LMDB would initialize it otherwise."""
+    file = path / DATA_FILE
+    return file.exists() and file.stat().st_size > 0
+
+
 class LockTable:
     """The lock table of one environment. It is closed when the last reference is dropped."""
 

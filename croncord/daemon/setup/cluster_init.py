@@ -204,7 +204,8 @@ def _provide_secret(host: HostSetup, secret_file: Path | None) -> None:
             f"this node already has a cluster secret, and {secret_file} contains a different one",
             hint="Omit --secret-file. To rotate the secret, see /docs/secure/cluster-secret#rotating-the-cluster-secret in the manual.",
         )
-    if not present and (given or not host.node_dir.has_journal):
+    is_new = not (host.node_dir.has_journal or host.node_dir.had_state)
+    if not present and (given or is_new):
         with host.stopped_node():
             if given:
                 host.node_dir.store_cluster_secret(given)

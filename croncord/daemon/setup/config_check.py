@@ -3,10 +3,10 @@
 import contextlib
 import errno
 import socket
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 from croncord.clock import SystemClock
 from croncord.config.settings import Settings, read_secret
@@ -15,6 +15,8 @@ from croncord.config.worker_token import read_worker_token
 from croncord.daemon.auto_tls import certificate_hosts, configured_ca, load_ca
 from croncord.daemon.bootstrap import bootstrap_token
 from croncord.daemon.data_dir import DataDir, cluster_secret
+from croncord.daemon.recovery.advice import Advice
+from croncord.daemon.recovery.damage import check_essential_files
 from croncord.daemon.renewal import node_tls
 from croncord.daemon.setup.ownership import (
     acting_as,
@@ -30,7 +32,7 @@ from croncord.node.vault import SecretVault
 from croncord.text.os_errors import cannot_listen
 
 
-def startup_errors(settings: Settings) -> list[CronCordError]:
+def startup_errors(settings: Settings, flags: Mapping[str, Any]) -> list[CronCordError]:
     """Return every error that would prevent a node from starting with these settings.
 
     If root runs this for a non-root service, files are checked as the service user.
@@ -39,6 +41,9 @@ def startup_errors(settings: Settings) -> list[CronCordError]:
     with acting_as(user) if user else contextlib.nullcontext():
         found = _failures([partial(check_access, settings.data_dir)])
         found = found or _failures(_file_checks(settings))
+        found = found or _failures(
+            [partial(check_essential_files, settings, Advice(settings, flags))]
+        )
     if settings.role != "worker":  # a worker listens on no port
         found += _failures(
             [

@@ -20,11 +20,12 @@ from pathlib import Path
 from typing import Final
 
 from croncord.errors import StoreError
-from croncord.logs.file_integrity import is_damaged, is_short
+from croncord.logs.file_integrity import is_damaged
 from croncord.logs.output.blocks import DAMAGED_HINT, DamagedError, DamagedFileError
 from croncord.logs.output.keys import is_day
 from croncord.logs.store import Store, sync_directory
 from croncord.storage.lock_table import DATA_FILE
+from croncord.storage.truncation import is_short
 
 BLOCKS: Final = "blocks"
 OPEN_MAX: Final = 16

@@ -10,11 +10,11 @@ from typing import Any
 
 from pysyncobj.node import Node
 
-from croncord.errors import StoreError
 from croncord.raft.engine.membership import Membership
 from croncord.raft.engine.pysyncobj_base import LEADER, NO_OP, Message
 from croncord.raft.engine.replicate import Replicate
-from croncord.raft.snapshotfile import SnapshotMeta, SnapshotReader
+from croncord.raft.journal import RaftDamaged
+from croncord.raft.snapshotfile import SNAPSHOT_MISSING, SnapshotMeta, SnapshotReader
 
 CHUNK_BYTES = 256 * 1024
 WINDOW_CHUNKS = 8
@@ -58,11 +58,7 @@ class Snapshots(Replicate, Membership):
             self.machine.restored(meta.index, state)
             self.adopt_members(meta.members)
         elif log.first_index > 1:
-            raise StoreError(
-                "The Raft snapshot is missing, and the journal no longer contains the earliest entries",
-                hint="Move this node's raft directory away and start the node again. It rejoins as a new node and "
-                "copies all data from the other nodes.",
-            )
+            raise RaftDamaged(SNAPSHOT_MISSING)
         elif founders is not None:
             self.adopt_members(founders)
         self.applied_index = last
@@ -77,11 +73,7 @@ class Snapshots(Replicate, Membership):
         if mine is not None and mine[2] == meta.term:
             return
         if log.first_index > meta.index or (mine is not None and log.commit >= meta.index):
-            raise StoreError(
-                f"The Raft snapshot and journal disagree about entry {meta.index}",
-                hint="The snapshot or the journal was restored from a backup. Move this node's raft directory away "
-                "and start the node again. It copies all data from the other nodes.",
-            )
+            raise RaftDamaged(f"The Raft snapshot and journal disagree about entry {meta.index}")
         # The log ends before the snapshot or in uncommitted entries, because the node crashed
         # between installing the snapshot and resetting the log.
         log.replace(self._placeholders(meta))

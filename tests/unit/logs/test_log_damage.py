@@ -5,12 +5,13 @@ import random
 import pytest
 
 from croncord.errors import StoreError
-from croncord.logs.file_integrity import is_damaged, is_short
+from croncord.logs.file_integrity import is_damaged
 from croncord.logs.output.block_table import blocks_from, put_block
 from croncord.logs.output.keys import day_of, pack, pack_row, unpack_row
 from croncord.logs.scrub import Scrub
 from croncord.logs.store import Store
 from croncord.protocol.log_frames import decode_frames
+from croncord.storage.truncation import is_short
 from tests.support.log_samples import NOMINAL, a_key, end, numbered, out, store_at, text, write
 
 pytestmark = pytest.mark.heavy
