@@ -132,7 +132,7 @@ class NodeView(View, frozen=True, kw_only=True):
     """The results of the node's own health checks."""
     certificate_expires_at: Time | None
     """Expiry of its TLS certificate; null without one."""
-    backup_at: Time | None
+    backup_at: Time | None = None
     """When it took its newest automatic backup; null if it has reported none."""
     log_level: str | None
     """The daemon log level override; null if the configured log level applies."""

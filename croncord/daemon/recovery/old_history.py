@@ -12,6 +12,7 @@ from typing import Final
 from croncord.cli.format import size
 from croncord.cli.output import note
 from croncord.errors import StoreError
+from croncord.logs.file_integrity import is_damaged
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.state.state import ClusterState
@@ -31,6 +32,8 @@ async def keep_history(replaced: Path, data_dir: Path, state: ClusterState) -> l
             break
         try:
             _copy(source, target)
+            if is_damaged(target if name == "ledger" else target / "index"):
+                raise StoreError(f"{source} is corrupted")
             if name == "ledger":
                 await _check_ledger(target, state)
             else:
