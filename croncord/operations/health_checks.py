@@ -14,6 +14,7 @@ from typing import Literal
 import msgspec
 
 from croncord.domain.divergence import superseded_check
+from croncord.domain.feature_level import Rule
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
@@ -144,7 +145,7 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
         ),
         ("clocks", _clocks, f"no clock is more than {CLOCK_WARNING_MS} ms off"),
         ("versions", _versions, "every node runs the same version"),
-        ("time zones", _zones, "every node has the same time zone data"),
+        ("time zones", partial(_zones, cluster), "all members use the same time zone rules"),
         ("disks", _disks, f"no disk is more than {DISK_WARNING_PERCENT} % full"),
         ("copies of the state", _lag, "every node is up to date with the replicated state"),
     ):
@@ -318,9 +319,12 @@ def _versions(nodes: Sequence[NodeView]) -> list[HealthCheck]:
     return _differing(nodes, "version", "versions", "Finish the upgrade, one node at a time.")
 
 
-def _zones(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+def _zones(cluster: ClusterFacts, nodes: Sequence[NodeView]) -> list[HealthCheck]:
+    if Rule.SHARED_ZONE_RULES.applies_at(cluster.level.agreed):
+        return []
     advice = (
-        "Install the same tzdata version on all nodes, or they may compute different run times."
+        "They may compute different run times. Upgrade all nodes to CronCord 0.6.0 or later and let "
+        "the feature level rise; the members then share the newest rules."
     )
     return _differing(nodes, "tzdata", "time zones", advice)
 

@@ -26,7 +26,6 @@ from croncord.state.runs.scheduling import JobDecisions
 from croncord.state.state import ClusterState
 from croncord.text.schedule_syntax import is_extended
 
-_SHIFT_MAX: Final = timedelta(hours=3)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
 
@@ -76,9 +75,8 @@ def _next_due(state: ClusterState, job: Job, after: datetime) -> datetime | None
     timetable = Timetable(job, state.calendars)
     after = max(after, job.anchor, (adoption and adoption.handed_over_at) or after)
     if (last := job.decided_until) is not None:
-        # The last time of an earlier schedule stands for no time of this one.
-        after = max(after, last, _meant_time(timetable, last) if last >= job.anchor else last)
-    if stored is not None and min(stored, _meant_time(timetable, stored)) <= after:
+        after = max(after, last, timetable.meant_by(last))
+    if stored is not None and min(stored, timetable.meant_by(stored)) <= after:
         return stored  # it is overdue, or would move into the past
     following = Timetable(replace(job, next_due=after + _MILLISECOND), state.calendars)
     return next(following.undecided(), None)
@@ -92,7 +90,7 @@ def postponement(state: ClusterState, timetable: Timetable) -> JobDecisions | No
     job, due = timetable.job, timetable.job.next_due
     if due is None or not zones_in(job.spec) or (job.moved and due in job.moved.overdue):
         return None
-    meant = _meant_time(timetable, due)
+    meant = timetable.meant_by(due)
     if meant <= due:
         return None
     return JobDecisions(
@@ -103,11 +101,3 @@ def postponement(state: ClusterState, timetable: Timetable) -> JobDecisions | No
         decisions=(),
         calendar_revision=calendar_revision(state, job.spec),
     )
-
-
-def _meant_time(timetable: Timetable, stored: datetime) -> datetime:
-    """Return the scheduled time nearest to one that unknown rules have produced, or else that one."""
-    if after_end_delay(timetable.job.spec) or timetable.has(stored):
-        return stored
-    near = timetable.between(stored - _SHIFT_MAX, stored + _SHIFT_MAX + _MILLISECOND)
-    return min(near, key=lambda it: (abs(it - stored), it < stored), default=stored)

@@ -19,6 +19,7 @@ from croncord.schedule import BusinessCalendar, Origin, Schedule, compile_all, p
 from croncord.schedule.origins import overdue_times
 
 _MILLISECOND = timedelta(milliseconds=1)
+_ZONE_SHIFT_MAX = timedelta(hours=3)
 _LOOK_BACK_SECONDS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
 _LOOK_BACK_TICKS = 100_000
 _OVERDUE_MAX = 1440
@@ -173,6 +174,14 @@ class Timetable:
     def has(self, tick: datetime) -> bool:
         """Whether an expression is due at that time, regardless of the job's dates."""
         return self.schedule.next(tick - _MILLISECOND) == tick
+
+    def meant_by(self, stored: datetime) -> datetime:
+        """Return the scheduled time that a stored one from unknown time zone rules stands for."""
+        job = self.job
+        if stored < job.anchor or after_end_delay(job.spec) or self.has(stored):
+            return stored
+        near = self.between(stored - _ZONE_SHIFT_MAX, stored + _ZONE_SHIFT_MAX + _MILLISECOND)
+        return min(near, key=lambda it: (abs(it - stored), it < stored), default=stored)
 
     def between(self, start: datetime, end: datetime) -> Iterator[datetime]:
         """Yield the scheduled times from `start` to before `end`."""

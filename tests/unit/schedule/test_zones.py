@@ -83,7 +83,7 @@ def test_every_listed_zone_loads_and_no_other_is_known():
     )
 
 
-def test_the_machines_own_zone_data_are_not_used(tmp_path):
+def test_host_files_without_a_version_are_not_used(tmp_path):
     fake = tmp_path / "Europe"
     fake.mkdir()
     wrong = resources.files("tzdata") / "zoneinfo" / "Asia" / "Tokyo"
