@@ -53,6 +53,34 @@ def test_nodes_whose_addresses_changed_are_reached_again(grown, moving):
         wait_for(lambda node=node: knows_places(grown, node), what=f"{node.name} to know all")
 
 
+@pytest.mark.full
+def test_the_advice_for_new_addresses_reconnects_all_members_and_a_worker(tmp_path):
+    with GrowingFleet(tmp_path) as fleet:
+        first, others = fleet["n1"], [fleet.grow(name) for name in ("n2", "n3")]
+        worker = fleet.machine("w1", "--role", "worker")
+        fleet.give(worker, fleet.make_token(role="worker")["token"])
+        worker.start()
+        wait_for(lambda: "connected to" in worker.log.read_text(), what="the worker")
+        for node in (worker, *fleet.nodes):
+            assert node.stop() == 0
+            move(node)
+        first.start()
+
+        def has_advice():
+            report = " ".join(fleet.command("doctor", "--token", local_token).stdout.split())
+            return "every other member and worker with --join" in report and report
+
+        local_token = (first.data_dir / "admin.token").read_text().strip()
+        report = wait_for(has_advice, what="the advice")
+        assert "n1 is missing 2 voters" in report
+        assert "one more failure" not in report
+        for node in (*others, worker):
+            node._arguments = [*node._arguments, "--join", first.url]
+            node.start()
+        fleet.nodes.append(worker)
+        wait_for(lambda: fleet._is_ready(first), what="reports of all nodes")
+
+
 def known_names(node):
     answer = node.call("GET", "/api/v1/nodes")
     return answer.status == 200 and [it["name"] for it in answer.json()["items"]]

@@ -5,6 +5,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from croncord.domain.auth.credentials import Token
 from croncord.domain.notifications.model import Channel
 from croncord.domain.notifications.text import headline, text
 from croncord.features.notifications.problems.findings import Findings
@@ -17,6 +18,20 @@ from tests.support.builders import NOON
 from tests.support.state.alert_cluster import AlertCluster
 
 REFUSED = "ERROR: connection refused"
+
+
+def used_token(now, *, name="ci", age=345, left=20, idle=0):
+    """Return an API token. The numbers are days."""
+    return Token(
+        id=name.encode().hex(),
+        name=name,
+        role="viewer",
+        sha256="",
+        created_at=now - timedelta(days=age),
+        created_by="",
+        expires_at=now + timedelta(days=left),
+        last_used_on=f"{now - timedelta(days=idle):%F}",
+    )
 
 
 class ProblemCluster(AlertCluster):

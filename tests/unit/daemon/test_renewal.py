@@ -75,7 +75,7 @@ def test_without_required_tls_the_command_line_finds_no_authority(renewal, tmp_p
 
 
 @pytest.mark.parametrize(
-    ("days_on", "words"), [(0, ""), (285, ""), (287, "expires in 13 days"), (301, "has expired")]
+    ("days_on", "words"), [(0, ""), (271, ""), (273, "expires in 27 days"), (301, "has expired")]
 )
 def test_an_old_certificate_is_complained_about_for_two_weeks(tmp_path, caplog, days_on, words):
     clock = ManualClock(NOW + timedelta(days=days_on))

@@ -139,6 +139,10 @@ async def test_rotation_ends_the_old_key_and_its_connections_and_reports_a_copy(
     assert duplicates(site) == [
         "refusing a second process that runs as the worker w1, from 127.0.0.1"
     ]
+    nodes = site.replica.state.nodes
+    nodes[ME] = msgspec.structs.replace(nodes[ME], up=False)
+    [alone] = duplicates(site)
+    assert "its key is outdated, as after a restore from a snapshot" in alone
 
 
 async def test_removal_closes_all_connections_and_is_proved_to_a_worker_that_was_off(site):

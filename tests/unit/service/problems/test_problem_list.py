@@ -10,7 +10,9 @@ from croncord.__main__ import NOUNS
 from croncord.cli.main import whole_parser
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.calendar_model import CalendarSource
+from croncord.domain.expiry import Expiry
 from croncord.domain.notifications.delay_alert import Delays
+from croncord.domain.notifications.model import ClusterProblem
 from croncord.domain.source_model import Source, SourceSpec
 from croncord.errors import Forbidden, Invalid
 from croncord.features.notifications.weekly_report import other_problems, report_text
@@ -19,15 +21,18 @@ from croncord.operations import problems as ops
 from croncord.operations.jobs import JobsQuery, WhyQuery
 from croncord.service import Caller
 from croncord.service.problems import index
+from croncord.service.problems.expiries import expiry_problems
 from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS
 from croncord.service.problems.summary import count
 from croncord.state.notifications.alerts import Deadline
+from croncord.state.notifications.cluster_problems import SetClusterProblem
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS, ChannelErrors
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.sources.table import SOURCES
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.state.adoption_records import set_adoption
+from tests.support.state.problem_cluster import used_token
 from tests.support.web.page_client import check_html
 
 SHOP = Caller("user:sam", "viewer", "", grants=(Grant(role="operator", tags=("shop",)),))
@@ -96,6 +101,15 @@ async def open_problem(backend, kind):
         case "adoption":
             job = await backend.job("adopted", schedule="@daily")
             await backend.do(set_adoption(state, job.id, now, has_conflict=True, alert=PRIVATE))
+        case "ca" | "certificate" | "token":
+            token = used_token(now, name="ci <b>")
+            state.tokens[token.id] = token
+            expiry = Expiry(kind, token.created_at, token.expires_at)
+            [it] = expiry_problems([(token.id if kind == "token" else "n1", expiry)], now)
+            await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
+        case "backup":
+            it = ClusterProblem(key=kind, name="backups", summary="fail", advice="croncord doctor")
+            await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case _:
             await open_job_problem(backend, kind, kind)
 
@@ -137,6 +151,13 @@ async def test_every_reader_shows_the_problem(backend, page_client, kind):
     assert await listed(backend) == [problem]
 
 
+async def test_only_admins_see_the_name_of_an_expiring_token(backend):
+    await open_problem(backend, "token")
+    names = [[it.name for it in await listed(backend, who)] for who in (ADMIN, VIEWER, SHOP)]
+    assert names == [["the API token ci <b>"], ["1 API token in use"], []]
+    assert "ci <b>" not in repr(backend.services.cluster.health())
+
+
 @pytest.mark.parametrize("kind", JOB_STATE_KINDS)
 async def test_a_problem_is_shown_as_the_state_of_its_job(backend, page_client, kind):
     await backend.job("fine")
@@ -165,13 +186,14 @@ async def test_users_see_and_acknowledge_only_what_they_may(backend):
     for kind in KINDS:
         await open_problem(backend, kind)
     seen = await listed(backend, SHOP)
-    assert [it.kind for it in seen] == ["nodes", "delay", "late", "calendar"]
+    shared = ["nodes", "delay", "calendar", "ca", "certificate", "backup"]
+    assert sorted(it.kind for it in seen) == sorted([*shared, "late"])
     assert [it.name for it in seen if it.may_acknowledge] == ["ours"]
     cluster = await backend.services.cluster.show(SHOP, ReadInput())
-    assert sum(it.total for it in cluster.problems) == 4
+    assert sum(it.total for it in cluster.problems) == len(seen)
     assert PRIVATE not in str(await listed(backend, VIEWER))
     for it in await listed(backend):
-        if it.kind in ("nodes", "delay", "calendar"):
+        if it.kind in shared:
             with pytest.raises(Forbidden):
                 await acknowledge(backend, SHOP, key=it.key)
         else:
