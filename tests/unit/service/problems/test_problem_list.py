@@ -101,6 +101,9 @@ async def open_problem(backend, kind):
         case "adoption":
             job = await backend.job("adopted", schedule="@daily")
             await backend.do(set_adoption(state, job.id, now, has_conflict=True, alert=PRIVATE))
+        case "backup":
+            it = ClusterProblem(key=kind, name="the automatic backups of n1", summary="are failing")
+            await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case "ca" | "certificate" | "token":
             token = used_token(now, name="ci <b>")
             state.tokens[token.id] = token
