@@ -667,7 +667,8 @@ class Daemon(BackgroundTasks):
         return replace(
             self._execution.probe.measure(running_runs, applied_index),
             expiries=self._renewal.expiries(),
-            problems=dict(self._services.own_problems),
+            problems=self._backups.problems() if self._settings.backups else {},
+            backup_at=self._backups.newest_at,
         )
 
     def _receive_vitals(self, vitals: Vitals) -> tuple[NodeReport, ...]:

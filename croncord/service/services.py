@@ -12,7 +12,7 @@ from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import AuditStore, RunHistory, RunLogs, SecretStores, Vault
 from croncord.protocol.script_syntax import SyntaxCheck
-from croncord.protocol.vitals import NodeProblem, NodeReport
+from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.offboarding import OffboardingService
@@ -98,7 +98,6 @@ class Services:
         self.ledger, self.logs = ledger, logs
         self.audit, self.peers = audit, peers
         # This member's open problems, by their kind in `KINDS`. Remove an entry to end it.
-        self.own_problems: dict[str, NodeProblem] = {}
         self.vault = vault
         self.secret_stores = secret_stores
         self.workers = workers
