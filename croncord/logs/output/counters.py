@@ -18,6 +18,14 @@ def is_same_output(held: LogInfo, state: LogInfo) -> bool:
     return is_equal and held.complete == state.complete
 
 
+def can_supply(held: LogInfo, state: LogInfo) -> bool:
+    """Check whether a closed copy has all of the committed output.
+
+    A copy that was closed while its run was lost lacks the end frame of a late result.
+    """
+    return is_same_output(held, state) or (state.complete and held.sha256 == state.sha256 != "")
+
+
 class Tally:
     """Incremental counts and digest of a log. Add every frame once, in order."""
 

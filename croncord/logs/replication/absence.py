@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError, NotFound
-from croncord.logs.output.counters import is_same_output
+from croncord.logs.output.counters import can_supply
 from croncord.logs.replication.copying import PeerAccess
 from croncord.protocol.ports import Absence, LogKey
 
@@ -83,7 +83,7 @@ class Locator:
         lacking = [
             key
             for (key, query), held in zip(queries.items(), statuses, strict=True)
-            if held is None or not held.complete or not is_same_output(held.info, query.closed)
+            if held is None or not held.complete or not can_supply(held.info, query.closed)
         ]
         if lacking:
             with suppress(NotFound):  # an older release does not give reasons

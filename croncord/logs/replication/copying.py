@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
-from croncord.logs.output.counters import is_same_output
+from croncord.logs.output.counters import can_supply, is_same_output
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import closing, framed_prefix_sha256
 from croncord.protocol.peers import Peers
@@ -152,7 +152,7 @@ class Copying:
                 if (
                     remote_status is not None
                     and remote_status.complete
-                    and is_same_output(remote_status.info, closed)
+                    and can_supply(remote_status.info, closed)
                 ):
                     return True
         return False
@@ -187,11 +187,7 @@ class Copying:
         """
         if self._local.is_damaged(self.key):
             verified = await self._reach.peers.log_check(address, self.key)
-            if (
-                verified is None
-                or not verified.complete
-                or not is_same_output(verified.info, closed)
-            ):
+            if verified is None or not verified.complete or not can_supply(verified.info, closed):
                 return False
             await self._local.cut_back(self.key)
         local_status = self._local.status(self.key)
@@ -207,9 +203,10 @@ class Copying:
         if (
             remote_status is None
             or not remote_status.complete
-            or not is_same_output(remote_status.info, closed)
+            or not can_supply(remote_status.info, closed)
         ):
             return False
+        closed = remote_status.info
         local_status = self._local.status(self.key)
         if local_status is not None and await self._is_prefix(address, local_status.size):
             await self._local.reopen(self.key)  # more was committed after it was sealed here

@@ -312,6 +312,17 @@ async def test_a_damaged_day_is_repaired_or_counts_as_lost_even_if_the_others_de
     assert n3.health()[0][0] == "bad"
 
 
+@pytest.mark.parametrize("output", [b"", numbered(2)])
+async def test_a_copy_that_was_closed_before_a_late_result_is_a_source(site, output):
+    """It has every byte but no end frame, and after a restore it may be the only copy."""
+    (run,) = await site.ran(1, data=output + end())
+    await write(site.n1.store, key_of(run), output)
+    await site.n3.record([run])
+    await site.n3.settle()
+    assert (site.n3.health(), site.n3.holds(run)) == ([], True)
+    assert site.n3.store.status(key_of(run)).info.sha256 == run.log.sha256
+
+
 async def test_peers_of_an_older_release_give_no_reason_and_the_log_is_given_up(site, monkeypatch):
     async def unknown_route(*_):
         raise NotFound("not found")
