@@ -87,6 +87,7 @@ from croncord.node.host.daemon_process import OwnProcess
 from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
 from croncord.node.host.instance import instance_id
+from croncord.node.pace import in_own_thread
 from croncord.node.peers.client import HttpPeers
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.leader_check import PeerCheck
@@ -438,6 +439,7 @@ class Daemon(BackgroundTasks):
             clock=clock,
             ages=self._ages,
             copy=lambda: self._services.get(BackupService).copy(),
+            in_thread=in_own_thread,
         )
         if settings.backups:
             self._supervise("backups", self._backups.run)

@@ -32,12 +32,10 @@ async def keep_history(replaced: Path, data_dir: Path, state: ClusterState) -> l
             break
         try:
             _copy(source, target)
-            if is_damaged(target if name == "ledger" else target / "index"):
-                raise StoreError(f"{source} is corrupted")
             if name == "ledger":
                 await _check_ledger(target, state)
             else:
-                await (await LogStore.start(target)).stop()
+                await _check_logs(target)
         except (OSError, StoreError) as error:
             if target.exists():
                 shutil.rmtree(target)
@@ -60,7 +58,15 @@ def _copy(source: Path, target: Path) -> None:
             os.close(descriptor)
 
 
+async def _check_logs(path: Path) -> None:
+    if is_damaged(path / "index"):
+        raise StoreError("their index is corrupted")
+    await (await LogStore.start(path)).stop()
+
+
 async def _check_ledger(path: Path, state: ClusterState) -> None:
+    if is_damaged(path):
+        raise StoreError("it is corrupted")
     ledger = await RunHistoryStore.start(path)
     try:
         job_ids = ledger.job_ids()

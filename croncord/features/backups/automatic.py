@@ -15,7 +15,6 @@ from croncord.errors import NoLeader, StoreError
 from croncord.features.backups.files import DAILY
 from croncord.features.backups.rotation import own_backups, rotate, write_backup
 from croncord.features.backups.state_copy import StateCopy
-from croncord.node.pace import in_own_thread
 from croncord.protocol.vitals import NodeProblem
 from croncord.state.command import Command
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
@@ -47,7 +46,9 @@ class AutomaticBackups:
         clock: Clock,
         ages: Clock,
         copy: Callable[[], StateCopy],
+        in_thread: Callable[[Callable[[], None]], asyncio.Future[None]],
     ) -> None:
+        self._in_thread = in_thread
         self._directory = directory
         self._replica = replica
         self._clock = clock
@@ -140,7 +141,7 @@ class AutomaticBackups:
             self._wakeup.set()
 
     async def _save(self, copy: StateCopy, kind: str) -> None:
-        writing = in_own_thread(partial(self._write, copy, kind, self._ages.now()))
+        writing = self._in_thread(partial(self._write, copy, kind, self._ages.now()))
         ended = asyncio.Event()
         writing.add_done_callback(lambda _: ended.set())
         await wait_at_most(self._clock, ended, HUNG_SECONDS)

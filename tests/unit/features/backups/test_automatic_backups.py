@@ -24,6 +24,9 @@ from tests.support.manual_clock import ManualClock
 
 
 def backups_of(backend):
+    async def on_loop(call):
+        call()
+
     clock = backend.clock
     return automatic.AutomaticBackups(
         backend.path / "backups",
@@ -31,6 +34,7 @@ def backups_of(backend):
         clock=clock,
         ages=clock,
         copy=backend.backup.copy,
+        in_thread=lambda call: asyncio.create_task(on_loop(call)),
     )
 
 
@@ -60,11 +64,7 @@ class Member:
 
 
 @pytest.fixture
-async def member(monkeypatch):
-    async def on_loop(call):
-        return call()
-
-    monkeypatch.setattr(automatic, "in_own_thread", lambda call: asyncio.create_task(on_loop(call)))
+async def member():
     with fast_directory() as path:
         member = Member(await Backend.open(path, clock=ManualClock(NOON)))
         await member.backend.job()
@@ -104,7 +104,7 @@ async def test_the_feature_level_rises_and_its_backup_has_the_old_one(member, is
 
 
 async def test_a_hung_disk_is_a_problem_and_does_not_hold_the_feature_level(member, monkeypatch):
-    monkeypatch.setattr(automatic, "in_own_thread", lambda _call: asyncio.Future())
+    monkeypatch.setattr(member.backups, "_in_thread", lambda _call: asyncio.Future())
     member.begin_upgrade()
     await member.after(automatic.HUNG_SECONDS)
     assert member.backend.replica.state.level == LEVEL
