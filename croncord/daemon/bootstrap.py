@@ -72,7 +72,6 @@ def prepare_data_dir(path: Path) -> TextIO:
             "different --data-dir, --http and --raft.",
         ) from None
     _restrict_permissions(path)
-    DataDir(path).delete_member_stores()
     return lock
 
 

@@ -535,6 +535,7 @@ class Daemon(BackgroundTasks):
             workers=self._workers,
             authority=self._authority,
             ca_with_key=lambda: self._auto_tls.ca_pem if self._auto_tls else "",
+            abandoned=lambda: self._node_dir.record().lost,
             freeze=freezer.freeze,
             provider=self._provider,
             peer_answers=self._peer_check.answers,

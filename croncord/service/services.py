@@ -78,6 +78,7 @@ class Services:
         workers: WorkerSessions | None = None,
         authority: Callable[[], str] = str,
         ca_with_key: Callable[[], str] = str,
+        abandoned: Callable[[], tuple[str, ...]] = tuple,
         freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
         provider: IdentityProvider | None = None,
         peer_answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
@@ -128,7 +129,9 @@ class Services:
         self.node_trust = NodeTrustService(state_client, self.cluster, vault)
         self.node_secrets = NodeSecretsService(state_client, vault, node_reports)
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
-        self.admission = AdmissionService(state_client, invitations, keys, authority, ca_with_key)
+        self.admission = AdmissionService(
+            state_client, invitations, keys, authority, ca_with_key, abandoned=abandoned
+        )
         given_files = InputFileService(state_client, logs, name)
         self.large_inputs = LargeInputs()
         self.patterns = patterns = PatternChecker()

@@ -272,6 +272,7 @@ class HostSetup:
         with _explaining_os_errors():
             self._chown_data_dir()
             with acting_as(self.user), prepare_data_dir(self.data_dir):
+                self.node_dir.delete_member_stores()
                 yield
 
     def _chown_data_dir(self) -> None:

@@ -41,11 +41,11 @@ _READ: Final = (
 def owner_of(data_dir: Path) -> pwd.struct_passwd:
     """Return the user that the files in a data directory must belong to.
 
-    That is the user that has run the node, who owns `node.json`: a node may run as root in a directory
-    that the package created for `croncord`. Before the first start it is the owner of the directory,
-    and for a missing directory the current user.
+    That is the user that has run the node, who owns `node.json`, or `address` if that is lost: a node
+    may run as root in a directory that the package created for `croncord`. Before the first start it is
+    the owner of the directory, and for a missing directory the current user.
     """
-    for status_of in ((data_dir / "node.json").lstat, data_dir.stat):
+    for status_of in ((data_dir / "node.json").lstat, (data_dir / "address").lstat, data_dir.stat):
         with contextlib.suppress(OSError):
             status = status_of()
             return _account(status.st_uid, status.st_gid)

@@ -56,11 +56,15 @@ class AdmissionService:
         keys: WorkerKeys | None,
         authority: Callable[[], str],
         ca_with_key: Callable[[], str],
+        *,
+        abandoned: Callable[[], Iterable[str]],
     ) -> None:
         """Store the dependencies. `authority` returns the CA certificate if TLS is required.
 
-        `ca_with_key` returns an empty string unless this node has automatic TLS.
+        `ca_with_key` returns an empty string unless this node has automatic TLS. `abandoned`
+        returns the members that this node has yet to remove after `cluster recover`.
         """
+        self._abandoned = abandoned
         self._ca_with_key = ca_with_key
         self._state_client = state_client
         self._invitations = invitations
@@ -229,7 +233,8 @@ class AdmissionService:
         if errors:
             raise Invalid(errors)
         status = self._state_client.replica.status()
-        if request.name in status.members and request.name not in state.nodes:
+        is_leaving = request.name in status.members and request.name not in state.nodes
+        if is_leaving or request.name in self._abandoned():
             raise Conflict(
                 f"{request.name} is still being removed",
                 hint="Start the node again in a few seconds.",

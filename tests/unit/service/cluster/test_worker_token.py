@@ -46,6 +46,17 @@ async def test_each_worker_gets_only_a_key_of_its_own(backend):
     assert (listed.id, listed.used_by) == (WORKER_TOKEN_ID, ["w1", "w2"])
 
 
+async def test_a_name_that_a_recovery_has_yet_to_remove_is_admitted_only_afterwards(
+    backend, monkeypatch
+):
+    abandoned = ["w1"]
+    monkeypatch.setattr(backend.services.admission, "_abandoned", abandoned.copy)
+    with pytest.raises(Conflict, match="w1 is still being removed"):
+        await admit(backend)
+    abandoned.clear()
+    await admit(backend)
+
+
 async def test_token_admits_no_member(backend, monkeypatch):
     with pytest.raises(ConfigError) as raised:
         await admit(backend, role="auto")
