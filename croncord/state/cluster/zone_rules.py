@@ -84,7 +84,8 @@ class ShareZoneRules(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="S
             if ZONE_RULES.of(state).get(it.zone) != it.replaces:  # another member was faster
                 continue
             ZONE_RULES.of(state)[it.zone] = it.rules
-            zones.append(it.zone)
+            if it.replaces is None or it.replaces.data != it.rules.data:
+                zones.append(it.zone)
             if it.replaces is not None and it.changes_offsets:
                 replaced = ReplacedRules(zone=it.zone, data=it.replaces.data, until=until)
                 REPLACED_RULES.of(state)[f"{zone_revision(state):08}"] = replaced
