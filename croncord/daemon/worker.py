@@ -76,8 +76,8 @@ async def serve_worker(
         prepare_data_dir(settings.data_dir),
         recording_failure(settings.data_dir, SystemClock().now),
     ):
-        DataDir(settings.data_dir).delete_member_stores()
         node_dir = DataDir(settings.data_dir)
+        node_dir.delete_member_stores()
         node_dir.check_not_removed()
         check_worker_files(settings, node_dir)
         node_dir.stay_worker()

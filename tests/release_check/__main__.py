@@ -85,13 +85,14 @@ def guest_steps():
 def container_steps():
     selections = {
         "jobs": "tests/unit tests/cluster",
-        "image": "tests/containers -k 'not test_container_compose'",
+        "image": "tests/containers -k 'not test_container_compose and not test_container_recovery'",
         "compose": "tests/containers/test_container_compose.py",
+        "recovery": "tests/containers/test_container_recovery.py",
     }
     for runtime in ("docker", "podman", "podman-5", "podman-rootless"):
         for name, tests in selections.items():
             command = f"CRONCORD_TEST_RUNTIMES={runtime} tests/containers/run.sh {tests}"
-            is_default = (runtime, name) == ("docker", "image")
+            is_default = runtime == "docker" and name in ("image", "recovery")
             yield Step(f"containers/{runtime}-{name}", command, is_default)
 
 
@@ -118,7 +119,7 @@ STEPS = [
     *files_of("rollout", {"rollout", "adoption", "role-restore"}),
     *files_of("hosts"),
     Step("kubernetes/build", f"{PYTHON} -m tests.containers.build_images"),
-    *files_of("kubernetes", {"lifecycle"}),
+    *files_of("kubernetes", {"lifecycle", "recovery"}),
     *container_steps(),
     *optional(
         *parts("slow/cluster", 4, f"{PYTEST} -m slow tests/cluster -k 'not test_rolling_upgrade'"),
