@@ -22,6 +22,8 @@ VARIABLES = {
     "run_as": "nobody",
     "labels": {"rack": 7, "gpu": "yes"},
     "max_runs": "3",
+    "run_jobs": "yes",
+    "trusted_proxies": [],
     "webhook_rate_limit": 0,
     "vault_address": "https://vault.example.com:8200",
     "vault_role_id": "cron",
@@ -101,7 +103,10 @@ def test_the_archive_has_no_credentials_and_its_role_plans_valid_settings(checko
     assert CREDENTIAL not in run(checkout, "ansible-playbook -vvv -i hosts.json play.yml")
 
     member, worker = (json.loads((checkout / f"{it}.json").read_text()) for it in hosts)
-    flags = member["plan"]["node"]["settings"] | {"secret_file": os.devnull}
+    planned = member["plan"]["node"]["settings"]
+    assert (planned["run_jobs"], planned["trusted_proxies"]) == (True, None)
+    assert not planned.keys() & {"role", "public_url", "password_sign_in", "vault_ca"}
+    flags = planned | {"secret_file": os.devnull}
     settings = load_settings(flags, {}, None)
     assert settings.capabilities == ("containers", "vault", "secret-command:pass")
     assert (settings.labels, settings.max_runs) == ({"rack": "7", "gpu": "yes"}, 3)

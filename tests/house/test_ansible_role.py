@@ -34,3 +34,11 @@ def test_every_released_variable_is_still_used():
         released = yaml.safe_load((release.source / DEFAULTS).read_text()).keys()
         assert released - defaults.keys() == set()
         assert released - used <= {"croncord_role"}  # the default of croncord_node_role
+
+
+def test_no_variable_for_a_setting_has_a_default_that_would_replace_the_nodes_value():
+    wanted = yaml.safe_load((ROLE / "vars/main.yml").read_text())["croncord_wanted"]
+    defaults = yaml.safe_load((ROOT / DEFAULTS).read_text())
+    for part in ("settings", "member_settings", "contents", "member_contents"):
+        for template in wanted[part].values():
+            assert defaults[template.strip("{ }")] is None, template

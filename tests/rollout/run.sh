@@ -10,6 +10,8 @@
 # CRONCORD_TEST_KEEP_HOSTS  if set, the hosts keep running after the tests
 # CRONCORD_TEST_PYTHON      a Python with the test requirements; default: .venv/bin/python
 #
+# The test of a Python upgrade needs micromamba, or a relocatable Python 3.13 in CRONCORD_TEST_PYTHON_13.
+#
 # CRONCORD_TEST_ANSIBLE, _WHEEL, _WHEELHOUSE, _PACKAGE, _OLD_PACKAGE and _OLD_WHEELHOUSE replace the builds of
 # tests/testbed/builds.py. To upgrade from another version, set CRONCORD_TEST_WHEEL to its wheel and
 # CRONCORD_TEST_NEXT_WHEEL to this version's.

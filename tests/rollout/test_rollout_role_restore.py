@@ -86,6 +86,11 @@ def test_a_second_run_and_a_previewed_restore_change_nothing(shells, play, backu
     assert leftovers(shells[0]) == []
 
 
+def test_another_control_node_saves_the_first_admin_token(lab, shells, play, tmp_path):
+    play("site.yml", "--limit", "node1", croncord_token_path=str(tmp_path / "token"))
+    assert (tmp_path / "token").read_text() == lab.token_file.read_text()
+
+
 def test_a_backup_with_another_secret_leaves_the_cluster_running(shells, play, backups):
     show = "systemctl show croncord -p InvocationID"
     before = [shell(show).stdout for shell in shells]
@@ -111,7 +116,9 @@ def test_a_restored_node_that_does_not_start_brings_the_old_cluster_back(shells,
 
 
 def test_a_restore_onto_mount_points_names_what_it_leaves(lab, shells, play, backups):
+    token = lab.token_file.read_text()
     recap = play("backup.yml", croncord_restore=backups["own"])
+    assert lab.token_file.read_text() == token
     assert jobs(shells[2]) == ["tick"]
     nodes = lab.get(lab.hosts[1], "/api/v1/nodes")["items"]
     assert [node["state"] for node in nodes] == ["up"] * 4
@@ -123,11 +130,48 @@ def test_a_restore_onto_mount_points_names_what_it_leaves(lab, shells, play, bac
     assert_none_ran_twice(shells)
 
 
-def test_the_old_secret_opens_a_backup_of_another_cluster(shells, play, backups):
+def test_an_automatic_backup_brings_back_members_without_raft_data(lab, shells, play, tmp_path):
+    first, backup = shells[0], tmp_path / "automatic"
+    run = first.json("job run tick")["id"]
+    lab.wait_run(lab.hosts[0], run)
+    first("touch before; croncord job create newest --command true")
+    find = f"find {DATA}/backups -name '*.backup' -newer before -user croncord"
+    path = wait_for(lambda: first(find).stdout, 300, "an automatic backup").split()[0]
+    backup.write_bytes(first.get(path))
+    for shell in shells[:3]:
+        shell(f"systemctl stop croncord; rm -r {DATA}/raft")
+    recap = play("site.yml", croncord_ready_seconds=5, fails=True)
+    assert "has lost its Raft data" in recap.output
+
+    # As if an earlier attempt had been interrupted while it moved the data aside.
+    move = {"directory": "replaced-1", "names": first(f"ls {DATA}").stdout.split()}
+    first.put(f"{DATA}/restoring", json.dumps(move).encode())
+    first(
+        f"cd {DATA}; mkdir replaced-1; mv cluster.secret replaced-1; chown croncord restoring replaced-1"
+    )
+    play("backup.yml", croncord_restore=str(backup))
+    assert set(first.node_states().values()) == {"up"}
+    assert lab.get(lab.hosts[0], f"/api/v1/runs/{run}")["state"] == "succeeded"
+    for shell in shells[:3]:
+        shell(f"ls {DATA}/backups/*.backup")
+    wait_for_tick(shells)
+    assert_none_ran_twice(shells)
+
+
+def test_the_old_secret_opens_a_backup_of_another_cluster(lab, shells, play, backups):
     options = ["--old-secret-file", "/root/other/cluster.secret"]
     recap = play("backup.yml", croncord_restore=backups["other"], croncord_restore_options=options)
     assert "the file in --old-secret-file" in recap.output
     assert shells[1]("croncord job run other --follow").stdout == "5\n"
+    assert "now has a new one" in recap.output
+    assert lab.get(lab.hosts[1], "/api/v1/me")["role"] == "admin"
+    assert lab.token_file.read_text().strip() not in recap.output
+
+
+def test_another_control_node_saves_no_rejected_token(shells, play, tmp_path):
+    recap = play("site.yml", "--limit", "node1", croncord_token_path=str(tmp_path / "token"))
+    assert "no longer accepts its first admin token" in recap.output
+    assert not (tmp_path / "token").exists()
 
 
 def test_the_variable_changes_the_service_user_and_the_node_keeps_it(shells, play):

@@ -86,10 +86,26 @@ def wheel() -> Path:
 def wheelhouse() -> Path:
     if not os.environ.get("CRONCORD_TEST_WHEEL"):
         return _current(12) / "wheelhouse"
+    return _wheelhouse("wheelhouse", "3.11")
+
+
+@_replaceable
+def wheelhouse_13() -> Path:
+    return _wheelhouse("wheelhouse-13", "3.13")
+
+
+@_replaceable
+def python_13() -> Path:
+    """Debian 13's version of Python, in a directory that works on Debian 12."""
+    create = ["micromamba", "create", "--yes", "--quiet", "--channel=conda-forge", "python=3.13"]
+    return cached("python-13", lambda: "3.13", lambda it: _run(*create, "-p", it / "env")) / "env"
+
+
+def _wheelhouse(name: str, python: str) -> Path:
     script = ROOT / "deploy/packages/wheelhouse.py"
-    options = ["--python=3.11", f"--machine={platform.machine()}", f"--lock={LOCK_FILE}"]
+    options = [f"--python={python}", f"--machine={platform.machine()}", f"--lock={LOCK_FILE}"]
     return cached(
-        "wheelhouse",
+        name,
         lambda: digest(wheel(), script, LOCK_FILE),
         lambda directory: _run(sys.executable, script, wheel(), directory, *options),
     )

@@ -3,13 +3,16 @@
 import fcntl
 import subprocess
 import tomllib
+from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 import yaml
 
-from croncord.config.data_files import REPLACED_FILES
+from croncord.config.data_files import BACKUPS, BACKUPS_MARK, REPLACED_FILES
 from croncord.daemon.recovery.restore import join_token_commands
 from croncord.domain.node_model import Node
+from croncord.features.backups.files import file_name
 from tests.support.ansible_role import PLAYBOOKS, plugin
 from tests.support.releases import releases
 
@@ -133,6 +136,41 @@ def test_only_a_directory_of_croncord_is_deleted_with_all_its_files(tmp_path, na
     assert clear(data, own)
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*")) == left
     assert not clear(data, own)
+
+
+@pytest.mark.parametrize("others", [[], ["mine.backup"]])
+def test_automatic_backups_stay_in_place_until_the_data_is_deleted(tmp_path, others):
+    backups = tmp_path / "home" / BACKUPS
+    backups.mkdir(parents=True)
+    header = SimpleNamespace(at=datetime(2027, 1, 2, tzinfo=UTC), node="a", cluster_id="c1")
+    for name in (file_name(header, 1, "daily"), BACKUPS_MARK, "../cluster.json", *others):
+        (backups / name).touch()
+    FILES.set_aside(backups.parent)
+    assert len(FILES.automatic_backups(backups)) == 2
+    plugin("modules", "data").delete_node(backups.parent, tmp_path / "etc")
+    assert ([it.name for it in backups.glob("*")], backups.exists()) == (others, bool(others))
+
+
+@pytest.mark.parametrize(
+    ("runs", "expected"),
+    [
+        ({"2.0": True}, ("1.0", False)),
+        ({"1.0": True}, ("1.0", True)),
+        ({"1.0": False}, ("1.0-build2", False)),
+        ({"1.0-build2": True, "1.0": False}, ("1.0-build2", True)),
+        ({"1.0-build2": True}, ("1.0-build2", True)),
+        ({"1.0-build2": False, "1.0": False}, ("1.0-build3", False)),
+    ],
+)
+def test_a_release_that_does_not_run_is_rebuilt_in_another_directory(tmp_path, runs, expected):
+    statuses = {f"{tmp_path}/{name}/bin/croncord": int(not it) for name, it in runs.items()}
+    module = SimpleNamespace(
+        params={"install_dir": tmp_path, "release": "1.0", "is_packaged": False, "python": None},
+        run_command=lambda command, **_: (statuses[command[1]], "output", ""),
+    )
+    homes = [tmp_path / name for name in runs]
+    home, is_installed = plugin("modules", "info").release_home(module, homes)
+    assert (home.name, is_installed) == expected
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])

@@ -8,6 +8,7 @@ import pytest
 import tomlkit
 
 from croncord.config.loading import load_settings
+from croncord.daemon.data_dir import DataDir
 from croncord.tls.authority import issue, new_authority, read_authority
 from croncord.tls.certificate import check_files
 from croncord.tls.node_files import Identity, TlsFiles
@@ -24,7 +25,7 @@ class Host:
 
     def __init__(self, directory, name, **wanted):
         self.name, self.etc, self.data = name, directory / name / "etc", directory / name / "data"
-        self.cluster, self.wanted = {}, wanted
+        self.cluster, self.service, self.wanted = {}, {}, wanted
         self.etc.mkdir(parents=True)
 
     def write(self, path, text):
@@ -73,6 +74,7 @@ class Host:
     def found(self):
         node = plugin("modules", "info").describe(self.etc, self.data)
         service = {"user": "", "conflict": "", "program": [], "is_ready": bool(node["was"])}
+        service |= {"is_active": True, "needs_repair": False} | self.service
         return {**node, **service, "cluster": self.cluster}
 
     def entry(self):
@@ -85,7 +87,7 @@ class Host:
         wanted = {
             "host": self.name,
             "name": self.name,
-            "role": "auto",
+            "role": None,
             "release": "0.5.0-1a2b3c4d",
             "config_dir": str(self.etc),
             "data_dir": str(self.data),
@@ -95,7 +97,7 @@ class Host:
             "http_port": 8470,
             "raft_port": 8471,
             "tls": True,
-            "tls_hosts": [],
+            "tls_hosts": None,
             "ca": "",
             "ca_source": "tls",
             "force": False,
@@ -105,10 +107,10 @@ class Host:
             "only_for": None,
             "oidc": {},
             "extra_settings": {},
-            "member_settings": {"public_url": ""},
+            "member_settings": {"public_url": None},
             "member_contents": {},
-            "settings": {"max_runs": 0, "label": [], "tls_mode": "require", **dict(settings)},
-            "contents": {"accept_secret_file": "", "vault_ca": "", **dict(contents)},
+            "settings": {"max_runs": None, "label": None, "tls_mode": None, **dict(settings)},
+            "contents": {"accept_secret_file": None, "vault_ca": None, **dict(contents)},
         }
         wanted |= node["kept"] | self.wanted | variables
         return PLAN.Plan(node, survey(self, *others), wanted).result()
@@ -125,9 +127,15 @@ class Host:
         return tomllib.loads(text)
 
 
-def survey(*hosts, others=(), needs_health=False):
+def survey(*hosts, others=(), needs_health=False, holds_level=False):
     entries = [host.entry() for host in hosts]
-    return SURVEY.survey(entries, list(others), is_whole=not others, needs_health=needs_health)
+    return SURVEY.survey(
+        entries,
+        list(others),
+        is_whole=not others,
+        needs_health=needs_health,
+        holds_level=holds_level,
+    )
 
 
 def answer(**roles):
@@ -200,6 +208,21 @@ def test_an_upgrade_needs_every_member(host):
     assert "b is down" in survey(first, needs_health=True)["problems"][0]
 
 
+def test_an_upgrade_starts_with_members_whose_program_does_not_run(host):
+    first, broken = host("a").by_hand(), host("b").by_hand()
+    broken.service = {"is_ready": False, "needs_repair": True}
+    first.cluster = answer(a="leader", b="follower")
+    first.cluster["nodes"][1]["state"] = "down"
+    assert survey(first, broken, needs_health=True, holds_level=True)["problems"] == []
+
+    first.cluster, first.service = {}, {"is_ready": False}
+    assert survey(first, broken, needs_health=True)["problems"] == []
+    (problem,) = survey(first, broken, needs_health=True, holds_level=True)["problems"]
+    assert "cannot be held" in problem
+    first.service["is_active"] = False
+    assert "a is not ready" in survey(first, broken, needs_health=True)["problems"][0]
+
+
 @pytest.mark.parametrize(
     ("batch", "sizes"),
     [([1, "10%"], [1, *[2] * 9, 1]), ("25%", [5] * 4), ("15", [15, 5]), (0, [20])],
@@ -226,6 +249,38 @@ def test_an_adopted_node_keeps_its_settings_secret_and_ca(host, settings):
     plan = member.plan(settings=settings)
     assert member.apply(plan) == before | settings
     assert (plan["files"], plan["certificates"], plan["terms"]["labels"]) == ([], "", None)
+
+
+def test_default_and_empty_values_are_applied_to_an_adopted_node(host):
+    cleared = {"trusted_proxies": ["10.0.0.0/8"], "label": ["x=y"], "vault_ca": "/ca.pem"}
+    member = host().by_hand(role="voter", run_jobs=False, max_runs=3, tls_host=["old"], **cleared)
+    given = {
+        "role": "auto",
+        "tls_hosts": [],
+        "settings": {"max_runs": 0, "label": {}},
+        "member_settings": {"run_jobs": "yes", "trusted_proxies": []},
+        "contents": {"vault_ca": ""},
+    }
+    plan = member.plan(**given)
+    settings = member.apply(plan)
+    applied = {"role": "auto", "run_jobs": True, "max_runs": 0, "tls_host": ["a"]}
+    assert settings.items() >= applied.items()
+    assert (settings.keys() & cleared.keys(), plan["terms"]["labels"]) == (set(), {})
+    assert member.plan(**given) == plan
+
+
+@pytest.mark.parametrize("own", [{}, {"container_runtime": "docker"}])
+def test_volumes_are_applied_wherever_the_node_has_a_runtime(host, own):
+    member = host().by_hand(**own)
+    settings = member.apply(member.plan(settings={"container_volume": ["/srv"]}))
+    assert ("container_volume" in settings) == bool(own)
+
+
+@pytest.mark.parametrize("value", [True, False])
+def test_an_older_release_gets_no_setting_for_what_it_does_anyway(host, value):
+    member = host().by_hand()
+    plan = member.plan(release="0.3.0", member_settings={"password_sign_in": value})
+    assert ("password_sign_in" in member.apply(plan)) == (not value)
 
 
 def test_the_role_deletes_only_the_settings_that_it_has_set(host):
@@ -264,6 +319,30 @@ def test_no_cluster_is_founded_on_a_host_whose_restore_was_interrupted(host):
     member = host()
     member.write(member.data / "restoring", "")
     assert survey(member)["founder"] == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("introduced", ""),
+        ("raft/snapshot", ""),
+        ("cluster.json", '{"cluster_id": "c1"}'),
+        ("cluster.json", '{"cluster_id": "c1", "joins_anew": true}'),
+        ("cluster.secret", SECRET),
+    ],
+)
+def test_the_role_and_the_node_agree_whether_a_directory_is_new(host, name, content):
+    member = host()
+    member.write(member.data / name, content)
+    assert (survey(member)["founder"] == "") == DataDir(member.data).had_state
+
+
+def test_a_truncated_secret_is_replaced_with_that_of_another_member(host):
+    damaged, intact = host("a").by_hand(), host("b").by_hand()
+    damaged.write(damaged.data / "cluster.secret", SECRET[:5])
+    assert survey(damaged, intact)["holder"]["host"] == "b"
+    plan = damaged.plan(intact)
+    assert (plan["problems"], [it["content"] for it in plan["files"]]) == ([], [SECRET])
 
 
 def test_a_node_of_the_older_role_keeps_its_secret_file_and_manual_settings(host):

@@ -99,9 +99,8 @@ def test_the_environment_file_preserves_special_characters(tmp_path):
     assert shell.stdout == proxy
 
     jinja = jinja2.Environment(trim_blocks=True)  # noqa: S701
-    jinja.filters["flatten"] = lambda lists: [item for each in lists for item in each]
     template = jinja.from_string(ROLE_TEMPLATE.read_text())
-    assert template.render(croncord_https_proxy=proxy, croncord_no_proxy=[]) == text
+    assert template.render(croncord_network_values={"HTTPS_PROXY": proxy, "NO_PROXY": []}) == text
 
 
 def test_the_user_is_who_asks_whatever_su_left_in_the_environment(monkeypatch):

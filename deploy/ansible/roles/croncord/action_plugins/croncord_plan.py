@@ -11,22 +11,10 @@ import re
 from pathlib import Path
 from typing import Any
 
+from ansible.module_utils.parsing.convert_bool import boolean
 from ansible.plugins.action import ActionBase
 
 KEYS_LEVEL = 4
-DEFAULTS = {
-    "role": "auto",
-    "max_runs": 0,
-    "run_jobs": True,
-    "container_runtime": "none",
-    "log_level": "info",
-    "log_format": "text",
-    "log_audit_entries": False,
-    "password_sign_in": True,
-    "token_max_age_days": 0,
-    "tls_mode": "require",
-}
-"""A variable with CronCord's default value does not manage its setting."""
 RESERVED = {
     "name": "croncord_name",
     "data_dir": "croncord_data_dir",
@@ -48,7 +36,15 @@ FILES = {
 }
 """The files that the role writes for a setting, and what a change needs."""
 SINCE_0_4 = ("container_", "vault_", "secret_command")
+FIXED_BEFORE_0_4 = {
+    "run_jobs": True,
+    "log_audit_entries": False,
+    "password_sign_in": True,
+    "token_max_age_days": 0,
+}
+"""Older releases behave like this, and reject these settings."""
 _ADDRESSES = ("http", "raft", "advertise_http", "advertise_raft")
+_NEED_RUNTIME = ("container_volume", "container_network")
 _CERTIFICATE = ("tls_auto", "tls_cert", "tls_key", "tls_ca")
 _ROTATION = "See /docs/operate/ansible-maintenance#rotating-the-cluster-secret in the manual."
 
@@ -61,7 +57,8 @@ class Plan:
     ) -> None:
         self._node, self._cluster, self._wanted = node, cluster, wanted
         self._present, self._is_adopted = node["settings"], node["is_adopted"]
-        self._is_worker = wanted["role"] == "worker"
+        self._role = wanted["role"] or "auto"
+        self._is_worker = self._role == "worker"
         self._extra = {key.replace("-", "_"): it for key, it in wanted["extra_settings"].items()}
         self._has_lost_key = node["was"] == "worker" and not (
             node["has_key"] or node["secret_digest"]
@@ -113,6 +110,7 @@ class Plan:
                 "is_worker": self._is_worker,
                 "is_or_was_worker": self._is_worker or self._is_promoted,
                 "settings": self._settings,
+                "backup_dir": "" if self._is_worker else self._extra.get("backup_dir") or "",
                 "record": {
                     "is_adopted": self._is_adopted,
                     "settings": managed,
@@ -122,7 +120,8 @@ class Plan:
             "files": self._files,
             "certificates": certificates,
             "terms": {
-                **{key: wanted[key] for key in ("name", "role")},
+                "name": wanted["name"],
+                "role": self._role,
                 "labels": self._labels(managed),
                 "only_for": None if only_for in (None, "") else list(map(str, only_for)),
             },
@@ -145,7 +144,7 @@ class Plan:
             )
         if node["was"] and node["name"] not in ("", wanted["name"]):
             add(f"The node is named {node['name']} and cannot be renamed. Correct croncord_name.")
-        if node["was"] == "worker" and wanted["role"] == "auto":
+        if node["was"] == "worker" and self._role == "auto":
             add(
                 "This host is a worker, but its croncord_role is auto. Set croncord_role to worker "
                 "to keep it a worker, or to voter or observer to make it a member."
@@ -162,33 +161,46 @@ class Plan:
     def _inventory_settings(self) -> list[str]:
         """Apply the variables that stand for one setting each. Returns the managed settings."""
         wanted, is_old = self._wanted, is_before(self._wanted["release"], 4)
-        oidc = {f"oidc_{key}": value for key, value in wanted["oidc"].items()}
-        given = wanted["settings"] | ({} if self._is_worker else wanted["member_settings"] | oidc)
         contents = wanted["contents"] | ({} if self._is_worker else wanted["member_contents"])
         if self._credential == "key":
-            contents["accept_secret_file"] = ""
+            contents["accept_secret_file"] = None
         if contents["vault_ca"] and "-----BEGIN CERTIFICATE-----" not in contents["vault_ca"]:
             self._problems.append(
                 "croncord_vault_ca_cert must contain a PEM certificate, not a path. Read the file "
                 "with lookup('file', PATH)."
             )
-        given = {key: it for key, it in given.items() if _is_set(key, it)}
+        given = {key: None for key, it in contents.items() if it == ""} | self._variables()
         for key, content in contents.items():
             if content and not (is_old and key.startswith(SINCE_0_4)):
                 given[key] = self._path(FILES[key][0])
                 if key != "accept_secret_file" or self._credential == "secret":
                     self._add_file(given[key], content, FILES[key][1])
         if is_old:
-            asked = [*given, *(key for key, content in contents.items() if content)]
+            asked = [key for key, it in (*given.items(), *contents.items()) if it]
             self.omitted = sorted(key for key in asked if key.startswith(SINCE_0_4))
             given = {key: it for key, it in given.items() if key not in self.omitted}
+            given |= {
+                key: None for key, it in FIXED_BEFORE_0_4.items() if str(given.get(key)) == str(it)
+            }
         before = self._node["managed"]
         if self._node["is_from_older_role"]:
-            known = {*wanted["settings"], *wanted["member_settings"], *contents, "peer"}
+            known = {*wanted["settings"], *wanted["member_settings"], *contents, "peer", "role"}
             before = [key for key in self._present if key in known or key.startswith("oidc_")]
-        self._settings |= dict.fromkeys(before) | given
+        self._settings |= dict.fromkeys(before)
+        runtime = (self._present | self._settings | given | self._extra).get("container_runtime")
+        if runtime in (None, "none"):  # these are often set for a whole group
+            given = {key: it for key, it in given.items() if not (it and key in _NEED_RUNTIME)}
+        self._settings |= given
         # Without its address or certificate, a node would be cut off, so these are never just deleted.
         return sorted({*given, *self._extra} - {*_ADDRESSES, *_CERTIFICATE})
+
+    def _variables(self) -> dict[str, Any]:
+        wanted = self._wanted
+        given = {"role": wanted["role"] or None, **wanted["settings"]}
+        if not self._is_worker:
+            given |= wanted["member_settings"]
+            given |= {f"oidc_{key}": value for key, value in wanted["oidc"].items()}
+        return {key: _as_setting(key, it) for key, it in given.items() if it is not None}
 
     def _labels(self, managed: list[str]) -> dict[str, str] | None:
         if self._is_adopted and "label" not in managed:
@@ -268,7 +280,7 @@ class Plan:
     def _check_secret(self, secret: str) -> None:
         """Hosts restart in turn, so restarted nodes and the others must accept each other's secret."""
         node, given, known = self._node, _digest(secret), self._cluster["secret_digests"]
-        accepted = _digest(self._wanted["contents"]["accept_secret_file"])
+        accepted = _digest(self._wanted["contents"]["accept_secret_file"] or "")
         own = node["secret_digest"]
         if not secret or (not own and known and given not in known):
             self._problems.append(
@@ -388,8 +400,8 @@ class Plan:
         settings |= {"tls_auto": True, "tls_cert": None, "tls_key": None}
         if "tls_cert" in self._present:
             settings["tls_ca"] = None
-        if wanted["tls_hosts"] or not self._is_adopted:
-            settings["tls_host"] = [wanted["host"], *wanted["tls_hosts"]]
+        if wanted["tls_hosts"] is not None or not self._is_adopted:
+            settings["tls_host"] = [wanted["host"], *(wanted["tls_hosts"] or [])]
         if self._action == "init":
             return "ca_key" if wanted["ca"] else ""
         if self._action == "join" or self._is_promoted:
@@ -419,8 +431,16 @@ class Plan:
         self._files.append({"path": path, "content": content, **private})
 
 
-def _is_set(key: str, value: Any) -> bool:
-    return value not in (None, "", []) and str(value) != str(DEFAULTS.get(key))
+def _as_setting(key: str, value: Any) -> Any:
+    """Return a variable's value for the configuration file; None if it is empty."""
+    if value in ("", [], {}):
+        return None
+    if isinstance(value, dict):
+        names = sorted(value, key=lambda name: str(name).lower())
+        return [f"{name}={value[name]}" for name in names]
+    if key in ("run_jobs", "log_audit_entries", "password_sign_in"):
+        return boolean(value)
+    return str(value) if key.startswith("vault_") else value
 
 
 def _digest(secret: str) -> str:

@@ -21,7 +21,12 @@ _ELSEWHERE = (
 
 
 def survey(
-    hosts: list[Host], others: list[dict[str, Any]], *, is_whole: bool, needs_health: bool
+    hosts: list[Host],
+    others: list[dict[str, Any]],
+    *,
+    is_whole: bool,
+    needs_health: bool,
+    holds_level: bool,
 ) -> dict[str, Any]:
     """Describe the cluster. `others` are the croncord_info results of the members outside the play."""
     outside = [
@@ -52,6 +57,11 @@ def survey(
         problems += _health_problems(existing, nodes, [it["item"] for it in others], removed)
     founder = next((it for it in hosts if not it["is_worker"] and not existing), None)
     ready = [it for it in existing if it["node"]["cluster"]]
+    if needs_health and holds_level and existing and not ready:
+        problems.append(
+            "The feature level cannot be held while no member is ready. First run site.yml with "
+            "the release that the hosts have."
+        )
     contact = next(iter([*ready, *existing]), founder)
     holders = [it for it in existing if it["node"]["secret_digest"]]
     holder = min(holders, key=lambda it: not it["node"]["has_token"], default=contact)
@@ -134,7 +144,12 @@ def _founding_problems(everyone: list[Host], hosts: list[Host], silent: list[str
 def _health_problems(
     existing: list[Host], nodes: dict[str, Any], outside: list[str], removed: list[str]
 ) -> list[str]:
-    members = [node for node in nodes.values() if node["role"] != "worker"]
+    # The upgrade repairs these before it restarts a ready member.
+    excused = {it["name"] for it in existing if it["node"]["needs_repair"]}
+    if excused and not nodes:  # the others may only lack a quorum
+        excused |= {it["name"] for it in existing if it["node"]["is_active"]}
+    existing = [it for it in existing if it["name"] not in excused]
+    members = [it for it in nodes.values() if it["role"] != "worker" and it["name"] not in excused]
     causes = [f"{host} is not in this run" for host in outside if host not in removed]
     causes += [f"{it['host']} is not ready" for it in existing if not it["node"]["is_ready"]]
     causes += [f"{node['name']} is down" for node in members if node["state"] == "down"]

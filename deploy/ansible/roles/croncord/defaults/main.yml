@@ -1,4 +1,7 @@
 ---
+# A variable that is null leaves the node's own setting, or CronCord's default. Any other value is applied, and an empty
+# one ("", [] or {}) clears the setting.
+
 # Installation source: a system package, a wheel on the control node, or a version from a package index.
 # croncord_package is a .deb or .rpm file (a path on the control node, or a URL), or a package name in the hosts'
 # repositories: croncord, croncord=VERSION (apt) or croncord-VERSION (dnf).
@@ -10,7 +13,7 @@ croncord_index_url: ""        # package index to use instead of pip's default
 croncord_use_lock_file: true  # false: take the newest allowed dependencies from the index, not the locked ones
 croncord_release: ""          # roll back to this release, which must still be installed on the hosts
 croncord_keep_releases: 3     # number of releases to retain on a host, including the current one
-croncord_python: python3      # 3.11 or newer, with the venv module
+croncord_python: null         # 3.11 or newer, with the venv module; by default, new releases use python3
 croncord_venv_package: python3-venv  # installed on Debian-based systems if the venv module is missing
 croncord_install_git: false   # install git and ssh on members; git sources need them
 
@@ -29,22 +32,22 @@ croncord_address: "{{ croncord_kept.address | default(ansible_host | default(inv
 croncord_listen: "{{ croncord_kept.listen | default('0.0.0.0') }}"
 croncord_http_port: "{{ croncord_kept.http_port | default(8470) }}"
 croncord_raft_port: "{{ croncord_kept.raft_port | default(8471) }}"
-croncord_public_url: ""       # URL at which users reach the cluster, for example https://cron.example.net
-croncord_trusted_proxies: []  # IP addresses and networks of the reverse proxies in front of the cluster
-croncord_labels: {}           # node labels that jobs can target, for example {rack: a, gpu: "yes"}
-croncord_role: auto           # auto, voter, observer, or worker (a node that only runs jobs)
+croncord_public_url: null     # URL at which users reach the cluster, for example https://cron.example.net
+croncord_trusted_proxies: null  # IP addresses and networks of the reverse proxies in front of the cluster
+croncord_labels: null         # node labels that jobs can target, for example {rack: a, gpu: "yes"}
+croncord_role: null           # auto, voter, observer, or worker (a node that only runs jobs)
 croncord_node_role: "{{ croncord_role }}"  # older name of croncord_role
-croncord_max_runs: 0          # maximum number of concurrent runs on this host; 0 means no limit
-croncord_run_jobs: true       # false: this member runs no jobs; workers ignore it
+croncord_max_runs: null       # maximum number of concurrent runs on this host; 0 means no limit
+croncord_run_jobs: null       # false: this member runs no jobs; workers ignore it
 croncord_only_for: null       # reserve the node for jobs with one of these tags; [] ends a reservation, null leaves it
-croncord_log_level: info
-croncord_log_format: text
-croncord_log_audit_entries: false  # members write each audit log entry to the journal as a JSON line
+croncord_log_level: null      # debug, info, warning or error
+croncord_log_format: null     # text or json
+croncord_log_audit_entries: null   # true: members write each audit log entry to the journal as a JSON line
 
 # Secrets. Set the cluster secret and the first admin token from a vault, or leave them empty: a new cluster then
 # gets generated ones.
 croncord_secret: ""
-croncord_accept_secret: ""    # second cluster secret that the node accepts during a secret rotation
+croncord_accept_secret: null  # second cluster secret that the node accepts during a secret rotation
 croncord_bootstrap_token: ""
 # true: refuse workers that authenticate with the cluster secret. false: accept them. Empty: leave it unchanged.
 croncord_require_node_keys: ""
@@ -54,47 +57,47 @@ croncord_token_path: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/cronc
 # Single sign-on (SSO) with OpenID Connect: the oidc_* settings without their prefix,
 # for example {issuer: "https://sso.example.com", client_id: croncord, group: ["ops=admin"]}.
 croncord_oidc: {}
-croncord_oidc_client_secret: ""  # store this in a vault
+croncord_oidc_client_secret: null  # store this in a vault
 
 # Container jobs.
-croncord_container_runtime: none  # none, podman or docker
-croncord_container_volumes: []    # host paths and named volumes that jobs may mount, for example ["/srv/in:ro", uploads]
-croncord_container_networks: []   # named networks that jobs may join, for example [shop_default]
+croncord_container_runtime: null  # none, podman or docker
+croncord_container_volumes: null  # host paths and named volumes that jobs may mount, for example ["/srv/in:ro", uploads]
+croncord_container_networks: null  # named networks that jobs may join, for example [shop_default]
 croncord_install_podman: false    # install Podman on the hosts whose runtime is podman
 
 # External secrets from Vault or OpenBao. Set a token, or a role ID and a secret ID.
-croncord_vault_address: ""         # for example https://vault.example.com:8200
-croncord_vault_namespace: ""
-croncord_vault_ca_cert: ""         # CA certificate (PEM) of the server; if empty, the system's CAs are used
-croncord_vault_token: ""           # encrypt this with ansible-vault
-croncord_vault_token_file: ""      # instead of croncord_vault_token: a file on the host, such as a Vault Agent sink
-croncord_vault_role_id: ""
-croncord_vault_secret_id: ""       # encrypt this with ansible-vault
-croncord_vault_secret_id_file: ""  # instead of croncord_vault_secret_id: a file on the host
-croncord_secret_commands: {}       # programs on the host that print secrets, for example {pass: /usr/local/bin/read-pass}
+croncord_vault_address: null       # for example https://vault.example.com:8200
+croncord_vault_namespace: null
+croncord_vault_ca_cert: null       # CA certificate (PEM) of the server; if empty, the system's CAs are used
+croncord_vault_token: null         # encrypt this with ansible-vault
+croncord_vault_token_file: null    # instead of croncord_vault_token: a file on the host, such as a Vault Agent sink
+croncord_vault_role_id: null
+croncord_vault_secret_id: null     # encrypt this with ansible-vault
+croncord_vault_secret_id_file: null  # instead of croncord_vault_secret_id: a file on the host
+croncord_secret_commands: null     # programs on the host that print secrets, for example {pass: /usr/local/bin/read-pass}
 
 # Outbound proxy and private CAs for notifications, calendars and single sign-on. See docs/operate/configuration.md.
-croncord_https_proxy: ""      # for example http://proxy.example.com:3128; store it in a vault if it has a password
-croncord_http_proxy: ""       # the proxy for http:// URLs
-croncord_no_proxy: []         # domains, IP addresses and networks to connect to directly
-croncord_ssl_cert_file: ""    # PEM file of trusted CAs on the host, used instead of the system's file
-croncord_ssl_cert_dir: ""     # directory of trusted CAs on the host, used instead of the system's directory
+croncord_https_proxy: null    # for example http://proxy.example.com:3128; store it in a vault if it has a password
+croncord_http_proxy: null     # the proxy for http:// URLs
+croncord_no_proxy: null       # domains, IP addresses and networks to connect to directly
+croncord_ssl_cert_file: null  # PEM file of trusted CAs on the host, used instead of the system's file
+croncord_ssl_cert_dir: null   # directory of trusted CAs on the host, used instead of the system's directory
 
 # Security policy of the members. See docs/reference/settings.md.
-croncord_password_sign_in: true    # false: users sign in only with single sign-on
-croncord_token_max_age_days: 0     # maximum age of API tokens; 0 means no limit
-croncord_webhook_rate_limit: null  # null: CronCord's default
-croncord_ping_rate_limit: null     # null: CronCord's default
-croncord_notify_allowed_hosts: []  # hosts that notification channels may use; empty allows all
+croncord_password_sign_in: null    # false: users sign in only with single sign-on
+croncord_token_max_age_days: null  # maximum age of API tokens; 0 means no limit
+croncord_webhook_rate_limit: null
+croncord_ping_rate_limit: null
+croncord_notify_allowed_hosts: null  # hosts that notification channels may use; empty allows all
 
 # TLS for the web UI, the HTTP API and traffic between nodes.
 croncord_tls: "{{ croncord_cluster.default_tls | default(true) }}"  # true, unless the role adopted a cluster without it
-croncord_tls_mode: require    # use allow for one playbook run when you enable or disable TLS on a running cluster
+croncord_tls_mode: null       # require, or allow for one playbook run when you enable or disable TLS on a running cluster
 # Directory on the control node for the CA certificate, ca.pem. If it also has ca.key, the role issues the certificates.
 croncord_tls_dir: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/croncord-tls' }}"
 croncord_tls_ca_cert: ""      # CA certificate (PEM) from a vault, used instead of croncord_tls_dir
 croncord_tls_ca_key: ""       # private key (PEM) of that CA
-croncord_tls_hosts: []        # additional host names and IP addresses for this host's certificate
+croncord_tls_hosts: null      # additional host names and IP addresses for this host's certificate
 croncord_tls_days: 397        # validity of a certificate that the role issues
 croncord_tls_renew_days: 30   # renew such a certificate if it expires within this many days
 
@@ -106,7 +109,7 @@ croncord_user_groups: []      # supplementary groups of that system user
 croncord_dropped_capabilities: >-
   {{ [] if croncord_found.is_adopted | default(false)
      else ['CAP_SYS_MODULE', 'CAP_SYS_BOOT', 'CAP_MAC_ADMIN', 'CAP_MAC_OVERRIDE'] }}
-croncord_open_files: 65536
+croncord_open_files: null     # limit of open files; CronCord's unit has 65536
 croncord_unit_extra: []       # additional lines for the [Service] section
 
 # Directories.

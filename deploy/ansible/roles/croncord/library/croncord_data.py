@@ -9,15 +9,19 @@ from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.croncord_files import NODE_FILES, delete, old_data, set_aside
+from ..module_utils.croncord_files import NODE_FILES, automatic_backups, delete, old_data, set_aside
 
 DOCUMENTATION = """
 module: croncord_data
 short_description: Move a node's data aside, or delete it (internal to the role)
-description: Works on a mount point. Returns the directories with old data that remain as C(old_data).
+description:
+  - Works on a mount point. Returns the directories with old data that remain as C(old_data).
+  - Deletes automatic backups only with the data, and only in the data directory. Returns the directories
+    that still have some as C(backups).
 options:
   config_dir: {description: The configuration directory., type: path, required: true}
   data_dir: {description: The data directory., type: path, required: true}
+  backup_dir: {description: The setting of that name., type: path}
   state: {description: What happens to the data., type: str, choices: [aside, absent], required: true}
 """
 
@@ -33,21 +37,32 @@ def main() -> None:
         {
             "config_dir": {"type": "path", "required": True},
             "data_dir": {"type": "path", "required": True},
+            "backup_dir": {"type": "path"},
             "state": {"type": "str", "choices": ["aside", "absent"], "required": True},
         }
     )
     data_dir = Path(module.params["data_dir"])
     if module.params["state"] == "aside":
-        is_changed = set_aside(data_dir) is not None
-        module.exit_json(changed=is_changed, old_data=list(map(str, old_data(data_dir))))
-    config_dir = Path(module.params["config_dir"])
-    deleted = clear(
-        data_dir, [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, "lock"))]
-    )
+        is_changed, left = set_aside(data_dir) is not None, old_data(data_dir)
+    else:
+        is_changed, left = delete_node(data_dir, Path(module.params["config_dir"]))
+    places = {data_dir / "backups", data_dir / (module.params["backup_dir"] or "backups")}
+    backups = sorted(str(it) for it in places if automatic_backups(it))
+    module.exit_json(changed=is_changed, old_data=list(map(str, left)), backups=backups)
+
+
+def delete_node(data_dir: Path, config_dir: Path) -> tuple[bool, list[Path]]:
+    """Return whether anything was deleted, and the directories that remain."""
+    own = [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, "lock"))]
+    backups = data_dir / "backups"
+    if not backups.is_symlink():
+        files = automatic_backups(backups)
+        own += [backups] if files and files == sorted(backups.iterdir()) else files
+    deleted = clear(data_dir, own)
     deleted |= clear(config_dir, [config_dir / name for name in CONFIG_FILES])
     left = [it for it in (data_dir, config_dir) if _entries(it)]
     left += sorted(it.parent for it in data_dir.parent.glob(f"{data_dir.name}[._-]*/raft"))
-    module.exit_json(changed=deleted, old_data=list(map(str, left)))
+    return deleted, left
 
 
 def clear(directory: Path, own: list[Path]) -> bool:

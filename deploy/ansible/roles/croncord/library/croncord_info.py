@@ -4,6 +4,7 @@
 from __future__ import annotations  # hosts may have an older Python beside CronCord's
 
 import hashlib
+import itertools
 import json
 import re
 import shutil
@@ -35,11 +36,17 @@ options:
   data_dir: {description: The data directory of a new node., type: path, required: true}
   install_dir: {description: The directory of the releases., type: path, required: true}
   run_as: {description: The wanted service user., type: str, default: root}
+  release: {description: The name of the wanted release., type: str}
+  is_packaged: {description: Whether that release is a system package., type: bool}
+  python: {description: The Python that its virtual environment must use., type: str}
   credentials: {description: Return only the cluster secret and the first admin token., type: bool}
 """
 
 _LOOPBACK = ("127.", "localhost:", "[::1]:")
 _CERTIFICATE = r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----"
+_SECRET_CHARACTERS_MIN = 16
+_PACKAGE_HOME = Path("/usr/lib/croncord")
+_WHICH_PYTHON = "import os, sys; print(os.path.realpath(sys._base_executable))"
 _DPKG = "--showformat=${db:Status-Status} ${Package}_${Version}_${Architecture}.deb"
 _RPM = "--queryformat=installed %{NAME}-%{VERSION}-%{RELEASE}.%{ARCH}.rpm"
 
@@ -51,6 +58,9 @@ def main() -> None:
         {
             **dict.fromkeys(("config_dir", "data_dir", "install_dir"), path),
             "run_as": {"type": "str", "default": "root"},
+            "release": {"type": "str"},
+            "is_packaged": {"type": "bool"},
+            "python": {"type": "str"},
             "credentials": {"type": "bool"},
         },
         supports_check_mode=True,
@@ -86,7 +96,9 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
         path = settings.get(setting, default)
         return text_of(Path(path)).strip() if path else ""
 
-    secret = file("secret_file", data_dir / "cluster.secret")
+    line = text_of(Path(settings.get("secret_file") or data_dir / "cluster.secret"))
+    is_truncated = len(line) < _SECRET_CHARACTERS_MIN and not line.endswith("\n")
+    secret = "" if is_truncated else line.strip()
     token = text_of(config_dir / "bootstrap-token").strip()
     was_reachable = not identity.get("raft", "127.").startswith(_LOOPBACK)
     return {
@@ -128,18 +140,27 @@ def digest(secret: str) -> str:
 
 
 def _json(path: Path) -> dict[str, Any]:
-    return dict(json.loads(text_of(path) or "{}"))
+    try:
+        return dict(json.loads(text_of(path) or "{}"))
+    except ValueError as error:
+        raise ValueError(f"{path} is damaged ({error}). See `journalctl -u croncord`.") from None
 
 
 def _former_role(data_dir: Path) -> str:
     """Return what the directory has been in a cluster: `member`, `worker` or nothing."""
     if (data_dir / "raft/journal").exists():
         return "member"
-    role = _json(data_dir / "cluster.json").get("role")
+    record = _json(data_dir / "cluster.json")
+    role = record.get("role")
     if role == "worker" or (data_dir / "removed.json").exists():
         return "worker"
     # It was admitted but has not started yet, or a restore was interrupted.
-    return "member" if role or (data_dir / "restoring").exists() else ""
+    if role or (data_dir / "restoring").exists():
+        return "member"
+    # It has lost its journal; as in `DataDir.had_state`.
+    has_traces = any((data_dir / it).exists() for it in ("introduced", "raft/snapshot"))
+    had_state = (has_traces or record.get("cluster_id")) and not record.get("joins_anew")
+    return "member" if had_state else ""
 
 
 def _kept(settings: dict[str, Any], identity: dict[str, Any], was: str) -> dict[str, Any]:
@@ -170,6 +191,7 @@ def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> 
         user = next(it for it in (data_dir / "node.json", data_dir) if it.exists()).owner()
     account = account_of(user)
     is_ready = is_working(module, data_dir, is_worker=node["was"] == "worker")
+    program = unit["command"].partition(" serve")[0].split()
     return {
         "user": account.pw_name if account else user,
         "is_own_account": account is not None
@@ -177,7 +199,8 @@ def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> 
         and account.pw_shell.endswith("nologin"),
         "has_account": account_of(module.params["run_as"]) is not None,
         "has_unit": is_loaded,
-        "program": unit["command"].partition(" serve")[0].split(),
+        "program": program,
+        "needs_repair": not (is_ready or (program and _output(module, *program, "--help"))),
         "is_active": unit["ActiveState"] not in ("inactive", "failed"),
         "is_ready": is_ready,
         "cluster": _cluster(data_dir) if is_ready and node["was"] == "member" else {},
@@ -221,11 +244,49 @@ def _software(module: AnsibleModule) -> dict[str, Any]:
     state, _, package = shown.partition(" ")
     marks = Path(module.params["install_dir"]).glob("*/.complete")
     marks = (mark for mark in marks if not mark.parent.is_symlink())
+    homes = [it.parent for it in sorted(marks, key=lambda it: -it.stat().st_mtime)]
+    home, is_installed = release_home(module, homes)
     return {
         "has_apt": has_apt,
         "package": package if state == "installed" else "",
-        "releases": [it.parent.name for it in sorted(marks, key=lambda it: -it.stat().st_mtime)],
+        "releases": [it.name for it in homes],
+        "home": str(home),
+        "is_installed": is_installed,
     }
+
+
+def release_home(module: AnsibleModule, homes: list[Path]) -> tuple[Path, bool]:
+    """Return the directory for the wanted release, and whether the release runs there.
+
+    A release is rebuilt beside its earlier builds, because a running node may still use them.
+    """
+    if module.params["is_packaged"]:
+        return _PACKAGE_HOME, _runs(module, _PACKAGE_HOME)
+    first = Path(module.params["install_dir"], module.params["release"] or "")
+    current = first.with_name("current").resolve()
+    builds = [it for it in homes if it == first or it.name.startswith(f"{first.name}-build")]
+    for home in sorted(builds, key=lambda it: it.resolve() != current):
+        if _runs(module, home) and _has_wanted_python(module, home):
+            return home, True
+    later = (Path(f"{first}-build{number}") for number in itertools.count(2))
+    return next(it for it in itertools.chain([first], later) if it not in homes), False
+
+
+def _runs(module: AnsibleModule, home: Path) -> bool:
+    return bool(_output(module, f"{home}/bin/croncord", "--help"))
+
+
+def _has_wanted_python(module: AnsibleModule, home: Path) -> bool:
+    if not module.params["python"]:
+        return True
+    wanted = _output(module, module.params["python"], "-c", _WHICH_PYTHON)
+    return wanted == _output(module, f"{home}/bin/python", "-c", _WHICH_PYTHON)
+
+
+def _output(module: AnsibleModule, *command: str) -> str:
+    """Return what the command prints; empty if it fails. With `env`, it need not exist."""
+    status, output, _ = module.run_command(["env", *command], cwd="/")
+    return "" if status else str(output)
 
 
 if __name__ == "__main__":

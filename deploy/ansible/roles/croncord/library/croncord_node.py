@@ -4,6 +4,7 @@
 from __future__ import annotations  # hosts may have an older Python beside CronCord's
 
 import contextlib
+import grp
 import json
 import os
 import pwd
@@ -18,6 +19,7 @@ from ..module_utils.croncord_files import (
     UNIT_FILE,
     account_of,
     as_owner_of,
+    automatic_backups,
     is_from_older_role,
     need_toml,
     settings_in,
@@ -45,6 +47,7 @@ options:
     required: true
   home: {description: The directory of the wanted release., type: path, required: true}
   install: {description: The command that installs the package if it is due., type: list, elements: str}
+  groups: {description: The groups that the running node must have., type: list, elements: str}
   is_turn: {description: Whether the node may restart now., type: bool}
   force: {description: Restart the node even if the cluster loses its quorum., type: bool}
   config_dir: {description: The configuration directory., type: path, required: true}
@@ -179,8 +182,9 @@ class Node:
             or self._is_stale(unit)
         )
         must_enable = not self._is_new and unit["UnitFileState"] != "enabled"
+        is_incomplete = must_enable or self._lacks_backup_dir()
         result = {
-            "changed": bool(self._pending or params["install"] or restarts or must_enable),
+            "changed": bool(self._pending or params["install"] or restarts or is_incomplete),
             "files": [str(file.path) for file in self._pending],
             "restart": restarts,
             "needs_turn": False,
@@ -200,7 +204,7 @@ class Node:
 
     def _is_stale(self, unit: dict[str, str]) -> bool:
         """Compare times, so that the next playbook run completes an interrupted one."""
-        if unit["ActiveState"] != "active":
+        if unit["ActiveState"] != "active" or self._lacks_groups(unit):
             return True
         uptime = time.monotonic() - int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
         watched = [file.path for file in self._files if file.effect == "restart"]
@@ -208,6 +212,40 @@ class Node:
         with contextlib.suppress(FileNotFoundError):  # a package sets the modification time
             times.append(Path(self._program).stat().st_ctime)
         return max(times, default=0) > time.time() - uptime
+
+    def _lacks_groups(self, unit: dict[str, str]) -> bool:
+        """Whether the node started before its user got one of the groups."""
+        names = self._module.params["groups"]
+        if not names or self._plan["user"] == "root":
+            return False
+        status = text_of(Path("/proc", unit["MainPID"], "status"))
+        present = status.partition("\nGroups:")[2].partition("\n")[0].split()
+        return any(
+            (it if it.isdecimal() else str(grp.getgrnam(it).gr_gid)) not in present for it in names
+        )
+
+    def _lacks_backup_dir(self) -> bool:
+        directory = self._data_dir / self._plan["backup_dir"]
+        # The node itself creates one in its data directory, where jobs can place links.
+        if self._data_dir in (directory, *directory.parents):
+            return False
+        test = ["runuser", "-u", self._plan["user"], "--", "test", "-w", f"{directory}/."]
+        return bool(self._module.run_command(test, cwd="/")[0])
+
+    def _provide_backup_dir(self) -> None:
+        """Give it to the service user, unless it has other files. Raises OSError, RuntimeError."""
+        directory, user = Path(self._plan["backup_dir"]), pwd.getpwnam(self._plan["user"])
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        backups = automatic_backups(directory)
+        is_shared = {*directory.iterdir()} - {*backups, directory / "lost+found"}
+        if not is_shared:
+            for path in (*backups, directory):
+                os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
+        if self._lacks_backup_dir():
+            raise RuntimeError(
+                f"The user {user.pw_name} cannot write to {directory}. Set backup_dir to a new "
+                "directory that this user can reach, or give the user access."
+            )
 
     def _prepare_cluster(self) -> None:
         """Check that the cluster keeps its quorum without this node, and give up leadership."""
@@ -232,6 +270,8 @@ class Node:
         self._make_directories()
         done = []
         try:
+            if self._lacks_backup_dir():
+                self._provide_backup_dir()
             for file in self._pending:
                 if not self._is_still_in_use(file):
                     with self._access_to(file):
@@ -340,6 +380,7 @@ def main() -> None:
             # One hidden value: Ansible's log would not recognize a key's lines inside a list.
             "files": {"type": "json", "required": True, "no_log": True},
             "install": {"type": "list", "elements": "str"},
+            "groups": {"type": "list", "elements": "str"},
             "is_turn": {"type": "bool"},
             "force": {"type": "bool"},
         },

@@ -18,6 +18,7 @@ from ..module_utils.croncord_files import (
     delete,
     old_data,
     set_aside,
+    text_of,
 )
 from ..module_utils.croncord_service import UNIT, wait_until_working
 
@@ -32,6 +33,9 @@ description:
 options:
   command: {description: The restore command with its options., type: list, elements: str, required: true}
   is_rehearsal: {description: Whether to discard the result., type: bool, default: false}
+  keeps_history:
+    description: From the rehearsal. The backup has no run history, and the release can keep the node's.
+    type: bool
   data_dir: {description: The data directory., type: path, required: true}
   seconds: {description: How long to wait for the node., type: int, default: 120}
 """
@@ -46,6 +50,7 @@ def main() -> None:
         {
             **ARGUMENTS,
             "command": {"type": "list", "elements": "str", "required": True},
+            "keeps_history": {"type": "bool"},
             "is_rehearsal": {"type": "bool", "default": False},
         },
         supports_check_mode=True,
@@ -53,51 +58,70 @@ def main() -> None:
     data_dir = Path(module.params["data_dir"])
     if module.params["is_rehearsal"]:
         try:
-            _rehearse(module, data_dir)
+            answer = _rehearse(module, data_dir)
         except (OSError, RuntimeError) as error:
             module.fail_json(f"The backup cannot be restored, so nothing was changed.\n{error}")
-        module.exit_json(changed=False)
-    aside = set_aside(data_dir, keep=OWN_FILES)
+        module.exit_json(changed=False, keeps_history="kept" in answer and not answer["ledger"])
     try:
-        with as_owner_of(data_dir):  # after a power failure, it must not start as an empty cluster
-            (data_dir / "restoring").touch(mode=0o600)
-        answer = _restore(module, data_dir)
-        module.run_command(["systemctl", "start", UNIT])
-        if failure := wait_until_working(module, is_worker=False):
-            raise RuntimeError(failure)  # noqa: TRY301 - undone like a failed command
+        answer, aside = _replace_data(module, data_dir)
     except (OSError, RuntimeError) as error:
+        module.fail_json(str(error))
+    module.run_command(["systemctl", "start", UNIT])
+    if failure := wait_until_working(module, is_worker=False):
         module.run_command(["systemctl", "stop", UNIT], check_rc=True)
         _put_back(aside, data_dir)
-        module.fail_json(str(error))
+        module.fail_json(failure)
     module.exit_json(
         changed=True,
         terms=terms_in(answer.pop("join_token_commands")),
         summary=(
             f"Restored {answer['jobs']} jobs from {answer['at']}. Runs marked as lost: "
             f"{answer['lost']}; as skipped: {answer['not_launched'] + answer['skipped']}. "
-            "The users and API tokens of the backup now apply, including its admin token."
+            "The users and API tokens of the backup now apply."
         ),
         old_data=list(map(str, old_data(data_dir))),
     )
 
 
-def _rehearse(module: AnsibleModule, data_dir: Path) -> None:
+def _replace_data(module: AnsibleModule, data_dir: Path) -> tuple[dict[str, Any], Path | None]:
+    """Return the command's result and the old data's directory. After an error, the data is back."""
+    if module.params["keeps_history"] or _interrupted_move(data_dir):
+        answer = _restore(module, data_dir, "--replace-data")
+        return answer, Path(answer["replaced_dir"]) if answer["replaced_dir"] else None
+    aside = set_aside(data_dir, keep=OWN_FILES)  # release 0.4 has no --replace-data
+    try:
+        with as_owner_of(data_dir):  # after a power failure, it must not start as an empty cluster
+            (data_dir / "restoring").touch(mode=0o600)
+        return _restore(module, data_dir), aside
+    except (OSError, RuntimeError):
+        _put_back(aside, data_dir)
+        raise
+
+
+def _interrupted_move(data_dir: Path) -> str:
+    """Return the subdirectory to which an unfinished --replace-data has moved the node's files."""
+    return str(json.loads(text_of(data_dir / "restoring") or "{}").get("directory", ""))
+
+
+def _rehearse(module: AnsibleModule, data_dir: Path) -> dict[str, Any]:
     scratch = data_dir / "replaced-rehearsal"  # the node leaves this prefix alone
     with as_owner_of(data_dir):
         delete(scratch)
         scratch.mkdir(mode=0o700)
     try:
         with as_owner_of(data_dir):
-            copy_entries(OWN_FILES, data_dir, scratch)
-        _restore(module, scratch)
+            moved = data_dir / _interrupted_move(data_dir)
+            for name in OWN_FILES:
+                copy_entries((name,), moved if (moved / name).exists() else data_dir, scratch)
+        return _restore(module, scratch)
     finally:
         with as_owner_of(data_dir):
             delete(scratch)
 
 
-def _restore(module: AnsibleModule, target: Path) -> dict[str, Any]:
+def _restore(module: AnsibleModule, target: Path, *options: str) -> dict[str, Any]:
     """Run the command for `target`. Raises RuntimeError."""
-    command = [*module.params["command"], "--data-dir", str(target), "--json"]
+    command = [*module.params["command"], *options, "--data-dir", str(target), "--json"]
     status, output, errors = module.run_command(command, cwd="/")
     if status:
         raise RuntimeError((errors or output).strip())

@@ -19,18 +19,19 @@ argument_specs:
       croncord_public_url: {type: str, description: "URL at which users reach the cluster"}
       croncord_trusted_proxies: {type: list, elements: str, description: "Reverse proxies whose forwarding headers are trusted"}
       croncord_labels: {type: dict, description: "Node labels that jobs can target"}
-      croncord_role: {type: str, choices: [auto, voter, observer, worker], description: "Role of the node in the cluster"}
-      croncord_node_role: {type: str, choices: [auto, voter, observer, worker], description: "Older name of croncord_role"}
+      croncord_role: {type: str, choices: [auto, voter, observer, worker, null], description: "Role of the node in the cluster"}
+      # Before Ansible 2.19, a template can turn null into "".
+      croncord_node_role: {type: str, choices: [auto, voter, observer, worker, null, ""], description: "Older name of croncord_role"}
       croncord_max_runs: {type: int, description: "Maximum number of concurrent runs on this host; 0 means no limit"}
       croncord_run_jobs: {type: bool, description: "Whether this member runs jobs"}
       croncord_only_for: {type: list, elements: str, description: "Tags of the jobs that the node is reserved for"}
       croncord_require_node_keys: {type: str, description: "Whether workers that use the cluster secret are refused"}
       croncord_log_audit_entries: {type: bool, description: "Whether members write audit log entries to the journal"}
-      croncord_log_level: {type: str, choices: [debug, info, warning, error], description: "Log level"}
-      croncord_log_format: {type: str, choices: [text, json], description: "Log format"}
+      croncord_log_level: {type: str, choices: [debug, info, warning, error, null], description: "Log level"}
+      croncord_log_format: {type: str, choices: [text, json, null], description: "Log format"}
       croncord_oidc: {type: dict, description: "OpenID Connect settings, without the oidc_ prefix"}
       croncord_oidc_client_secret: {type: str, description: "OpenID Connect client secret"}
-      croncord_container_runtime: {type: str, choices: [none, podman, docker], description: "Runtime for container jobs"}
+      croncord_container_runtime: {type: str, choices: [none, podman, docker, null], description: "Runtime for container jobs"}
       croncord_container_volumes: {type: list, elements: str, description: "Host paths and named volumes that jobs may mount, as PATH[:ro] or NAME[:ro][@TAG]"}
       croncord_container_networks: {type: list, elements: str, description: "Named networks that jobs may join, as NAME[@TAG]"}
       croncord_install_podman: {type: bool, description: "Install Podman on the hosts whose runtime is podman"}
@@ -54,7 +55,7 @@ argument_specs:
       croncord_ping_rate_limit: {type: int, description: "Rate limit of each ping URL"}
       croncord_notify_allowed_hosts: {type: list, elements: str, description: "Hosts that notification channels may use"}
       croncord_tls: {type: bool, description: "Whether the web UI, the HTTP API and traffic between nodes use TLS"}
-      croncord_tls_mode: {type: str, choices: [require, allow], description: "Use allow while you enable or disable TLS"}
+      croncord_tls_mode: {type: str, choices: [require, allow, null], description: "Use allow while you enable or disable TLS"}
       croncord_tls_dir: {type: path, description: "Directory of the certificate authority (CA) on the control node"}
       croncord_tls_ca_cert: {type: str, description: "CA certificate (PEM) from a vault"}
       croncord_tls_ca_key: {type: str, description: "CA private key (PEM) from a vault"}

@@ -21,10 +21,12 @@ ARGUMENTS = {
 }
 
 
-def send(data_dir: Path, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
-    """Make one request with the member's local admin token. Raises OSError, HTTPException."""
+def send(
+    data_dir: Path, method: str, path: str, body: dict[str, Any] | None = None, token: str = ""
+) -> Any:
+    """Make one request, by default with the member's local admin token. Raises OSError, HTTPException."""
     url = (data_dir / "address").read_text().strip()
-    token = (data_dir / "admin.token").read_text().strip()
+    token = token or (data_dir / "admin.token").read_text().strip()
     response = open_url(
         f"{url}/api/v1{path}",
         method=method,
@@ -59,12 +61,18 @@ class LocalApi:
         self._deadline = time.monotonic() + module.params["seconds"]
 
     def request(
-        self, method: str, path: str, body: dict[str, Any] | None = None, *, also_accept: int = 0
+        self,
+        method: str,
+        path: str,
+        body: dict[str, Any] | None = None,
+        *,
+        token: str = "",
+        also_accept: int = 0,
     ) -> Any:
         """Return the decoded response, or fail the module with the reason."""
         while True:
             try:
-                return send(self._data_dir, method, path, body)
+                return send(self._data_dir, method, path, body, token)
             except HTTPError as error:
                 if error.code == also_accept:
                     return None

@@ -158,6 +158,11 @@ def delete(path: Path) -> None:
         path.unlink(missing_ok=True)
 
 
+def automatic_backups(directory: Path) -> list[Path]:
+    """Return the node's files in a backup directory, which can also hold the user's."""
+    return sorted([*directory.glob("[0-9]*T*Z_*_*_*_*.backup"), *directory.glob(".croncord")])
+
+
 def old_data(data_dir: Path) -> list[Path]:
     """Return the directories into which a restore or a removal has moved the node's data."""
     beside = [f"{data_dir.name}.{kind}-[0-9]*Z" for kind in ("before", "left")]  # before 0.5

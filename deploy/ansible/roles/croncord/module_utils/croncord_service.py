@@ -13,7 +13,7 @@ from .croncord_api import why_not_ready
 UNIT = "croncord.service"
 _PROPERTIES = (
     "LoadState,ActiveState,UnitFileState,NeedDaemonReload,User,ExecStart,Environment,NRestarts,"
-    "StatusText,ExecMainStatus,ExecMainStartTimestampMonotonic"
+    "MainPID,StatusText,ExecMainStatus,ExecMainStartTimestampMonotonic"
 )
 _ELECTION_SECONDS = 10
 _STARTS_MAX = 5

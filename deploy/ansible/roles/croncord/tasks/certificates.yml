@@ -9,7 +9,7 @@
     is_in_place: "{{ croncord_found.settings.tls_cert | default('') == croncord_config_dir ~ '/cert.pem' }}"
     keeps_names: "{{ croncord_found.is_adopted }}"
     name: "{{ croncord_name }}"
-    hosts: "{{ [croncord_address, inventory_hostname] + croncord_tls_hosts }}"
+    hosts: "{{ [croncord_address, inventory_hostname] + (croncord_tls_hosts or []) }}"
     days: "{{ croncord_tls_days }}"
     renew_days: "{{ croncord_tls_renew_days }}"
     user: "{{ croncord_plan.node.user }}"

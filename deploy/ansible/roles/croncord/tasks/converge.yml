@@ -20,7 +20,7 @@
                and (not croncord_found.has_account or croncord_user_groups | length > 0 or croncord_wants_rootless) }}
           certificates: "{{ croncord_plan.certificates | length > 0 }}"
           package: "{{ croncord_is_packaged and (not croncord_package_is_file or croncord_package_is_due) }}"
-          install: "{{ not (croncord_is_packaged or ansible_check_mode or croncord_wanted_release in croncord_found.releases) }}"
+          install: "{{ not (croncord_is_packaged or ansible_check_mode or croncord_found.is_installed) }}"
           container_runtime: "{{ croncord_runtime != 'none' }}"
           git: "{{ croncord_install_git | bool and not croncord_is_worker }}"
 
@@ -91,5 +91,5 @@
         path: "{{ croncord_install_dir }}/{{ item }}"
         state: absent
       loop: >-
-        {{ (croncord_found.releases | reject('equalto', croncord_wanted_release) | list)[croncord_keep_releases | int - 1 :]
+        {{ (croncord_found.releases | reject('equalto', croncord_home | basename) | list)[croncord_keep_releases | int - 1 :]
            + ([croncord_package_name] if croncord_package_is_file and croncord_package_is_due else []) }}

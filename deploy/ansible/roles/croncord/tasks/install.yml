@@ -3,11 +3,12 @@
 - name: Check the Python version and the venv module
   ansible.builtin.command:
     argv:
-      - "{{ croncord_python }}"
+      - "{{ croncord_interpreter }}"
       - -c
       - |
         import sys
         assert sys.version_info >= (3, 11), "CronCord requires Python 3.11 or newer, found " + sys.version
+        print("%d.%d" % sys.version_info[:2])
         try:
             import ensurepip, venv
         except ImportError:
@@ -23,7 +24,7 @@
 
 - name: Create the virtual environment
   ansible.builtin.command:
-    argv: ["{{ croncord_python }}", -m, venv, --clear, "{{ croncord_home }}"]
+    argv: ["{{ croncord_interpreter }}", -m, venv, --clear, "{{ croncord_home }}"]
   changed_when: true
 
 - name: Copy the wheel
@@ -59,7 +60,7 @@
 
     - name: Unpack the wheelhouse
       ansible.builtin.command:
-        argv: ["{{ croncord_python }}", -m, tarfile, -e, "{{ croncord_wheels }}/wheels.tar", "{{ croncord_wheels }}"]
+        argv: ["{{ croncord_interpreter }}", -m, tarfile, -e, "{{ croncord_wheels }}/wheels.tar", "{{ croncord_wheels }}"]
       changed_when: true
   always:
     - name: Remove the archive from the control node
@@ -120,12 +121,21 @@
       ansible.builtin.command:
         argv: "{{ croncord_pip + croncord_pip_source + [croncord_pip_what] }}"
       environment: "{{ croncord_pip_constraints if croncord_lock_file.stdout | default('') else {} }}"
+      register: croncord_pip_result
       changed_when: true
+      failed_when: croncord_pip_result.rc != 0 and not (croncord_wheelhouse and 'No matching distribution' in croncord_pip_result.stderr)
       vars:
         croncord_pip_constraints:
           PIP_CONSTRAINT: "{{ croncord_lock_file.stdout }}"
           PIP_BUILD_CONSTRAINT: "{{ croncord_lock_file.stdout }}"
           PIP_USE_PEP517: "1"
+
+- name: Check that the wheelhouse fits the host
+  ansible.builtin.fail:
+    msg: >-
+      The wheelhouse lacks a library for this host's Python or architecture. Build it with
+      `make wheelhouse WHEELHOUSE_PYTHON={{ croncord_python_look.stdout_lines[0] }}`. {{ croncord_pip_result.stderr }}
+  when: croncord_pip_result.rc != 0
 
 - name: Check that the croncord command runs, remove the wheels and mark the release as complete
   ansible.builtin.shell:

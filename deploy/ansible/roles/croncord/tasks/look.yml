@@ -6,6 +6,9 @@
     data_dir: "{{ croncord_data_dir }}"
     install_dir: "{{ croncord_install_dir }}"
     run_as: "{{ croncord_run_as }}"
+    release: "{{ croncord_wanted_release }}"
+    is_packaged: "{{ croncord_is_packaged }}"
+    python: "{{ croncord_python if croncord_python and not croncord_release else omit }}"
   register: croncord_found
 
 - name: Record the host
@@ -44,5 +47,6 @@
     others: "{{ croncord_outside.results | default([]) }}"
     is_whole: "{{ croncord_hosts | difference(ansible_play_batch) | length == 0 }}"
     needs_health: "{{ croncord_is_upgrade | default(false) and not (croncord_force | bool or croncord_is_second_pass | default(false)) }}"
+    holds_level: "{{ croncord_holds }}"
   register: croncord_cluster
   run_once: true

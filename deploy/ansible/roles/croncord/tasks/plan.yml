@@ -56,7 +56,9 @@
         text: This host is not in the inventory group {{ croncord_group }}.
       - if: "{{ not croncord_wheel_look.stat.exists | default(true) }}"
         text: "{{ croncord_wheel }} does not exist on the control node. Build it with `make wheel`."
-      - if: "{{ croncord_release | length > 0 and croncord_release not in croncord_found.releases }}"
-        text: Release {{ croncord_release }} is not installed. This host has {{ croncord_found.releases }}.
+      - if: "{{ croncord_release | length > 0 and not croncord_found.is_installed }}"
+        text: >-
+          Release {{ croncord_release }} is not installed, or no longer runs. This host has {{ croncord_found.releases }}.
+          To install it again, set croncord_wheel or croncord_version instead.
       - if: "{{ croncord_is_packaged and croncord_package_is_file and croncord_package_name is not match('croncord[-_][0-9]') }}"
         text: The role reads the version from the name of {{ croncord_package }}. Restore the name that `make` gave it.

@@ -31,6 +31,7 @@
   croncord_data:
     data_dir: "{{ croncord_data_dir }}"
     config_dir: "{{ croncord_config_dir }}"
+    backup_dir: "{{ croncord_found.settings.backup_dir | default(omit) }}"
     state: "{{ 'absent' if croncord_remove_data | bool else 'aside' }}"
   register: croncord_data_left
   when: croncord_remove_data | bool or croncord_drained is defined
@@ -82,6 +83,11 @@
       Files, which can include the cluster secret, remain in
       {{ croncord_data_left.old_data | default([croncord_data_dir]) | join(', ') }}.
   when: croncord_data_left.old_data | default(croncord_found.was) | length > 0
+
+- name: Show the backups that remain
+  ansible.builtin.debug:
+    msg: Automatic backups, which contain password hashes and every script, remain in {{ croncord_data_left.backups | join(', ') }}.
+  when: croncord_data_left.backups | default([]) | length > 0
 
 - name: Find the cron jobs and timers that the node had adopted
   ansible.builtin.script:

@@ -83,6 +83,7 @@
         command: "{{ croncord_restore_command }}"
         data_dir: "{{ croncord_data_dir }}"
         is_rehearsal: true
+      register: croncord_rehearsal
       when: inventory_hostname == croncord_first
 
     - name: Stop every node of the old cluster
@@ -98,6 +99,7 @@
         command: "{{ croncord_restore_command }}"
         data_dir: "{{ croncord_data_dir }}"
         seconds: "{{ croncord_ready_seconds }}"
+        keeps_history: "{{ croncord_rehearsal.keeps_history }}"
       register: croncord_restored
       ignore_errors: true
       when:
@@ -128,6 +130,36 @@
           {{ hostvars[croncord_first].croncord_restored.msg | default('A node could not be stopped.') }}
       run_once: true
 
+- name: Replace the saved admin token if the restored cluster rejects it
+  when:
+    - inventory_hostname == croncord_first and not ansible_check_mode
+    - croncord_saved_token_path is file
+  block:
+    - name: Check the saved admin token, or create one
+      croncord_admin_token:
+        data_dir: "{{ croncord_data_dir }}"
+        token: "{{ lookup('ansible.builtin.file', croncord_saved_token_path) }}"
+        replace: true
+        seconds: "{{ croncord_ready_seconds }}"
+      register: croncord_token_look
+      failed_when: false  # the other hosts are still stopped
+      no_log: true
+
+    - name: Save the new admin token on the control node
+      ansible.builtin.copy:
+        content: "{{ croncord_token_look.token }}\n"
+        dest: "{{ croncord_saved_token_path }}"
+        mode: "0600"
+        backup: true
+      delegate_to: localhost
+      become: false
+      diff: false
+      register: croncord_token_saved
+      ignore_errors: true
+      vars:
+        ansible_python_interpreter: "{{ ansible_playbook_python }}"
+      when: croncord_token_look is changed
+
 - name: Add the other hosts to the restored cluster
   when: inventory_hostname != croncord_first and not ansible_check_mode
   block:
@@ -151,7 +183,9 @@
           terms:
             name: "{{ croncord_name }}"
             role: "{{ 'worker' if croncord_found.was == 'worker' else croncord_found.settings.role | default('auto') }}"
-            labels: "{{ dict(croncord_labels | dictsort | map('map', 'string')) or croncord_before.labels | default({}) }}"
+            labels: >-
+              {{ croncord_before.labels | default({}) if croncord_labels is none
+                 else dict(croncord_labels | dictsort | map('map', 'string')) }}
             only_for: "{{ croncord_before.only_for | default([]) if croncord_only_for is none else croncord_only_for }}"
   rescue:
     - name: Report how to continue
@@ -179,3 +213,16 @@
       Delete it when you no longer need it{{ ', as well as the file in --old-secret-file'
       if inventory_hostname == croncord_first and croncord_restore_options | join is search('--old-secret-file') else '' }}.
   when: not ansible_check_mode
+
+- name: Show the new admin token's file
+  ansible.builtin.debug:
+    msg: The backup did not have the saved admin token, so {{ croncord_saved_token_path }} now has a new one.
+  when: croncord_token_saved is changed
+
+- name: Check that the saved admin token works
+  ansible.builtin.fail:
+    msg: >-
+      The cluster was restored, but {{ croncord_saved_token_path }} could not be updated:
+      {{ croncord_token_look.msg | default(croncord_token_saved.msg) }}.
+      Run `croncord token create NAME --role admin` on a member.
+  when: croncord_token_look.msg is defined or croncord_token_saved is failed

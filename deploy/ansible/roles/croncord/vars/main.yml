@@ -5,6 +5,7 @@ croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
 croncord_holds: "{{ croncord_hold_level | default(false, true) | bool }}"
 croncord_config_file: "{{ croncord_config_dir }}/croncord.toml"
 croncord_tls_path: "{{ croncord_tls_dir | expanduser | realpath }}"
+croncord_saved_token_path: "{{ croncord_token_path | expanduser | realpath }}"
 croncord_drop_ins: /etc/systemd/system/croncord.service.d
 croncord_program: ["{{ croncord_install_dir }}/current/bin/croncord"]
 
@@ -17,12 +18,15 @@ croncord_wheel_name: >-
   {{ (croncord_wheel | basename).split('-')[1] ~ '-' ~ croncord_wheel_look.stat.checksum[:8]
      if croncord_wheel_look.stat.checksum is defined else '' }}
 croncord_wanted_release: "{{ croncord_release or croncord_package_name or croncord_wheel_name or croncord_version }}"
-croncord_home: "{{ '/usr/lib/croncord' if croncord_is_packaged else croncord_install_dir ~ '/' ~ croncord_wanted_release }}"
+croncord_home: "{{ croncord_found.home }}"
+croncord_interpreter: "{{ croncord_python or 'python3' }}"
 croncord_wheels: "{{ croncord_home }}/wheels"
 croncord_wheelhouse_path: "{{ croncord_wheelhouse | expanduser | realpath }}"
-croncord_package_is_due: >-
+croncord_package_differs: >-
   {{ croncord_is_packaged and (croncord_found.package != croncord_package_name if croncord_package_is_file
      else croncord_package_offer.stdout is search(croncord_package_tool.would)) }}
+croncord_package_is_due: "{{ croncord_package_differs or (croncord_is_packaged and not croncord_found.is_installed) }}"
+croncord_package_command: "{{ croncord_package_tool.install if croncord_package_differs else croncord_package_tool.reinstall }}"
 croncord_package_tool: "{{ croncord_package_tools['apt' if croncord_found.has_apt else 'dnf'] }}"
 croncord_package_tools:
   apt:
@@ -31,6 +35,7 @@ croncord_package_tools:
     would: '(?m)^Inst croncord '
     install:  # the role manages the configuration file, so dpkg must not prompt about it
       [apt-get, install, --yes, --quiet, --allow-downgrades, --option=Dpkg::Options::=--force-confold]
+    reinstall: [apt-get, reinstall, --yes, --quiet, --option=Dpkg::Options::=--force-confold]
     remove: [apt-get, remove, --yes, --quiet, croncord]
     remove_all: [apt-get, purge, --yes, --quiet, croncord]
   dnf:
@@ -38,6 +43,7 @@ croncord_package_tools:
     look: [dnf, install, --assumeno]
     would: '(?m)^ croncord '
     install: [dnf, install, --assumeyes]
+    reinstall: [dnf, reinstall, --assumeyes]
     remove: [dnf, remove, --assumeyes, croncord]
     remove_all: [dnf, remove, --assumeyes, croncord]
 
@@ -45,9 +51,15 @@ croncord_runtime: "{{ croncord_plan.node.settings.container_runtime | default('n
 croncord_installs_podman: "{{ croncord_runtime == 'podman' and croncord_install_podman | bool }}"
 croncord_wants_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
 croncord_is_rootless: "{{ croncord_wants_rootless and croncord_plan.node.user == croncord_run_as }}"
+croncord_network_values:
+  HTTPS_PROXY: "{{ croncord_https_proxy }}"
+  HTTP_PROXY: "{{ croncord_http_proxy }}"
+  NO_PROXY: "{{ croncord_no_proxy }}"
+  SSL_CERT_FILE: "{{ croncord_ssl_cert_file }}"
+  SSL_CERT_DIR: "{{ croncord_ssl_cert_dir }}"
 croncord_service_environment: "{{ lookup('ansible.builtin.template', 'environment.j2') | default('', true) | trim }}"
 
-# The input of croncord_plan.
+# The input of croncord_plan. The settings have no filters, which would lose a null before Ansible 2.19.
 croncord_wanted:
   host: "{{ inventory_hostname }}"
   name: "{{ croncord_name }}"
@@ -72,27 +84,26 @@ croncord_wanted:
   extra_settings: "{{ croncord_settings }}"
   oidc: "{{ croncord_oidc }}"
   settings:
-    role: "{{ croncord_node_role }}"
-    label: "{{ croncord_labels | dictsort | map('join', '=') | list }}"
+    label: "{{ croncord_labels }}"
     max_runs: "{{ croncord_max_runs }}"
     tls_mode: "{{ croncord_tls_mode }}"
     log_level: "{{ croncord_log_level }}"
     log_format: "{{ croncord_log_format }}"
     container_runtime: "{{ croncord_container_runtime }}"
-    container_volume: "{{ croncord_container_volumes if croncord_container_runtime != 'none' else [] }}"
-    container_network: "{{ croncord_container_networks if croncord_container_runtime != 'none' else [] }}"
-    secret_command: "{{ croncord_secret_commands | dictsort | map('join', '=') | list }}"
+    container_volume: "{{ croncord_container_volumes }}"
+    container_network: "{{ croncord_container_networks }}"
+    secret_command: "{{ croncord_secret_commands }}"
     vault_address: "{{ croncord_vault_address }}"
-    vault_namespace: "{{ croncord_vault_namespace | string }}"
-    vault_role_id: "{{ croncord_vault_role_id | string }}"
+    vault_namespace: "{{ croncord_vault_namespace }}"
+    vault_role_id: "{{ croncord_vault_role_id }}"
     vault_token_file: "{{ croncord_vault_token_file }}"
     vault_secret_id_file: "{{ croncord_vault_secret_id_file }}"
   member_settings:
     public_url: "{{ croncord_public_url }}"
     trusted_proxies: "{{ croncord_trusted_proxies }}"
-    run_jobs: "{{ croncord_run_jobs | bool }}"
-    log_audit_entries: "{{ croncord_log_audit_entries | bool }}"
-    password_sign_in: "{{ croncord_password_sign_in | bool }}"
+    run_jobs: "{{ croncord_run_jobs }}"
+    log_audit_entries: "{{ croncord_log_audit_entries }}"
+    password_sign_in: "{{ croncord_password_sign_in }}"
     token_max_age_days: "{{ croncord_token_max_age_days }}"
     webhook_rate_limit: "{{ croncord_webhook_rate_limit }}"
     ping_rate_limit: "{{ croncord_ping_rate_limit }}"

@@ -1,0 +1,1 @@
+../../roles/croncord/library/croncord_admin_token.py
