@@ -20,6 +20,8 @@ class LastFailure(msgspec.Struct, frozen=True):
     at: Instant
     message: str
     hint: str = ""
+    is_waiting: bool = False
+    """Whether it began to wait instead of exiting."""
 
 
 @contextlib.contextmanager
@@ -38,9 +40,11 @@ def clear_failure(data_dir: Path) -> None:
         (data_dir / _FILE).unlink(missing_ok=True)
 
 
-def record_failure(data_dir: Path, error: Exception, at: datetime) -> None:
+def record_failure(
+    data_dir: Path, error: Exception, at: datetime, *, is_waiting: bool = False
+) -> None:
     if isinstance(error, CronCordError):
-        failure = LastFailure(at, error.message, error.hint)
+        failure = LastFailure(at, error.message, error.hint, is_waiting)
     else:
         hint = "See the daemon log for details: journalctl -u croncord -n 50"
         failure = LastFailure(at, f"{type(error).__name__}: {error}", hint)

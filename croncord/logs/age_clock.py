@@ -8,7 +8,9 @@ that stays ahead expires data gradually. A host that was off for a week catches 
 import logging
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
+
+import msgspec
 
 from croncord.clock import to_milliseconds
 from croncord.clock.cluster import ClusterClock
@@ -19,6 +21,7 @@ log = logging.getLogger(__name__)
 PACE: Final = 24
 """Maximum speed while catching up, as a multiple of real time."""
 WRITE_SECONDS: Final = 60.0
+_AwareTime = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
 class AgeClock:
@@ -51,10 +54,10 @@ class AgeClock:
 
     def _load(self) -> datetime | None:
         try:
-            return datetime.fromisoformat(self._path.read_text(encoding="ascii").strip())
+            return msgspec.convert(self._path.read_text(encoding="ascii").strip(), _AwareTime)
         except FileNotFoundError:
             return None
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, msgspec.ValidationError) as error:
             log.warning("ignoring %s: %s", self._path, error)
             return None
 

@@ -41,7 +41,7 @@ def is_short(path: Path) -> bool:
 
 def is_truncated(path: Path) -> bool:
     """Check whether an environment that no process has open lacks a page that it uses."""
-    if not is_short(path):
+    if not (path / DATA_FILE).is_file() or not is_short(path):
         return False
     command = [sys.executable, "-m", __name__, str(path)]
     status = subprocess.run(command, capture_output=True, check=False).returncode  # noqa: S603 - our own program

@@ -152,7 +152,8 @@ def _with_local_failure(found: Sequence[HealthCheck], data_dir: Path) -> list[He
     causes = []
     if failure := last_failure(data_dir):
         at = f"{failure.at:%Y-%m-%d %H:%M:%S}"
-        message = f"the local node ({data_dir}) exited at {at} UTC: {failure.message}"
+        verb = "could not start" if failure.is_waiting else "exited"
+        message = f"the local node ({data_dir}) {verb} at {at} UTC: {failure.message}"
         causes.append(HealthCheck("own node", "bad", message, failure.hint))
     service = own_service()
     if service and not (failure and failure.message in service.message):

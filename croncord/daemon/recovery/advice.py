@@ -15,6 +15,7 @@ from croncord.raft.tail import TAIL_BYTES
 from croncord.text.os_errors import os_error_text
 from croncord.text.timestamps import iso_utc
 
+_CONTAINER_GUIDE: Final = "/docs/operate/container-recovery"
 _RESTORE_OPTIONS: Final = ("name", "http", "raft", "peer", "secret_file")
 _RESTORE_VARIABLES: Final = (
     *("advertise_http", "advertise_raft"),
@@ -37,12 +38,25 @@ class Advice:
         self._is_service = "NOTIFY_SOCKET" in os.environ
 
     @property
+    def _has_container_guide(self) -> bool:
+        """Whether the node runs as in the Helm chart or the Compose file."""
+        is_compose = bool(self._settings.peers) and is_main_process_of_container()
+        return is_compose or bool(self._settings.pod_uid)
+
+    @property
     def is_alone(self) -> bool:
         """Whether no other member has a copy of this node's state."""
         record = self._node_dir.record()
         if record.cluster_id:
             return not record.members
         return not self._settings.join and len(self._settings.peers) <= 1
+
+    @property
+    def has_backup(self) -> bool:
+        try:
+            return self._newest_backup() is not None
+        except OSError:  # the next backup reports this
+            return False
 
     def for_lost_state(self) -> str:
         if self.is_alone:
@@ -60,6 +74,11 @@ class Advice:
     def for_corrupted_state(self, at: datetime) -> str:
         if self.is_alone:
             return self.for_lost_state()
+        if self._has_container_guide:
+            return (
+                f"If the other members have a quorum, see {_CONTAINER_GUIDE}#replacing-one-member in the "
+                f"manual. {self.for_lost_state()}"
+            )
         move = _command("mv", self._settings.data_dir / "raft", self._node_dir.replaced_dir(at))
         return (
             f"If the other members have a quorum, run {move} and {self._start()}: it copies all data "
@@ -109,8 +128,8 @@ class Advice:
         if backup:
             found = f"The newest automatic backup is from {iso_utc(backup.at)}."
         file = backup.path if backup else Path("FILE")
-        if self._settings.pod_uid:
-            return f"{found} Restore {file} as in /docs/operate/kubernetes in the manual."
+        if self._has_container_guide:
+            return f"{found} Restore {file} as in {_CONTAINER_GUIDE} in the manual."
         stop = " with `systemctl stop croncord`" if self._is_service else ""
         where = " in a container with this node's volume" if is_main_process_of_container() else ""
         return (

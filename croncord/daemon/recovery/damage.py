@@ -77,6 +77,10 @@ def check_stopped_member(settings: Settings, advice: Advice) -> None:
     check_essential_files(settings, advice)
     node_dir = DataDir(settings.data_dir)
     if not node_dir.had_state:
+        if not node_dir.has_journal and advice.is_alone and advice.has_backup:
+            log.warning(
+                "creating an empty cluster, although this node has backups. %s", advice.restore()
+            )
         return
     if not node_dir.has_lost_journal:
         check_files(settings.data_dir)
@@ -116,7 +120,7 @@ async def wait_for_intact_members(settings: Settings, advice: Advice, clock: Clo
                 hint="This node waits, and copies the data as soon as the other members have a quorum. "
                 + advice.for_lost_state(),
             )
-            record_failure(settings.data_dir, error, clock.now())
+            record_failure(settings.data_dir, error, clock.now(), is_waiting=True)
             log.error("%s. %s", error.message, error.hint)
         await clock.sleep(POLL_SECONDS)
     clear_failure(settings.data_dir)
