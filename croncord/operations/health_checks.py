@@ -164,7 +164,7 @@ def _own_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
     names: dict[tuple[HealthCheck, str], list[str]] = {}
     for node in nodes:
         for check in node.checks:
-            scope = "" if check.check in FAULT_CHECKS else node.name
+            scope = "" if check.check in (*FAULT_CHECKS, "worker keys") else node.name
             names.setdefault((check, scope), []).append(node.name)
     for (check, _), affected in names.items():
         yield msgspec.structs.replace(check, message=f"{named(affected)}: {check.message}")
