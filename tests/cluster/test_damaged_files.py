@@ -103,7 +103,7 @@ def damage_single_node(node, pattern) -> set[str]:
             assert not refusal_of(node)
         wait_for(node.is_ready, what="the node")
         run_job(node)
-        if name.startswith(("logs/", "ledger/", "audit/")):
+        if name.endswith("data.mdb") and name not in JOURNAL:
             wait_for(lambda: "corrupted" in node.log.read_text(), what="a report of the loss")
         elif not any(node.data_dir.glob("replaced-*")):
             assert node.call("GET", log_path).body == log
