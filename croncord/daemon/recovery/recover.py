@@ -115,9 +115,12 @@ def recover(args: argparse.Namespace) -> int:
                 record, members=kept, urls=(), lost=tuple(sorted({*record.lost, *others}))
             )
         )
+    how = "`croncord cluster join-token` here, and `croncord join --replace-data` there"
+    if settings.peers:
+        how = f"run `croncord cluster rejoin {settings.name}` on each before it starts"
     echo(
         f"{settings.name} is now the only voter. Start it normally, then join the other members to it without "
-        "their old data: `croncord cluster join-token` here, and `croncord join --replace-data` there."
+        f"their old data: {how}."
     )
     return 0
 
