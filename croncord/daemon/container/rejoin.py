@@ -17,6 +17,7 @@ from croncord.config.settings import Settings
 from croncord.daemon.cluster_entry import identity_of
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.disk_space import explaining_file_errors
+from croncord.daemon.recovery.restore_plan import SETTING_OPTIONS
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.errors import ConfigError, Conflict
 from croncord.raft.membership import voters_of
@@ -44,20 +45,33 @@ def add_rejoin(verbs: Verbs[Any]) -> None:
     add = verb.add_argument
     add("member", metavar="MEMBER", help="name of the peer that keeps its data")
     add("--config", type=Path, metavar="FILE", help=CONFIG_HELP)
+    same = "same as in `croncord serve`"
+    add("--data-dir", metavar="DIR", help=f"data directory, {same}")
+    add("--name", help=f"name of this node, {same} (default: the host name)")
+    add("--http", metavar="HOST:PORT", help=f"HTTP listen address, {same}")
+    add("--raft", metavar="HOST:PORT", help=f"Raft listen address, {same}")
+    add(
+        "--peer",
+        action="append",
+        metavar="NAME=RAFT_ADDR,HTTP_URL",
+        help=f"member, {same}; repeatable",
+    )
+    add("--secret-file", metavar="FILE", help=f"file with the cluster secret, {same}")
 
 
 def rejoin(args: argparse.Namespace) -> int:
     """Replace the data with a record of whom to join. Raises ConfigError, Conflict, StoreError."""
-    config = config_file(args.config, None, os.environ)
+    config = config_file(args.config, args.data_dir, os.environ)
+    flags = {name: getattr(args, name) for name in SETTING_OPTIONS}
     # The stored identity may be damaged.
-    settings = load_settings({}, os.environ, config, place_of=no_stored_identity)
+    settings = load_settings(flags, os.environ, config, place_of=no_stored_identity)
     peers = {peer.name: peer for peer in settings.peers}
     if args.member not in peers:
         raise ConfigError(
             f"{args.member!r} is not in this node's `peer` list; nothing was changed",
             hint=f"Choose one of {', '.join(peers)}."
             if peers
-            else "Pass the node's --config file. Without a `peer` list, use `croncord join --replace-data`.",
+            else "Pass the node's --config or --peer. Without peers, use `croncord join --replace-data`.",
         )
     peer, node_dir = peers[args.member], DataDir(settings.data_dir)
     with explaining_file_errors(settings.data_dir), editing(settings.data_dir):

@@ -473,8 +473,8 @@ def _print_first_start(args: argparse.Namespace, settings: Settings, before: Nod
 def _print_other_nodes(settings: Settings, done: dict[str, Any]) -> None:
     if peers := [peer.name for peer in settings.peers if peer.name != settings.name]:
         note(
-            f"Then start {', '.join(peers)} without their old data. `croncord cluster rejoin {settings.name}` "
-            "moves it aside."
+            f"Then start {', '.join(peers)} with empty data directories. `croncord cluster rejoin {settings.name}` "
+            "moves their old data aside."
         )
     if commands := done["join_token_commands"]:
         note("The other members and workers must join again. Create their tokens on this host:")
