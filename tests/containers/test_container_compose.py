@@ -4,23 +4,12 @@ import re
 
 import pytest
 
-from tests.support.system.container_engine import (
-    NAMES,
-    header_commands,
-    run,
-)
+from tests.support.system.container_engine import NAMES, run
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 DELAYED = "The container exits with status {} in 60 seconds"
-NON_ROOT = """x-node: &node
-  user: croncord
-  read_only: true
-  tmpfs: [/tmp]
-  cap_drop: [ALL]
-  security_opt: [no-new-privileges]
-"""
 
 
 def test_the_cluster_survives_a_crash_and_new_containers(project):
@@ -88,10 +77,7 @@ def test_a_misconfigured_node_waits_and_then_starts_with_the_corrected_file(proj
 
 
 def test_the_cluster_runs_as_croncord_with_a_group_readable_secret(project):
-    project.edit("x-node: &node\n", NON_ROOT)
-    project.shell(header_commands(project.directory / "compose.yaml").splitlines()[0])
-    secret = f"{project.directory}/cluster.secret:/secret"
-    project.engine.as_root("chgrp 999 /secret && chmod 640 /secret", secret)
+    project.drop_root()
     project.follow_header()
     project.node("n1").create_job("who", "id -un")
     assert project.run_everywhere("who") == ["croncord"] * 3

@@ -65,11 +65,11 @@ class Release:
     def helm(self, *words, check=True):
         return run("helm", "--namespace", self.namespace, *words, check=check)
 
-    def apply(self, verb: str, *options, check=True):
+    def apply(self, verb: str, *options, chart=CHART, check=True):
         """Install or upgrade."""
         file = self.directory / "values.json"
         file.write_text(json.dumps(self.values))
-        return self.helm(verb, "croncord", CHART, "--values", file, *options, check=check)
+        return self.helm(verb, "croncord", chart, "--values", file, *options, check=check)
 
     def scale(self, replicas: int) -> None:
         self.values["members"]["replicas"] = replicas
@@ -87,6 +87,9 @@ class Release:
         """Create an API token, and trust the CA if there is one."""
         created = self.cli("token", "create", "tests", "--role", "admin", "--json")
         self.token = json.loads(created)["token"]
+        self.trust_ca(ca_name)
+
+    def trust_ca(self, ca_name: str = "croncord-ca") -> None:
         if secret := self.objects("secrets").get(ca_name):
             pem = base64.b64decode(secret["data"]["tls.crt"]).decode()
             self.tls = ssl.create_default_context(cadata=pem)

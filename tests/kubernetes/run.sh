@@ -7,7 +7,7 @@
 #
 # CRONCORD_TEST_KUBERNETES  a program that is called as `PROGRAM IMAGE.tar COMMAND...`. It starts a cluster that has the
 #                           image, runs the command on the cluster's only node with KUBECONFIG set, and deletes the
-#                           cluster. The cluster needs DNS and eight volumes of 10 GiB, but no kube-proxy.
+#                           cluster. The cluster needs DNS and 16 volumes of 10 GiB, but no kube-proxy.
 #                           Default: tests/testbed/with-kubernetes.sh.
 #
 # CRONCORD_TEST_IMAGES, _BUILDER, _PACKAGE and _PYTHON are those of tests/containers/run.sh. The builder must be

@@ -5,7 +5,7 @@
 #
 # IMAGE.tar comes from `podman save`; no registry is used. The cluster and the command have their own network,
 # mounts and processes, no route to the outside, and an empty /run, /var/lib and /var/log.
-# There is no kube-proxy, so only headless Services work. The eight hostPath volumes ignore fsGroup.
+# There is no kube-proxy, so only headless Services work. The 16 hostPath volumes ignore fsGroup.
 #
 # CRONCORD_TEST_CNI  the directory of the CNI plugins; default: /usr/lib/cni
 set -euo pipefail
@@ -149,7 +149,7 @@ END
 
 create_volumes() {
   local number
-  for number in {1..8}; do
+  for number in {1..16}; do
     install -d -m 777 "$SCRATCH/volumes/$number"
     cat <<END
 ---

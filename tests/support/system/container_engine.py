@@ -17,6 +17,13 @@ DATA_DIR = "/var/lib/croncord"
 HANG_SECONDS = 900
 NAMES = ("n1", "n2", "n3")
 """The services of the Compose file."""
+NON_ROOT = """x-node: &node
+  user: croncord
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: [no-new-privileges]
+"""
 
 
 def header_commands(path: Path) -> str:
@@ -154,6 +161,12 @@ class Project:
         text, count = re.subn(pattern, replacement, file.read_text())
         assert count == 1, pattern
         file.write_text(text)
+
+    def drop_root(self):
+        self.edit("x-node: &node\n", NON_ROOT)
+        self.shell(header_commands(self.directory / "compose.yaml").splitlines()[0])
+        secret = f"{self.directory}/cluster.secret:/secret"
+        self.engine.as_root("chgrp 999 /secret && chmod 640 /secret", secret)
 
     def follow_header(self):
         return self.shell(header_commands(self.directory / "compose.yaml"))
