@@ -1,13 +1,18 @@
 """Restore and loss of quorum in Compose, with the manual's commands."""
 
-import re
 import shutil
 
 import pytest
 
 from tests.support.manual import blocks
 from tests.support.system.container_engine import DATA_DIR, NAMES
-from tests.support.system.recovery_guide import AWAIT_BACKUP, DAMAGE, PAGE, RecoveryGuide
+from tests.support.system.recovery_guide import (
+    AWAIT_BACKUP,
+    DAMAGE,
+    PAGE,
+    RecoveryGuide,
+    members_with_data,
+)
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -65,7 +70,7 @@ def test_recovery_from_the_last_member_and_replacement_of_one(cluster):
     cluster.shell("docker compose up --detach")
 
     printed = cluster.shell(GUIDE.recover("n3"))
-    assert set(re.findall(r"The last Raft entry on (\S+)", printed)) == {"n3"}
+    assert members_with_data(printed) == {"n3"}
     check_works(cluster)
 
     cluster.shell(*blocks(PAGE, "Replacing one member"))

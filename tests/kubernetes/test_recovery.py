@@ -1,6 +1,5 @@
 """Restore and loss of quorum, with the manual's commands. The tests share one release."""
 
-import re
 import shutil
 
 import pytest
@@ -9,7 +8,12 @@ from tests.kubernetes.release import CHART, Release, until
 from tests.support.manual import blocks
 from tests.support.releases import releases
 from tests.support.system.container_engine import run
-from tests.support.system.recovery_guide import AWAIT_BACKUP, DAMAGE, RecoveryGuide
+from tests.support.system.recovery_guide import (
+    AWAIT_BACKUP,
+    DAMAGE,
+    RecoveryGuide,
+    members_with_data,
+)
 
 pytestmark = pytest.mark.slow
 GUIDE = RecoveryGuide("Kubernetes")
@@ -86,7 +90,7 @@ def test_the_last_member_recovers_the_quorum(release):
     release.helm("upgrade", "croncord", CHART, "--reuse-values", "--set=members.podLabels.a=b")
 
     printed = shell(release, GUIDE.recover("croncord-2"))
-    assert set(re.findall(r"The last Raft entry on (\S+)", printed)) == {"croncord-2"}
+    assert members_with_data(printed) == {"croncord-2"}
     check_works(release)
     release.cli("job", "run", "newest", "--wait")
     assert release.uids("worker-batch") == workers

@@ -1,5 +1,7 @@
 """The procedures of docs/operate/container-recovery.md, as Bash scripts."""
 
+import re
+
 from tests.support.manual import blocks
 
 PAGE = "operate/container-recovery.md"
@@ -33,6 +35,10 @@ class RecoveryGuide:
         """Start over once before the members start, as a user who was interrupted does."""
         steps = [self.stop, repair, self._rejoin.replace("|| break", "|| exit")]
         return "\n".join(["exec 2>&1", *steps, *steps, self._start, *last])
+
+
+def members_with_data(printed: str) -> set[str]:
+    return set(re.findall(r"The last Raft entry on (\S+) is number \d+, term [1-9]", printed))
 
 
 def _on(first: str, heading: str) -> str:
