@@ -169,7 +169,8 @@ class Plan:
                 "croncord_vault_ca_cert must contain a PEM certificate, not a path. Read the file "
                 "with lookup('file', PATH)."
             )
-        given = {key: None for key, it in contents.items() if it == ""} | self._variables()
+        given: dict[str, Any] = {key: None for key, it in contents.items() if it == ""}
+        given |= self._variables()
         for key, content in contents.items():
             if content and not (is_old and key.startswith(SINCE_0_4)):
                 given[key] = self._path(FILES[key][0])
