@@ -633,7 +633,9 @@ class Daemon(BackgroundTasks):
         )
         await self._execution.mounts.wait(self._clock.machine)
         is_first_time = await introduction.run()
-        self._node_dir.settle(self._replica.state.nodes.get(self._settings.name))
+        self._node_dir.settle(
+            self._replica.state.nodes.get(self._settings.name), self._place.secret
+        )
         report_unreadable_secrets(self._replica.state, self._vault)
         needs_access = is_founder and self._first_token is None
         needs_user = self._settings.password_sign_in and not self._replica.state.users

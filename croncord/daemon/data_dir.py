@@ -74,6 +74,8 @@ class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Nodes that `croncord cluster recover` abandoned and that still have to be removed."""
     replaces_history: bool = False
     """Whether the next start moves this node's own cluster aside, to rejoin that of `members`."""
+    secret_length: int = 0
+    """Of the cluster secret at the last successful start."""
 
 
 class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
@@ -166,6 +168,12 @@ class DataDir:
     def secret(self) -> bytes | None:
         """Return the stored cluster secret, if any."""
         return read_credential(self.secret_file)
+
+    @property
+    def has_truncated_secret(self) -> bool:
+        """Whether the stored secret has become shorter, and ends without a line break."""
+        is_shorter = 0 < len(self.secret() or b"") < self.record().secret_length
+        return is_shorter and not self.secret_file.read_bytes().endswith(b"\n")
 
     def make_secret(self) -> bytes:
         """Return the stored cluster secret, generating it on first use."""
@@ -275,12 +283,14 @@ class DataDir:
         if not self._identity_file.exists() or self._identity_file.read_bytes() != content:
             write_private(self._identity_file, content)
 
-    def settle(self, node: Node | None) -> None:
+    def settle(self, node: Node | None, secret: bytes = b"") -> None:
         """Clear pending membership changes once the node is registered as `node`."""
         record = self.record()
         is_worker = node is not None and node.role == "worker"  # not yet removed from Raft
         disk = record.disk if is_worker else ""
-        self.store_cluster_record(msgspec.structs.replace(record, lost=(), disk=disk))
+        self.store_cluster_record(
+            msgspec.structs.replace(record, lost=(), disk=disk, secret_length=len(secret))
+        )
 
     def prepare_join_as_member(self) -> None:
         """Mark a worker's directory so that the next start joins as a member."""

@@ -91,9 +91,6 @@ def damage_single_node(node, pattern) -> set[str]:
     essential = set()
     for name, _kind in each_damage(node, pattern):
         message = harmless_refusal(node)
-        if name == "cluster.secret" and not message:  # still long enough to be a secret
-            wait_for(lambda: "put the original back" in node.log.read_text(), what="the error")
-            continue
         if message:
             essential.add(name)
             if re.search("your cop(y|ies)", message):
@@ -115,6 +112,10 @@ def test_single_node_starts_intact_or_stops_with_advice_that_works(fleet):
     node.PROGRAM = tuned(ALONE)
     essential = damage_single_node(node, "")
     assert essential == {*JOURNAL, "cluster.secret", "cluster.json", "node.json"}
+
+    (node.data_dir / "cluster.secret").write_text("another and shorter secret\n")
+    start_ready(node)
+    wait_for(lambda: "put the original back" in node.log.read_text(), what="the error")
 
 
 def test_single_node_with_a_snapshot_and_automatic_tls(fleet):

@@ -51,6 +51,13 @@ def check_essential_files(settings: Settings, advice: Advice) -> None:
             "missing or truncated",
             hint=advice.for_lost_secret(),
         )
+    is_stored = settings.secret_file in (None, node_dir.secret_file)
+    # During a rotation, the new secret may be shorter on purpose.
+    if is_stored and node_dir.has_truncated_secret and not settings.read_accepted_secrets():
+        raise ConfigError(
+            f"the cluster secret in {node_dir.secret_file} is truncated",
+            hint=f"{advice.for_lost_secret()} If you changed it on purpose, end it with a line break.",
+        )
     if advice.is_alone and _needs_stored_ca(settings, node_dir):
         vault = SecretVault(secret, accepted=settings.read_accepted_secrets())
         try:
