@@ -15,6 +15,9 @@ from tests.support.system.container_engine import (
 )
 from tests.support.system.container_runtimes import IS_DOCKER, private_runtime
 
+# The manual gives these procedures for Docker Compose only.
+collect_ignore = [] if IS_DOCKER else ["test_container_recovery.py"]
+
 # Docker adds no passwd entry, and no temporary file system but /dev/shm.
 PODMAN_LIKE_DOCKER = [
     "--passwd=false",

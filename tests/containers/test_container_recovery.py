@@ -68,6 +68,7 @@ def test_recovery_from_the_last_member_and_replacement_of_one(cluster):
     cluster.engine("volume", "rm", f"{cluster.directory.name}_n1")
     on_volume(cluster, "n2", f"{DAMAGE}; rm {DATA_DIR}/node.json")
     cluster.shell("docker compose up --detach")
+    wait_until(lambda: all(cluster.node(it).log() for it in NAMES), "the members to start")
 
     printed = cluster.shell(GUIDE.recover("n3"))
     assert members_with_data(printed) == {"n3"}

@@ -87,13 +87,14 @@ def container_steps():
         "jobs": "tests/unit tests/cluster",
         "image": "tests/containers -k 'not test_container_compose and not test_container_recovery'",
         "compose": "tests/containers/test_container_compose.py",
-        "recovery": "tests/containers/test_container_recovery.py",
     }
     for runtime in ("docker", "podman", "podman-5", "podman-rootless"):
         for name, tests in selections.items():
             command = f"CRONCORD_TEST_RUNTIMES={runtime} tests/containers/run.sh {tests}"
-            is_default = runtime == "docker" and name in ("image", "recovery")
+            is_default = (runtime, name) == ("docker", "image")
             yield Step(f"containers/{runtime}-{name}", command, is_default)
+    recovery = "tests/containers/run.sh tests/containers/test_container_recovery.py"
+    yield Step("containers/docker-recovery", f"CRONCORD_TEST_RUNTIMES=docker {recovery}")
 
 
 FULL = f"make client-tools; {BY_FILE} -m '(full or real_clock) and not slow' {without(*ALONE)}"
