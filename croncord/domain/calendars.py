@@ -55,7 +55,7 @@ def names(spec: CalendarSpec, instant: datetime) -> bool:
     """Whether the calendar covers the instant."""
     if any(period.start <= instant < period.end for period in spec.periods):
         return True
-    local = instant.astimezone(zone_info(spec.timezone))
+    local = instant.astimezone(zone_info(spec.timezone, as_of=instant))
     if not spec.times:
         return _covers_day(spec, local.date())
     any_day = not spec.dates and not spec.weekdays

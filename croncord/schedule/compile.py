@@ -172,6 +172,7 @@ def compile_schedule(
     hash_key: str = "",
     business: BusinessCalendar = MONDAY_TO_FRIDAY,
     processed: frozenset[Origin] = frozenset(),
+    created_at: datetime | None = None,
 ) -> Schedule:
     """Compile `expr` for time zone `tz` and DST policy `dst`. Raises ScheduleError.
 
@@ -180,18 +181,21 @@ def compile_schedule(
     the job ID. Use `check_schedule` to check that the schedule ever fires.
 
     `business` defines the business days, and `processed` is a result of `processed_origins`.
-    `@after-end` has no times of its own.
+    `@after-end` has no times of its own. An update of time zone rules after `created_at` (default:
+    `anchor`) repeats or skips no local time.
     """
     text = normalise(expr, hash_key)
     place = zone(tz)
     if text.startswith("@every"):
         clock_rule(dst, wildcard=False)
         return EverySchedule(int(text[7:-1]), to_seconds(anchor))
-    return _compile(text, place, dst) or compile_extended(text, place, dst, business, processed)
+    created = int((created_at or anchor).timestamp())
+    plain = _compile(text, place, dst, place.updates_before(created))
+    return plain or compile_extended(text, place, dst, business, processed, created=created)
 
 
 @lru_cache(maxsize=65536)
-def _compile(text: str, place: Zone, dst: str) -> Schedule | None:
+def _compile(text: str, place: Zone, dst: str, past_updates: int) -> Schedule | None:
     """Return None for an extended expression, whose cache key includes the business days."""
     if is_extended(text):
         return None
@@ -200,14 +204,15 @@ def _compile(text: str, place: Zone, dst: str) -> Schedule | None:
         return ManualSchedule()
     if text.startswith("@at"):
         clock_rule(dst, wildcard=False)
-        return AtSchedule(_instant(text[4:], place))
+        return AtSchedule(_instant(text[4:], place, past_updates))
     table = cron_table(text)
-    return CronSchedule((text, place, dst), table, place, clock_rule(dst, wildcard=table.wildcard))
+    rule = clock_rule(dst, wildcard=table.wildcard)
+    return CronSchedule((text, place, dst), table, place, rule, past_updates)
 
 
-def _instant(text: str, place: Zone) -> int:
+def _instant(text: str, place: Zone, past_updates: int) -> int:
     moment = datetime.fromisoformat(text)
-    return first_reached(moment, place) if moment.tzinfo is None else to_seconds(moment)
+    return to_seconds(moment) if moment.tzinfo else first_reached(moment, place, past_updates)
 
 
 def compile_all(
@@ -219,6 +224,7 @@ def compile_all(
     hash_key: str = "",
     business: BusinessCalendar = MONDAY_TO_FRIDAY,
     processed: frozenset[Origin] = frozenset(),
+    created_at: datetime | None = None,
 ) -> Schedule:
     """Compile the union of several expressions, with one run per instant.
 
@@ -226,7 +232,14 @@ def compile_all(
     """
     members = {
         compile_schedule(
-            e, tz, dst, anchor=anchor, hash_key=hash_key, business=business, processed=processed
+            e,
+            tz,
+            dst,
+            anchor=anchor,
+            hash_key=hash_key,
+            business=business,
+            processed=processed,
+            created_at=created_at,
         )
         for e in exprs
     }

@@ -66,16 +66,29 @@ def parse_extended(text: str, hash_key: str = "") -> Extended:
 
 
 def compile_extended(
-    text: str, place: Zone, dst: str, business: BusinessCalendar, processed: frozenset[Origin]
+    text: str,
+    place: Zone,
+    dst: str,
+    business: BusinessCalendar,
+    processed: frozenset[Origin],
+    *,
+    created: int,
 ) -> CronSchedule:
     """Compile the canonical form of an expression."""
-    own_zone = parse_extended(text).base.zone
-    return _compile(text, zone(own_zone) if own_zone else place, dst, business, processed)
+    if own_zone := parse_extended(text).base.zone:
+        place = zone(own_zone)
+    return _compile(text, place, dst, business, processed, past=place.updates_before(created))
 
 
 @lru_cache(maxsize=16384)
 def _compile(
-    text: str, place: Zone, dst: str, business: BusinessCalendar, processed: frozenset[Origin]
+    text: str,
+    place: Zone,
+    dst: str,
+    business: BusinessCalendar,
+    processed: frozenset[Origin],
+    *,
+    past: int,
 ) -> CronSchedule:
     base, every, roll, shift = parse_extended(text)
     days, last = base.days, base.last
@@ -90,7 +103,7 @@ def _compile(
     own = frozenset(it for it in processed if it.expression == text)
     table = DayTable(base._replace(text=text, days=days, last=last), roll, shift, business, own)
     key = (text, place, dst, business, own) if table.uses_business_days else (text, place, dst)
-    return CronSchedule(key, table, place, clock_rule(dst, wildcard=base.times.wildcard))
+    return CronSchedule(key, table, place, clock_rule(dst, wildcard=base.times.wildcard), past)
 
 
 def cron_part(base: Base) -> str:

@@ -48,10 +48,10 @@ def wall_second(moment: datetime, place: Zone) -> int:
     return max(wall - here.offset, here.start)
 
 
-def first_reached(moment: datetime, place: Zone) -> int:
-    """Like `wall_second`, on a clock that each update of the zone's rules has corrected."""
+def first_reached(moment: datetime, place: Zone, past_updates: int = 0) -> int:
+    """Like `wall_second`, on a clock that each later update of the zone's rules has corrected."""
     found = wall_second(moment, place)
-    for rules, until in reversed(place.earlier):
+    for rules, until in reversed(place.earlier[past_updates:]):
         before = wall_second(moment, rules)
         found = before if before <= until else max(found, until + 1)
     return found

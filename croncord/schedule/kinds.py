@@ -112,9 +112,15 @@ class CronSchedule(Schedule):
     __slots__ = ("_changeovers", "rule", "table", "zone")
 
     def __init__(
-        self, key: tuple[object, ...], table: WallTimes, zone: Zone, rule: ClockRule
+        self,
+        key: tuple[object, ...],
+        table: WallTimes,
+        zone: Zone,
+        rule: ClockRule,
+        past_updates: int = 0,
     ) -> None:
-        super().__init__(key)
+        """`past_updates` of the zone's rules came before the job, which had no runs to protect."""
+        super().__init__((*key, past_updates) if past_updates else key)
         self.table = table
         self.zone = zone
         self.rule = rule
@@ -122,7 +128,9 @@ class CronSchedule(Schedule):
         """The rules before each update, its time, and how long this schedule has followed them."""
         last = 0
         for (old, updated_at), (new, _) in pairwise((*zone.earlier, (zone, 0))):
-            last = changeover(table, old, new, max(last, updated_at))
+            last = max(last, updated_at)
+            if len(self._changeovers) >= past_updates:
+                last = changeover(table, old, new, last)
             self._changeovers.append((old, updated_at, last))
 
     def rules_as_of(self, tick: datetime) -> datetime:

@@ -235,6 +235,9 @@ class Zone:
         """Return the zone with the rules that were in use at that time."""
         return next((rules for rules, until in self.earlier if instant <= until), self)
 
+    def updates_before(self, instant: int) -> int:
+        return sum(until < instant for _, until in self.earlier)
+
     def stretch(self, instant: int) -> OffsetInterval:
         """Return the interval that contains `instant`. It may be truncated, never too long."""
         table = self._table

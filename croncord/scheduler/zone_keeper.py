@@ -5,15 +5,17 @@ import contextlib
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.schedule.kinds import to_seconds
-from croncord.schedule.zone_files import newer_host_release
+from croncord.schedule.zone_files import newer_host_release, parse_zone
 from croncord.schedule.zones import RULES, UTC_NAMES, Edition, offsets_differ, tzdata_version
-from croncord.scheduler.zone_updates import zones_in
+from croncord.scheduler.planner_input import PlannerInput
+from croncord.scheduler.zone_updates import correct_next_times, zones_in
 from croncord.state.cluster.clock import RescheduleJobs
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.zone_rules import (
@@ -41,6 +43,29 @@ def use_rules_of(state: ClusterState) -> None:
     for _, it in sorted(REPLACED_RULES.of(state).items()):
         earlier[it.zone] += (Edition(it.data, to_seconds(it.until)),)
     RULES.use_shared({name: (it.data, earlier[name]) for name, it in ZONE_RULES.of(state).items()})
+
+
+def prepare_restore(state: ClusterState, node: str, since: datetime, until: datetime) -> None:
+    """Use a backup's rules, and this machine's newer ones where those make runs due earlier.
+
+    The old cluster may have followed either between these times, so a restore must skip both.
+    """
+    updates = []
+    for name, old in ZONE_RULES.of(state).items():
+        file = RULES.local_file(name)
+        if file is None or file.version <= old.version or since == until:
+            continue
+        before, after = (until.astimezone(parse_zone(name, it.data)) for it in (old, file))
+        if after.replace(tzinfo=None) > before.replace(tzinfo=None):
+            new = ZoneRules(version=file.version, data=file.data, node=node)
+            updates.append(ZoneUpdate(zone=name, rules=new, replaces=old, changes_offsets=True))
+    if updates:
+        version = tzdata_version()
+        ShareZoneRules(at=since, node=node, tzdata=version, updates=tuple(updates)).apply(state)
+    use_rules_of(state)
+    facts = PlannerInput(now=since, term=state.term, leader=node, silent_seconds={})
+    if corrections := correct_next_times(state, facts, len(state.jobs) + 1):
+        corrections.apply(state)
 
 
 class ZoneKeeper:

@@ -22,7 +22,6 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.workers import removal_record
-from croncord.state.cluster.zone_rules import RECALCULATION
 from croncord.state.command import Command
 from croncord.state.failures.recording import close_for_former_nodes, record_run
 from croncord.state.groups.group import GROUPS
@@ -113,8 +112,6 @@ class Restoring:
             )
         for key, adoption in list(ADOPTIONS.of(state).items()):
             ADOPTIONS.of(state)[key] = msgspec.structs.replace(adoption, restored_at=beginning.at)
-        for key, pending in list(RECALCULATION.of(state).items()):
-            RECALCULATION.of(state)[key] = msgspec.structs.replace(pending, after=beginning.at)
         _take_over(state, beginning)
         restart_after_restore(state, beginning.at)
         state.rebuild_indexes()

@@ -52,7 +52,7 @@ from croncord.features.backups.cli import described, print_backup
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names
-from croncord.scheduler.zone_keeper import use_rules_of
+from croncord.scheduler.zone_keeper import prepare_restore
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import put_sealed
@@ -208,6 +208,8 @@ def _restore(
     settings, state, header = inputs.settings, backup.state, backup.header
     data_dir, old_nodes = settings.data_dir, dict(state.nodes)
     replaced = DataDir(data_dir).replaced_dir(SystemClock().now()) if args.replace_data else None
+    skipped_until = header.at if args.catch_up else SystemClock().now()
+    prepare_restore(state, settings.name, header.at, skipped_until)
     _load_schedules(state)
     with open_backup(args.file) as file, explaining_file_errors(data_dir), editing(data_dir):
         plan = plan_restore(args, inputs, backup)  # again, now that no node can change the files
@@ -352,7 +354,6 @@ def _nodes(settings: Settings, now: datetime) -> list[Node]:
 
 def _load_schedules(state: ClusterState) -> None:
     """Load time zones and libraries that the owner of the data directory may be unable to read."""
-    use_rules_of(state)
     zones = {job.spec.timezone for job in state.jobs.values()}
     zones |= {calendar.spec.timezone for calendar in state.calendars.values()}
     for zone in zones.intersection(zone_names()):

@@ -67,7 +67,7 @@ class Timetable:
             id=old.id if old else new_id,
             version=0,
             spec=spec,
-            created_at=at,
+            created_at=old.created_at if old else at,
             updated_at=at,
             updated_by="",
             anchor=at,
@@ -79,8 +79,7 @@ class Timetable:
         if old.spec.business_days != spec.business_days:
             recounted = replace(old, spec=replace(old.spec, business_days=spec.business_days))
             moved = cls(old, calendars).moved_to(cls(recounted, calendars), at).job.moved
-        # Scheduled times are processed slightly in advance, and a processed one is not due again.
-        return cls(job, calendars).starting_after(max(at, old.decided_until or at), moved)
+        return cls(job, calendars).continuing(old, at, moved)
 
     @classmethod
     def restored(
@@ -89,7 +88,30 @@ class Timetable:
         """Return the timetable of a deleted job that is restored then. It catches up nothing."""
         anchor = earlier.anchor if timing(earlier.spec) == timing(spec) else at
         job = replace(earlier, spec=spec, anchor=anchor)
-        return cls(job, calendars).starting_after(max(at, earlier.decided_until or at), None)
+        return cls(job, calendars).continuing(earlier, at, None)
+
+    def continuing(self, old: Job, at: datetime, moved: MovedTimes | None) -> Self:
+        """Return this timetable as the successor of `old`, whose processed times are not due again."""
+        after = max(at, old.decided_until or at)  # times are processed slightly in advance
+        new, before = self.starting_after(after, moved), type(self)(old, self._available)
+        due, stored = new.job.next_due, old.next_due
+        if old.spec.timezone != self.job.spec.timezone or after_end_delay(old.spec):
+            return new
+        # The remaining cases are times that an earlier release computed with other time zone rules.
+        if due is not None and due > after and before.ran_early(due):
+            return self.starting_after(due, moved)
+        if stored is not None and after < stored and (due is None or stored < due):
+            meant = before.meant_by(stored)
+            if meant <= after and self.first_after(meant - _MILLISECOND) == meant:
+                return self._with(moved=new.job.moved, next_due=stored)
+        return new
+
+    def ran_early(self, tick: datetime) -> bool:
+        """Whether the last processed time, from unknown time zone rules, stands for this later one."""
+        last, due = self.job.decided_until, self.job.next_due
+        if last is None or not last < tick <= last + _ZONE_SHIFT_MAX or (due and due <= tick):
+            return False
+        return not self.has(last) and self.first_after(last) == tick
 
     def moved_to(self, new: Self, at: datetime) -> Self:
         """Return `new`, the same job with other business days, continuing where this one is.
@@ -253,6 +275,7 @@ class Timetable:
             job.spec.timezone,
             job.spec.dst,
             anchor=job.anchor,
+            created_at=job.created_at,
             hash_key=job.id,
             business=self.business,
             processed=frozenset(starmap(Origin, job.moved.processed if job.moved else ())),

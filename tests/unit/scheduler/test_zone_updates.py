@@ -7,11 +7,13 @@ from datetime import datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.notifications.model import ReportPlan
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.weekly_report import last_due
+from croncord.schedule.zone_files import ZoneFile
 from croncord.schedule.zones import RULES
-from croncord.scheduler.zone_keeper import use_rules_of
+from croncord.scheduler.zone_keeper import prepare_restore, use_rules_of
 from croncord.state.cluster.zone_rules import ZONE_RULES, ShareZoneRules, ZoneRules, ZoneUpdate
 from tests.support.builders import Cluster
 from tests.support.state.snapshots import through_snapshot
@@ -150,6 +152,40 @@ def test_leader_with_new_rules_repeats_nothing_during_an_upgrade(rules, expected
     country.update(rules)
     country.go(utc("17 00:00"))
     assert country.ran() == [expected]
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize(
+    ("rules", "when", "second"), [(WEST, "15 06:10", "16 07:00"), (EAST, "15 05:30", "16 05:00")]
+)
+def test_edits_and_undone_deletion_between_the_two_times(rules, when, second, is_shared):
+    country = Country("0 6 15,16 * *", is_shared=is_shared)
+    country.go(utc(when))
+    country.update(rules)
+    for schedule in ("0 6 * * *", "0 6 * 1 *"):
+        country.go(country.now + timedelta(minutes=1))
+        job = country.job
+        assert Timetable.restored(job.spec, job, {}, country.now).job.next_due == job.next_due
+        country.add_job(schedule=schedule, timezone=ZONE)
+    country.go(utc("17 00:00"))
+    assert country.ran() == ["15 06:00", second]
+
+
+@pytest.mark.parametrize("schedule", ["45 5 * * *", "45 5 11B * *", "@at 2027-01-15T05:45"])
+def test_new_job_can_use_the_hour_that_an_update_repeats(schedule):
+    country = Country("@manual")
+    country.go(utc("15 06:00"))
+    country.update(WEST)
+    country.go(utc("15 06:01"))
+    assert country.add_job("new", schedule, timezone=ZONE).next_due == utc("15 06:45")
+
+
+@pytest.mark.parametrize(("rules", "due"), [(EAST, "15 05:00"), (WEST, "15 06:00")])
+def test_restore_expects_a_run_at_the_earlier_of_its_two_times(monkeypatch, rules, due):
+    country = Country("0 6 15 * *")
+    monkeypatch.setattr(RULES, "local_file", lambda _: ZoneFile("2027b", zone_file(rules)))
+    prepare_restore(country.state, "n1", country.now, utc("15 05:30"))
+    assert country.job.next_due == utc(due)
 
 
 def test_zone_in_an_expression_and_an_end_date_follow_the_update():

@@ -72,11 +72,9 @@ def _find_expected(timetable: Timetable, since: datetime, after: datetime) -> _E
         if due is None or timetable.blocked_by(due):
             return _Expected(due or _NEVER, is_found=False)
         return _Expected(due + (limit - delay if limit > delay else limit))
-    if job.decided_until and job.decided_until <= since:
-        # An earlier release may have run it with other time zone rules.
-        done = timetable.meant_by(job.decided_until)
-        after = after if done == job.next_due else max(after, done)
     for count, tick in enumerate(timetable.after(after)):
+        if timetable.ran_early(tick) and job.decided_until and job.decided_until <= since:
+            continue
         if timetable.allows(tick):
             in_time = tick <= since + limit
             return _Expected(since + limit if in_time else tick + _grace(timetable, since, limit))
