@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
-from itertools import chain, dropwhile, islice, takewhile, tee
+from itertools import islice, takewhile, tee
 from typing import Final
 
 import msgspec
@@ -79,9 +79,7 @@ def ticks_with_rows(
     """
     job, due = timetable.job, timetable.job.next_due
     assert due is not None, "it has a tick to come"
-    # The committed tick counts even if the time zone data or the evaluator has changed since.
-    following = dropwhile(lambda tick: tick == due, timetable.undecided())
-    ticks: Iterator[datetime] = chain([due], following)
+    ticks = timetable.from_next_due()
     if not lateness.is_late(due):
         return ticks
     rows = min(retention_limits(state, job.id).runs_per_job, _RECORDS_MAX)

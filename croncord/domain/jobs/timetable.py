@@ -4,9 +4,10 @@ It needs time zone data, so a command must carry its results and never call it w
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime, timedelta
 from functools import cached_property
-from itertools import islice, starmap, takewhile
+from itertools import chain, dropwhile, islice, starmap, takewhile
 from typing import Self
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import business_calendar, closed_by, first_allowed
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import Job, JobSpec, MovedTimes, timing
+from croncord.errors import ScheduleError
 from croncord.schedule import BusinessCalendar, Origin, Schedule, compile_all, processed_origins
 from croncord.schedule.origins import overdue_times
 
@@ -98,12 +100,13 @@ class Timetable:
         if old.spec.timezone != self.job.spec.timezone or after_end_delay(old.spec):
             return new
         # The remaining cases are times that an earlier release computed with other time zone rules.
-        if due is not None and due > after and before.ran_early(due):
-            return self.starting_after(due, moved)
-        if stored is not None and after < stored and (due is None or stored < due):
-            meant = before.meant_by(stored)
-            if meant <= after and self.first_after(meant - _MILLISECOND) == meant:
-                return self._with(moved=new.job.moved, next_due=stored)
+        with suppress(ScheduleError):  # the edit may repair an unusable schedule
+            if due is not None and due > after and before.ran_early(due):
+                return self.starting_after(due, moved)
+            if stored is not None and after < stored and (due is None or stored < due):
+                meant = before.meant_by(stored)
+                if meant <= after and self.first_after(meant - _MILLISECOND) == meant:
+                    return self._with(moved=new.job.moved, next_due=stored)
         return new
 
     def ran_early(self, tick: datetime) -> bool:
@@ -234,6 +237,11 @@ class Timetable:
         if job.moved and job.moved.overdue:
             after = max(after, job.moved.until)
         yield from (tick for tick in self.after(after) if tick not in done)
+
+    def from_next_due(self) -> Iterator[datetime]:
+        """Like `undecided`, but `next_due` counts even if other rules have produced it."""
+        due = self.job.next_due
+        return chain([due] if due else [], dropwhile(lambda tick: tick == due, self.undecided()))
 
     def _overdue(self, start: datetime | None) -> list[datetime]:
         moved = self.job.moved

@@ -79,6 +79,10 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
         before, after = (due, None) if due and due <= at else (None, min(later, default=due))
     else:
         before, after = then.last_until(at), then.first_after(at)
+        has_run = any(it.claimed_at and is_from_schedule(it) for it in chosen.values())
+        if found and has_run and then.job.anchor == job.anchor:
+            meant = then.meant_by(found)
+            before, after = (found if it == meant else it for it in (before, after))
     return Nearest(
         rows=tuple(sorted(chosen.values(), key=lambda run: (run.target, run.id))),
         before=before,

@@ -40,7 +40,7 @@ def new_times(state: ClusterState, step: PutJob, at: datetime) -> NewTimes:
 
 
 def _upcoming(timetable: Timetable, until: datetime) -> Iterator[datetime | None]:
-    for tick in timetable.undecided():
+    for tick in timetable.from_next_due():
         yield tick
         if tick > until:
             return

@@ -14,9 +14,10 @@ from croncord.features.notifications.weekly_report import last_due
 from croncord.schedule.zone_files import ZoneFile
 from croncord.schedule.zones import RULES
 from croncord.scheduler.zone_keeper import prepare_restore, use_rules_of
+from croncord.service.plans.new_times import new_times
 from croncord.state.cluster.zone_rules import ZONE_RULES, ShareZoneRules, ZoneRules, ZoneUpdate
-from tests.support.builders import Cluster
 from tests.support.state.snapshots import through_snapshot
+from tests.support.state.why_cluster import WhyCluster, text_of
 from tests.support.zone_data import own_zone_rules, zone_file  # noqa: F401
 
 pytestmark = pytest.mark.usefixtures("own_zone_rules")
@@ -30,7 +31,7 @@ def utc(text):
     return datetime.fromisoformat(f"2027-01-{text}Z")
 
 
-class Country(Cluster):
+class Country(WhyCluster):
     def __init__(self, schedule, *, is_shared=True, **fields):
         super().__init__("n1", now=utc("13 12:00"))
         if is_shared:
@@ -166,7 +167,9 @@ def test_edits_and_undone_deletion_between_the_two_times(rules, when, second, is
         country.go(country.now + timedelta(minutes=1))
         job = country.job
         assert Timetable.restored(job.spec, job, {}, country.now).job.next_due == job.next_due
-        country.add_job(schedule=schedule, timezone=ZONE)
+        edit = country.put_job(replace(job.spec, schedule=(schedule,)), job.id)
+        assert new_times(country.state, edit, country.now).upcoming[0] == job.next_due
+        assert country.do(edit).refusal is None
     country.go(utc("17 00:00"))
     assert country.ran() == ["15 06:00", second]
 
@@ -231,11 +234,12 @@ def test_update_under_a_wrong_clock_applies_after_its_correction():
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
-def test_job_that_ran_at_the_old_time_is_not_late(is_shared):
+async def test_run_at_the_old_time_is_found_and_is_not_late(is_shared):
     country = Country("0 6 15 * *", expect_within_seconds=7200, is_shared=is_shared)
     country.go(utc("15 12:00"))
     country.update(WEST)
     assert not Expectations().is_late(country.state, country.job, utc("15 06:01"), country.now)
+    assert "Succeeded" in text_of(await country.why("2027-01-15 06:00")).title()
 
 
 def test_weekly_report_is_not_sent_again():
