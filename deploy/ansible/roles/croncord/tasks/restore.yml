@@ -158,7 +158,7 @@
       ignore_errors: true
       vars:
         ansible_python_interpreter: "{{ ansible_playbook_python }}"
-      when: croncord_token_look is changed
+      when: croncord_token_look is changed  # noqa: no-handler
 
 - name: Add the other hosts to the restored cluster
   when: inventory_hostname != croncord_first and not ansible_check_mode
@@ -217,7 +217,7 @@
 - name: Show the new admin token's file
   ansible.builtin.debug:
     msg: The backup did not have the saved admin token, so {{ croncord_saved_token_path }} now has a new one.
-  when: croncord_token_saved is changed
+  when: croncord_token_saved is changed  # noqa: no-handler
 
 - name: Check that the saved admin token works
   ansible.builtin.fail:
