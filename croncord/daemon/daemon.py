@@ -52,6 +52,7 @@ from croncord.daemon.log_tasks import LogMaintenance
 from croncord.daemon.peer_list import join_listed_cluster, start_over_in_new_pod
 from croncord.daemon.recovery.advice import Advice
 from croncord.daemon.recovery.damage import (
+    SecretCheck,
     check_stopped_member,
     explaining_damage,
     report_unreadable_secrets,
@@ -221,6 +222,7 @@ class Daemon(BackgroundTasks):
         self._probes = probes
         self._advice = advice
         self._is_serving = False
+        self._has_caught_up = False
         self._say = echo
         self._clock = ClusterClock(SystemClock())
         self._node_reports = NodeReports(self._clock)
@@ -440,8 +442,11 @@ class Daemon(BackgroundTasks):
             ages=self._ages,
             copy=lambda: self._services.get(BackupService).copy(),
             in_thread=in_own_thread,
+            restore_steps=self._advice.for_backup,
         )
+        self._secret_check = SecretCheck(replica, self._vault, clock)
         if settings.backups:
+            self._on_stop(self._finish_backups)
             self._supervise("backups", self._backups.run)
         programs = ProgramCheck(replica)
         execution = build_execution(
@@ -633,6 +638,7 @@ class Daemon(BackgroundTasks):
         )
         await self._execution.mounts.wait(self._clock.machine)
         is_first_time = await introduction.run()
+        self._has_caught_up = True
         self._node_dir.settle(
             self._replica.state.nodes.get(self._settings.name), self._place.secret
         )
@@ -668,11 +674,17 @@ class Daemon(BackgroundTasks):
         stores = self._logs, self._ledger, self._audit, self._peers
         return SoleCopyCheck(self._replica, *stores, other_addresses=self._other_addresses)
 
+    async def _finish_backups(self) -> None:
+        if self._has_caught_up and self._services.cluster.is_stopping:
+            await self._backups.finish()
+
     def _measure(self, running_runs: int, applied_index: int) -> Vitals:
+        problems = self._backups.problems() if self._settings.backups else {}
         return replace(
             self._execution.probe.measure(running_runs, applied_index),
             expiries=self._renewal.expiries(),
-            problems=self._backups.problems() if self._settings.backups else {},
+            problems=problems | self._secret_check.problems(is_caught_up=self._has_caught_up),
+            keeps_backups=self._settings.backups,
             backup_at=self._backups.newest_at,
         )
 

@@ -63,6 +63,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """Members only: its entries for the list of open problems, by kind."""
     backup_at: datetime | None = None
     """Members only: the time of its newest automatic backup."""
+    keeps_backups: bool | None = None
+    """Members only: its setting `backups`."""
     checks: tuple[HealthCheck, ...] = ()
     """Problems that the node detected in itself."""
     faults: dict[str, str] = {}

@@ -95,13 +95,14 @@ def test_members_with_a_peer_list_heal_but_never_create_a_new_cluster(tmp_path):
         for node in fleet.nodes:
             assert node.stop() == 0
             assert not (node.data_dir / "raft").exists()
-        assert "empty data directories" in run_command(*commands_in(messages[0], "cluster restore"))
+        restores = [commands_in(it, "cluster restore")[0] for it in messages]
+        (rejoin,) = commands_in(run_command(restores[0]), "cluster rejoin")
         first.start()
         wait_for(first.is_ready, what="the restored member")
-        for node in others:
+        for node, restore in zip(others, restores[1:], strict=True):
             node.log.write_text("")
             assert "This node waits" in refusal_of(node), "its history is of the old cluster"
             assert node.stop() == 0
-            shutil.rmtree(node.data_dir)
+            run_command(rejoin + restore.partition("--replace-data")[2])  # with its own options
         fleet.start_cluster()
         run_job(others[0])

@@ -10,17 +10,29 @@ from croncord.operations.nodes import NodeView
 
 _CHECK: Final = "backup age"
 _AGE_MAX: Final = timedelta(days=2)
+_FIRST_BACKUP_SECONDS: Final = 300
+_ADVICE: Final = "Backups need a quorum and a writable backup_dir. See `croncord problem list`."
 
 
 def backup_checks(nodes: Sequence[NodeView], now: datetime) -> list[HealthCheck]:
-    """Return the age of the newest backup; empty if no member has reported one."""
+    """Return the age of the newest backup; empty for a release without automatic backups."""
     times = [(datetime.fromisoformat(it.backup_at), it.name) for it in nodes if it.backup_at]
     if not times:
-        return []
+        return _without_backup([it for it in nodes if it.keeps_backups is not None])
     at, name = max(times)
     age = span(max(0, (now - at).total_seconds()))
     message = f"the newest automatic backup is {age} old, on {name}"
     if now - at <= _AGE_MAX:
         return [HealthCheck(_CHECK, "ok", message)]
-    advice = "Backups need a quorum and a writable backup_dir. See `croncord problem list`."
-    return [HealthCheck(_CHECK, "warning", message, advice)]
+    return [HealthCheck(_CHECK, "warning", message, _ADVICE)]
+
+
+def _without_backup(members: list[NodeView]) -> list[HealthCheck]:
+    if not members:
+        return []
+    uptimes = [it.uptime_seconds or 0 for it in members if it.keeps_backups]
+    if not uptimes:
+        return [HealthCheck(_CHECK, "ok", "automatic backups are turned off")]
+    if max(uptimes) < _FIRST_BACKUP_SECONDS:
+        return [HealthCheck(_CHECK, "ok", "no automatic backup yet; the members have just started")]
+    return [HealthCheck(_CHECK, "warning", "no member reports an automatic backup", _ADVICE)]

@@ -62,7 +62,8 @@ class Advice:
         if self.is_alone:
             return (
                 f"No other member has a copy. {self.restore()} To start an empty cluster instead, "
-                "empty the data directory."
+                "move the data directory aside. Do not delete it: it may hold the only backups and "
+                "the cluster secret."
             )
         return (
             "If only a minority of the members is intact, see /docs/operate/high-availability#loss-of-quorum "
@@ -125,9 +126,13 @@ class Advice:
             backup = self._newest_backup()
         except OSError as error:
             found = f"Cannot list the backups in {directory}: {os_error_text(error)}."
-        if backup:
-            found = f"The newest automatic backup is from {iso_utc(backup.at)}."
-        file = backup.path if backup else Path("FILE")
+        return self.for_backup(backup) if backup else self._restore_steps(found, Path("FILE"))
+
+    def for_backup(self, backup: BackupFile) -> str:
+        found = f"The newest automatic backup is from {iso_utc(backup.at)}."
+        return self._restore_steps(found, backup.path)
+
+    def _restore_steps(self, found: str, file: Path) -> str:
         if self._has_container_guide:
             return f"{found} Restore {file} as in {_CONTAINER_GUIDE} in the manual."
         stop = " with `systemctl stop croncord`" if self._is_service else ""

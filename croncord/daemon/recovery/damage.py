@@ -16,10 +16,14 @@ from croncord.daemon.joining import is_cluster_ready
 from croncord.daemon.recovery.advice import Advice
 from croncord.daemon.stored_ca import CA_FILE, encrypted_ca, has_ca
 from croncord.domain.backup_format import CA_SECRET_NAME
+from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, StoreError
 from croncord.node.vault import SecretVault
+from croncord.protocol.vitals import NodeProblem
 from croncord.raft.journal import RaftDamaged, TailLost
 from croncord.raft.membership import check_files
+from croncord.state.notifications.cluster_problems import problem_of_node
+from croncord.state.port import Replica
 from croncord.state.secrets import sealed_values
 from croncord.state.state import ClusterState
 
@@ -27,6 +31,15 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS: Final = 1.0
 REMINDER_SECONDS: Final = 300.0
+SECRET_CHECK_SECONDS: Final = 10.0
+_UNREADABLE_SECRETS: Final = NodeProblem(
+    name="the cluster secret",
+    summary="cannot decrypt some stored secrets",
+    detail="Runs and channels that need them fail. Restart the node with the previous cluster secret "
+    "in --accept-secret-file, and re-encrypt them. If it is lost, set the values again that the "
+    "command lists.",
+    advice="croncord secret reseal",
+)
 _STORES: Final = {"ledger": "run history", "audit": "audit log", "logs/index": "run logs"}
 
 
@@ -142,6 +155,29 @@ def report_unreadable_secrets(state: ClusterState, vault: SecretVault) -> None:
             "was damaged or replaced, put the original back and restart the node",
             count,
         )
+
+
+class SecretCheck:
+    """Reports stored secrets that this member cannot decrypt. Worker keys have their own check."""
+
+    def __init__(self, replica: Replica, vault: SecretVault, clock: Clock) -> None:
+        self._replica = replica
+        self._vault = vault
+        self._clock = clock
+        self._due = clock.monotonic()
+        self._is_failing = False
+
+    def problems(self, *, is_caught_up: bool) -> dict[str, NodeProblem]:
+        state = self._replica.state
+        if not is_caught_up:  # its state may be from before a rotation
+            self._is_failing = bool(problem_of_node(state, "secret", self._replica.status().name))
+        elif self._clock.monotonic() >= self._due:
+            self._due = self._clock.monotonic() + SECRET_CHECK_SECONDS
+            self._is_failing = not all(
+                self._vault.opens(it.key_id) or it.name.startswith(WORKER_KEY_SEAL)
+                for it in sealed_values(state)
+            )
+        return {"secret": _UNREADABLE_SECRETS} if self._is_failing else {}
 
 
 def _lost_journal(node_dir: DataDir) -> str:

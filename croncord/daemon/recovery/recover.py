@@ -25,6 +25,7 @@ from croncord.config.settings import Settings
 from croncord.daemon.container.rejoin import add_rejoin
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.restore import add_restore
+from croncord.daemon.recovery.restore_plan import rejoin_advice
 from croncord.daemon.setup.cluster_init import add_init
 from croncord.daemon.setup.ownership import checked_place_of
 from croncord.daemon.setup.shrink import add_shrink
@@ -115,12 +116,15 @@ def recover(args: argparse.Namespace) -> int:
                 record, members=kept, urls=(), lost=tuple(sorted({*record.lost, *others}))
             )
         )
-    how = "`croncord cluster join-token` here, and `croncord join --replace-data` there"
-    if settings.peers:
-        how = f"run `croncord cluster rejoin {settings.name}` on each before it starts"
+    how = rejoin_advice(settings.name)
+    if not settings.peers:
+        how = (
+            "`croncord cluster join-token` here, and `croncord join --replace-data` there.\n"
+            f"If they start with --peer, instead {how}"
+        )
     echo(
         f"{settings.name} is now the only voter. Start it normally, then join the other members to it without "
-        f"their old data: {how}."
+        f"their old data: {how}"
     )
     return 0
 

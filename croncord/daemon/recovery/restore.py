@@ -36,6 +36,7 @@ from croncord.daemon.recovery.restore_plan import (
     find_data_dir,
     plan_restore,
     read_inputs,
+    rejoin_advice,
     secrets_in_backup,
     unreadable_secrets,
 )
@@ -58,6 +59,7 @@ from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import put_sealed
 from croncord.state.state import ClusterState
 from croncord.storage.private_file import write_private
+from croncord.text.timestamps import iso_utc
 
 _EXAMPLE = """examples:
   croncord cluster restore croncord.backup --dry-run
@@ -236,9 +238,15 @@ def _restore(
     _print_credentials(settings, header, plan)
     _print_first_start(args, settings, old_nodes.get(settings.name))
     _print_other_nodes(settings, done)
-    note(
-        "These contain old data or a cluster secret. Delete them from this host when you no longer need them:"
-    )
+    if header.automatic:
+        note(
+            f"Keep the old cluster's backups in {printable(str(args.file.absolute().parent))} until you have "
+            "checked the new cluster and it has its own. They do not expire."
+        )
+    if leftovers:
+        note(
+            "These contain old data or a cluster secret. Delete them from this host when you no longer need them:"
+        )
     for path in leftovers:
         note(f"  {printable(path)}")
 
@@ -271,9 +279,9 @@ def _secret_file(settings: Settings) -> Path:
 
 def _leftovers(args: argparse.Namespace, settings: Settings, header: Header) -> list[str]:
     """Return the paths that hold data or a secret, and that the restored node does not use."""
-    paths = [*sorted(settings.data_dir.glob(f"{REPLACED_PREFIX}*")), args.file]
-    if header.automatic:  # the new cluster does not rotate them
-        paths += sorted({*args.file.parent.glob(f"*_{header.cluster_id}_*.backup")} - {args.file})
+    paths = sorted(settings.data_dir.glob(f"{REPLACED_PREFIX}*"))
+    if not header.automatic:
+        paths.append(args.file)
     old = args.old_secret_file
     if old and old.is_file() and not old.samefile(_secret_file(settings)):
         paths.append(old)
@@ -428,6 +436,10 @@ def _print_credentials(settings: Settings, header: Header, plan: Plan) -> None:
 
 
 def _print_losses(header: Header, plan: Plan) -> None:
+    note(
+        f"Changes made after {iso_utc(header.at)}, such as to jobs, users, tokens and secrets, are lost in "
+        "the restored cluster."
+    )
     if not plan.are_secrets_readable:
         note("Secrets in the backup cannot be decrypted, so you must set them again.")
     if plan.keeps_ca or not header.encrypted_ca:
@@ -473,10 +485,7 @@ def _print_first_start(args: argparse.Namespace, settings: Settings, before: Nod
 
 def _print_other_nodes(settings: Settings, done: dict[str, Any]) -> None:
     if peers := [peer.name for peer in settings.peers if peer.name != settings.name]:
-        note(
-            f"Then start {', '.join(peers)} with empty data directories. `croncord cluster rejoin {settings.name}` "
-            "moves their old data aside."
-        )
+        note(f"Then start {', '.join(peers)}, but {rejoin_advice(settings.name)}")
     if commands := done["join_token_commands"]:
         note("The other members and workers must join again. Create their tokens on this host:")
         for command in commands:

@@ -206,3 +206,11 @@ def _decrypt_ca(vault: SecretVault, encrypted: bytes) -> str:
         return vault.open(CA_SECRET_NAME, encrypted)
     except StoreError:
         return ""
+
+
+def rejoin_advice(member: str) -> str:
+    options = ", ".join(f"--{it.replace('_', '-')}" for it in ("config", *SETTING_OPTIONS))
+    return (
+        f"run `croncord cluster rejoin {member}` on each before it starts, which moves its old data aside. "
+        f"Add those of these options that its `croncord serve` has: {options}."
+    )

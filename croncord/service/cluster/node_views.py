@@ -149,6 +149,7 @@ class NodeWatch:
             groups_lack=vitals.groups_lack if vitals else None,
             daemon_user=(vitals and vitals.daemon_user) or None,
             checks=(*vitals.checks, *fault_checks(vitals.faults)) if vitals else (),
+            keeps_backups=vitals.keeps_backups if vitals else None,
             backup_at=iso_or_none(vitals.backup_at) if vitals else None,
             certificate_expires_at=iso_or_none(vitals.certificate_expires_at) if vitals else None,
             log_level=None if is_over else node.log_level or None,

@@ -88,6 +88,7 @@ def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) ->
         checks=(),
         problems={},
         backup_at=None,
+        keeps_backups=None,
         workers=(),
     )
     return bounded_vitals(vitals, now)

@@ -125,6 +125,12 @@ def expiry_problems(found: Iterable[tuple[str, Expiry]], now: datetime) -> Itera
             yield _problem(f"{what}/{day}", sorted(group), first, now)
 
 
+def is_lapsed_token(key: str, now: datetime) -> bool:
+    """Whether the problem is about tokens, and has reached the day on which it is dropped."""
+    what, _, day = key.partition("/")
+    return what == TOKEN and day <= _day(now - _EXPIRED_TOKEN_LISTED)
+
+
 def stored_expiry(problem: ClusterProblem) -> Expiry | None:
     """Return the expiry that a problem was derived from."""
     return problem.validity and Expiry(problem.key.rpartition("/")[0], *problem.validity)

@@ -27,6 +27,7 @@ from croncord.domain.runs.status import status
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
 from croncord.service.jobs.heartbeats import next_ping
+from croncord.service.problems.expiries import is_lapsed_token
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
@@ -448,11 +449,27 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
         "backup": ProblemKind(
             "Backup", "warning", "no longer fail", "backups", "problem", of_alert=cluster_problem
         ),
+        "empty_cluster": ProblemKind(
+            "Empty cluster",
+            "warning",
+            "no longer awaits a restore",
+            "empty cluster",
+            "problem",
+            of_alert=cluster_problem,
+        ),
+        "secret": ProblemKind(
+            "Cluster secret",
+            "warning",
+            "decrypts all stored secrets",
+            "stored secrets",
+            "problem",
+            of_alert=cluster_problem,
+        ),
         "ca": _expiry_kind("CA", "got renewed or replaced", "CA"),
         "certificate": _expiry_kind("Certificate", "got renewed or removed", "certificates"),
-        "token": _expiry_kind(
-            "API token", "got replaced or revoked, or expired a week ago", "API tokens"
-        )._replace(redact=_redact_token),
+        "token": _expiry_kind("API token", "got replaced or revoked", "API tokens")._replace(
+            redact=_redact_token
+        ),
     }
 )
 """In the order in which a message names them."""
@@ -464,3 +481,9 @@ JOB_STATE_KINDS: Final = tuple(
 
 def label_of(problem: Problem) -> str:
     return problem.label or KINDS[problem.kind].label
+
+
+def end_summary(key: str, ended_at: datetime) -> str:
+    if is_lapsed_token(key, ended_at):
+        return "stayed expired for a week, so the alert ends; requests with an expired token still fail"
+    return KINDS[key.partition("/")[0]].ended

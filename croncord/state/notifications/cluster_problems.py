@@ -17,6 +17,13 @@ CLUSTER_ALERTS = FeatureTable("cluster_alerts", Notice)
 """By problem key."""
 
 
+def problem_of_node(state: ClusterState, kind: str, node: str) -> ClusterProblem | None:
+    """Return what the node reported earlier. After a restart, it repeats that until it knows more."""
+    alert = CLUSTER_ALERTS.of(state).get(kind)
+    problem = alert.cluster_problem if alert else None
+    return problem if problem and node in problem.subjects else None
+
+
 class SetClusterProblem(LeaderCommand[None], frozen=True, kw_only=True, tag="SetClusterProblem"):
     """Open, update or end a problem. An update notifies only if the stage has changed."""
 

@@ -8,6 +8,7 @@ from croncord.operations import Input, ReadInput
 from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
 from croncord.service.auth.rbac import Caller
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.charts import Quorum
@@ -59,6 +60,10 @@ class ClusterPage:
         context = await cluster_context(self._frame, auth.caller(request))
         page = sliced(context["nodes"], request.query)
         context |= {
+            "backup_at": max((it.backup_at or "" for it in context["nodes"]), default=""),
+            "backup_alert": CLUSTER_ALERTS.of(self._frame.services.state_client.state).get(
+                "backup"
+            ),
             "nodes": page["items"],
             "pages": shown("/cluster", request.query, page),
         }

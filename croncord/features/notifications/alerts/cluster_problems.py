@@ -15,7 +15,7 @@ from croncord.domain.notifications.model import ClusterProblem
 from croncord.errors import CronCordError
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.problems.expiries import expiry_problems, stored_expiry, tokens_in_use
-from croncord.service.problems.kinds import KINDS
+from croncord.service.problems.kinds import KINDS, end_summary
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, SetClusterProblem
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
@@ -43,7 +43,7 @@ def changes(
             found.setdefault(key, problem)
     found |= {it.key: it for it in expiry_problems(expiries, now)}
     ended = [
-        (replace(it, summary=KINDS[key.partition("/")[0]].ended), True)
+        (replace(it, summary=end_summary(key, now)), True)
         for key, it in known.items()
         if key not in found
     ]

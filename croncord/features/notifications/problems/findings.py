@@ -17,7 +17,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status_style import reason_words
-from croncord.service.problems.kinds import KINDS, Problem, nodes_problem
+from croncord.service.problems.kinds import KINDS, Problem, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.notifications.alerts import result_notice
@@ -139,7 +139,7 @@ class Findings:
         if KINDS[kind].has_stages:  # its detail is the next step, and not a cause
             known = replace(known, detail="")
         if KINDS[kind].of_job is None:
-            return replace(known, summary=KINDS[kind].ended)
+            return replace(known, summary=end_summary(known.key, known.ended_at or now))
         if job is None:
             return replace(known, summary=DELETED)
         succeeded_at = state.result_of(job.id).succeeded_at

@@ -14,7 +14,7 @@ from croncord.domain.notifications.routing import channels_of
 from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
 from croncord.features.notifications.problems.findings import NODES
-from croncord.service.problems.kinds import KINDS
+from croncord.service.problems.kinds import KINDS, end_summary
 from croncord.state.notifications.alerts import result_notice
 from croncord.state.notifications.incidents import has_ended
 from croncord.state.notifications.outbox import INCIDENTS, problem_start
@@ -93,7 +93,7 @@ def _end_of(state: ClusterState, alert: Notice, now: datetime) -> Notice:
         removed = tuple(it for it in alert.outage.nodes if it not in nodes)
         return replace(end, outage=Outage(id=alert.outage.id, nodes=nodes, removed=removed))
     if it := alert.cluster_problem:
-        summary = KINDS[it.key.partition("/")[0]].ended
+        summary = end_summary(it.key, now)
         return replace(end, cluster_problem=replace(it, summary=summary))
     if alert.adoption:
         return replace(end, detail="the alert no longer applies")

@@ -3,6 +3,7 @@
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,10 +11,14 @@ from croncord.config.settings import Settings
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.recovery import advice
 from croncord.daemon.recovery.advice import Advice
-from croncord.daemon.recovery.damage import check_stopped_member
+from croncord.daemon.recovery.damage import SecretCheck, check_stopped_member
 from croncord.errors import ConfigError
+from croncord.node.vault import SecretVault
 from croncord.raft.journal import LmdbJournal, RaftDamaged
+from croncord.state.state import ClusterState
 from croncord.storage.truncation import has_used_pages
+from tests.support.builders import NOON
+from tests.support.manual_clock import ManualClock
 
 OTHERS = {"cluster_id": "c1", "members": {"n2": "n2:8471"}, "urls": ("http://n2:8470",)}
 FIRST_START = (
@@ -74,6 +79,24 @@ def test_any_sign_of_use_prevents_a_new_cluster(tmp_path, sign):
     touch(tmp_path / sign)
     (tmp_path / sign).write_text('{"cluster_id": "c1"}')
     assert "has no automatic backup" in refusal(tmp_path)
+    assert "move the data directory aside" in refusal(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("accepted", "is_caught_up", "is_problem"),
+    [([], True, True), ([b"old"], True, False), ([], False, False)],
+)
+async def test_a_replaced_cluster_secret_is_a_problem_but_a_rotation_is_not(
+    accepted, is_caught_up, is_problem
+):
+    state, clock, key_id = ClusterState(), ManualClock(NOON), SecretVault(b"old").key_id
+    state.secrets = {"a": SimpleNamespace(name="a", sealed=b"x", key_id=key_id, reference="")}
+    replica = SimpleNamespace(state=state, status=lambda: SimpleNamespace(name="n1"))
+    secrets = SecretCheck(replica, SecretVault(b"new", accepted=accepted), clock)
+    assert bool(secrets.problems(is_caught_up=is_caught_up)) == is_problem
+    state.secrets.clear()
+    await clock.advance(10)
+    assert not secrets.problems(is_caught_up=True)
 
 
 def test_new_cluster_beside_earlier_backups_names_them(tmp_path, caplog):

@@ -1,6 +1,7 @@
 """When a member takes backups, how it reports failures, and what a restore keeps."""
 
 import asyncio
+import shutil
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -35,6 +36,7 @@ def backups_of(backend):
         ages=clock,
         copy=backend.backup.copy,
         in_thread=lambda call: asyncio.create_task(on_loop(call)),
+        restore_steps=lambda file: f"Restore {file.path}.",
     )
 
 
@@ -127,6 +129,68 @@ async def test_a_problem_lasts_from_the_second_failure_over_restarts_until_a_suc
     assert not member.backups.problems()
 
 
+async def test_a_deleted_backup_is_replaced_within_a_minute(member):
+    await member.after(10)
+    shutil.rmtree(member.directory)
+    assert await member.after(60)
+    shutil.rmtree(member.directory)
+    member.directory.touch()
+    await member.after(60)
+    assert member.backups.newest_at is None
+
+
+async def test_a_stop_backs_up_pending_changes_without_asking_the_leader(member, monkeypatch):
+    before = await member.after(10)
+    await member.backups.finish()
+    assert await member.after(0) == before
+    await member.backend.job("second")
+    member.tasks[0].cancel()
+    monkeypatch.setattr(member.backend.replica, "barrier", None)
+    await member.backups.finish()
+    assert len(state_in((await member.after(0))[0]).jobs) == 2
+
+
+async def test_a_disk_that_hangs_between_backups_is_a_problem_and_allows_a_stop(
+    member, monkeypatch
+):
+    await member.after(10)
+    monkeypatch.setattr(member.backups, "_in_thread", lambda _call: asyncio.Future())
+    await member.after(60)
+    await member.after(automatic.HUNG_SECONDS)
+    assert "does not respond" in member.backups.problems()["backup"].detail
+    await member.backend.job("second")
+    member.tasks[0].cancel()
+    finishing = asyncio.create_task(member.backups.finish())
+    await member.after(automatic.STOP_WAIT_SECONDS)
+    assert finishing.done()
+
+
+@pytest.mark.parametrize("end", ["job", "other node"])
+async def test_an_empty_cluster_beside_own_backups_with_jobs_is_a_problem(member, end):
+    (earlier,) = await member.after(10)
+    state = member.backend.replica.state
+    state.cluster_id = "new"
+    state.jobs.clear()
+    state.versions.clear()
+    await member.backups.back_up()
+    assert f"Restore {earlier.path}." in member.backups.problems()["empty_cluster"].detail
+    if end == "job":
+        await member.backend.job("second")
+    else:
+        earlier.path.rename(member.directory / earlier.path.name.replace("_n1_", "_n2_"))
+        await member.after(60)
+    assert not member.backups.problems()
+
+
+@pytest.mark.parametrize(
+    ("is_on", "uptime", "verdicts"),
+    [(True, 600, ["warning"]), (True, 5, ["ok"]), (False, 600, ["ok"]), (None, 600, [])],
+)
+def test_doctor_says_that_there_is_no_backup(is_on, uptime, verdicts):
+    node = SimpleNamespace(backup_at=None, keeps_backups=is_on, uptime_seconds=uptime)
+    assert [it.verdict for it in backup_checks([node], NOON)] == verdicts
+
+
 @pytest.mark.parametrize(("days", "verdict"), [(1, "ok"), (3, "warning")])
 def test_doctor_judges_the_age_of_the_newest_backup(days, verdict):
     times = {"n1": "2001-01-01T00:00:00Z", "n2": NOON.isoformat(), "n3": None}
@@ -148,7 +212,11 @@ async def test_a_restore_keeps_later_runs_and_their_logs_if_they_are_intact(is_d
             (path / "ledger/data.mdb").write_bytes(b"x" * 20_000)
         words = ["cluster", "restore", f"{path}/backups", f"--data-dir={path}", "--replace-data"]
         assert await asyncio.to_thread(main, words) == 0
-        assert ("starts without the run history" in capsys.readouterr().err) == is_damaged
+        out, err = capsys.readouterr()
+        assert ("starts without the run history" in err) == is_damaged
+        assert "not in this backup" in out
+        assert "Changes made after" in err
+        assert ".backup" not in err.split("Delete them")[1]
         assert automatic_backups(path / "backups")
         ledger = await RunHistoryStore.start(path / "ledger")
         logs = await LogStore.start(path / "logs")

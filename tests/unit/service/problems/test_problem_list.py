@@ -101,16 +101,13 @@ async def open_problem(backend, kind):
         case "adoption":
             job = await backend.job("adopted", schedule="@daily")
             await backend.do(set_adoption(state, job.id, now, has_conflict=True, alert=PRIVATE))
-        case "backup":
-            it = ClusterProblem(key=kind, name="the automatic backups of n1", summary="are failing")
-            await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case "ca" | "certificate" | "token":
             token = used_token(now, name="ci <b>")
             state.tokens[token.id] = token
             expiry = Expiry(kind, token.created_at, token.expires_at)
             [it] = expiry_problems([(token.id if kind == "token" else "n1", expiry)], now)
             await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
-        case "backup":
+        case "backup" | "empty_cluster" | "secret":
             it = ClusterProblem(key=kind, name="backups", summary="fail", advice="croncord doctor")
             await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case _:
@@ -154,6 +151,15 @@ async def test_every_reader_shows_the_problem(backend, page_client, kind):
     assert await listed(backend) == [problem]
 
 
+async def test_the_cluster_page_shows_failing_backups(backend, page_client):
+    await page_client.sign_in()
+    assert "backups are failing" not in await page_client.text("/cluster")
+    await open_problem(backend, "backup")
+    page = await page_client.text("/cluster")
+    assert "Automatic backups are failing" in page
+    assert "No member reports an automatic backup" in page
+
+
 async def test_only_admins_see_the_name_of_an_expiring_token(backend):
     await open_problem(backend, "token")
     names = [[it.name for it in await listed(backend, who)] for who in (ADMIN, VIEWER, SHOP)]
@@ -189,7 +195,16 @@ async def test_users_see_and_acknowledge_only_what_they_may(backend):
     for kind in KINDS:
         await open_problem(backend, kind)
     seen = await listed(backend, SHOP)
-    shared = ["nodes", "delay", "calendar", "ca", "certificate", "backup"]
+    shared = [
+        "empty_cluster",
+        "secret",
+        "nodes",
+        "delay",
+        "calendar",
+        "ca",
+        "certificate",
+        "backup",
+    ]
     assert sorted(it.kind for it in seen) == sorted([*shared, "late"])
     assert [it.name for it in seen if it.may_acknowledge] == ["ours"]
     cluster = await backend.services.cluster.show(SHOP, ReadInput())

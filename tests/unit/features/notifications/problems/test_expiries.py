@@ -123,3 +123,15 @@ async def test_a_token_is_in_use_through_its_webhook_and_rotation_resets_its_age
     cluster.state.tokens[token.id] = replace(token, rotated_at=NOON)
     await check(cluster, max_age=365)
     assert cluster.events("ops") == ["cluster_problem", "cluster_recovery"]
+
+
+@pytest.mark.parametrize("is_fixed", [True, False])
+async def test_the_end_of_a_token_problem_says_whether_it_was_fixed(is_fixed):
+    cluster, token = ProblemCluster(), used_token(NOON, left=-1, idle=1)
+    cluster.state.tokens[token.id] = token
+    assert await check(cluster)
+    cluster.now += DAY if is_fixed else 6.01 * DAY
+    if is_fixed:
+        del cluster.state.tokens[token.id]
+    [end] = await check(cluster)
+    assert ("replaced or revoked" in end, "still fail" in end) == (is_fixed, not is_fixed)
