@@ -21,7 +21,8 @@ pytestmark = pytest.mark.slow
 HOSTS = 4
 DATA = "/var/lib/croncord"
 OTHER_CLUSTER = """
-    export CRONCORD_DATA_DIR=/root/other
+    export CRONCORD_DATA_DIR=/root/other CRONCORD_BOOTSTRAP_TOKEN_FILE=/root/other.token
+    (umask 077; echo first-token-of-the-other-cluster >other.token)
     croncord serve --http 127.0.0.1:9470 --raft 127.0.0.1:9471 >/dev/null 2>&1 &
     until printf other | croncord secret set DB; do sleep 0.5; done
     croncord job create other --command 'printf "$DB" | wc -c' --secret DB
@@ -59,7 +60,7 @@ def shells(lab, play):
 
 @pytest.fixture(scope="module")
 def backups(shells, play, tmp_path_factory):
-    """A backup of this cluster, and one of a cluster with another secret."""
+    """A backup of this cluster, and one of a cluster with another secret and first token."""
     directory = tmp_path_factory.mktemp("backups")
     play("backup.yml", croncord_backup_dir=str(directory))
     (own,) = directory.iterdir()
