@@ -129,6 +129,13 @@ def test_the_hook_has_the_members_labels_and_annotations_unless_it_overrides_the
         assert member[kind]["inject"] == "true"
 
 
+def test_the_upgrade_hook_does_not_ask_for_the_sidecars_of_the_members():
+    given = {"linkerd.io/inject": "enabled", "sidecar.istio.io/inject": "false"}
+    objects = rendered("production", f"--set-json=members.podAnnotations={json.dumps(given)}")
+    hook = objects["Job/croncord-scale-down"]["spec"]["template"]["metadata"]
+    assert hook["annotations"] == {"sidecar.istio.io/inject": "false"}
+
+
 def test_the_values_of_the_previous_chart_are_enough():
     """`helm upgrade --reuse-values` does not add new defaults."""
     assert rendered("production", "--set", "hook=null") == rendered("production")

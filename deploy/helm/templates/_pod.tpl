@@ -45,6 +45,17 @@ terminationMessagePolicy: FallbackToLogsOnError
 resources: {{ .node.resources | default .root.Values.resources | toJson }}
 {{- end -}}
 
+{{/* Labels or annotations as JSON, without those that ask for a sidecar, which would keep a Job from ending. */}}
+{{- define "croncord.withoutSidecars" -}}
+{{- $kept := dict -}}
+{{- range $key, $value := . -}}
+{{- if or (not (regexMatch "inject|^istio.io/rev$|^dapr.io/enabled$" $key)) (has $value (list "false" "disabled")) -}}
+{{- $_ := set $kept $key $value -}}
+{{- end -}}
+{{- end -}}
+{{ toJson $kept }}
+{{- end -}}
+
 {{/* The fields of a container with a node's settings and data. Takes the arguments of `croncord.nodePod`. */}}
 {{- define "croncord.nodeContainerFields" -}}
 {{ include "croncord.containerFields" . }}

@@ -23,8 +23,8 @@ spec:
     metadata:
       {{- $hook := .Values.hook | default dict }}
       {{- $labels := set (include "croncord.labels" . | fromYaml) "app.kubernetes.io/component" "scale-down" }}
-      labels: {{ merge $labels ($hook.podLabels | default dict) (.Values.members.podLabels | default dict) | toJson }}
-      annotations: {{ merge (dict) ($hook.podAnnotations | default dict) (.Values.members.podAnnotations | default dict) | toJson }}
+      labels: {{ merge $labels ($hook.podLabels | default dict) (include "croncord.withoutSidecars" .Values.members.podLabels | fromJson) | toJson }}
+      annotations: {{ merge (dict) ($hook.podAnnotations | default dict) (include "croncord.withoutSidecars" .Values.members.podAnnotations | fromJson) | toJson }}
     spec:
       {{- include "croncord.podFields" $pod | nindent 6 }}
       restartPolicy: Never
