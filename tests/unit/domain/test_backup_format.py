@@ -95,7 +95,8 @@ def test_a_file_with_one_changed_byte_is_refused(position, change):
 def test_two_halves_of_different_backups_are_no_backup():
     other = written(("state", b"other", 1), ("rows", b"yy", 5))
     mine = written(("state", b"abcde", 1), ("rows", b"yy", 5))
-    middle = len(mine) - len(BackupWriter().end()) - 60
+    writer = BackupWriter()
+    middle = len(writer.header(HEADER) + writer.frame("state", b"other", 1))
     assert refusal(other[:middle] + mine[middle:])
 
 

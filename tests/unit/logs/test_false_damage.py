@@ -97,14 +97,17 @@ def test_a_file_that_cannot_be_examined_for_a_moment_is_not_damaged(days, tmp_pa
     assert get(days) == b"value"
 
 
-def test_a_check_without_descriptors_gives_no_verdict(tmp_path, monkeypatch, capsys):
+async def test_a_check_without_descriptors_gives_no_verdict(tmp_path, monkeypatch, capsys):
     def no_descriptors(*_arguments, **_options):
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
+    async with store_at(tmp_path) as store:
+        await write(store, KEY, end())
+    (index,) = tmp_path.rglob("index")
     monkeypatch.setattr(stores, "Environment", no_descriptors)
     monkeypatch.setattr(os, "nice", lambda _: 0)
     with pytest.raises(StoreError):
-        check.main(["structure", str(tmp_path)])
+        check.main(["structure", str(index)])
     assert capsys.readouterr().out == ""
 
 
