@@ -223,6 +223,11 @@ def _restore(
                 kept = asyncio.run(keep_history(replaced, data_dir, state))
             done = asyncio.run(_make(args, file, settings, state, header))
             _store_node_files(settings, plan)
+    if settings.bootstrap_token_file and "bootstrap" not in state.tokens:
+        note(
+            f"warning: the token in {settings.bootstrap_token_file} becomes an admin token at the "
+            "first start. If you had revoked it, replace it in that file on every member first."
+        )
     absent = (node for name, node in old_nodes.items() if name not in state.nodes)
     done["join_token_commands"] = join_token_commands(absent)
     leftovers = _leftovers(args, settings, header)

@@ -109,6 +109,12 @@ def test_the_node_keeps_its_name_secret_and_ca_and_the_users_files(member, backu
     assert (ca, member.files.authority_file.read_text()) == ("the node's CA", "certificate")
 
 
+def test_a_bootstrap_token_that_the_backup_lacks_gets_a_warning(member, monkeypatch):
+    assert "If you had revoked it" not in member.restore("--replace-data").err
+    monkeypatch.setenv("CRONCORD_BOOTSTRAP_TOKEN_FILE", str(member.secret_file(OTHER)))
+    assert "If you had revoked it" in member.restore("--replace-data").err
+
+
 def test_options_replace_the_name_and_the_secret_and_with_it_the_ca(member):
     member.restore("--replace-data", "--name", "m1", "--new-secret")
     assert member.files.place().identity.name == "m1"
