@@ -16,7 +16,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
 
 LOAD = """
-import gc, json, os, ssl, sys
+import argparse, gc, json, os, ssl, sys
 from pathlib import Path
 from croncord.config.loading import load_settings
 from croncord.daemon.data_dir import DataDir
@@ -24,7 +24,7 @@ from croncord.daemon.serve import _entry_point
 
 before = dict(os.environ)
 settings = load_settings({"name": "n1", "data_dir": Path(sys.argv[1])}, {}, None)
-_entry_point(settings, DataDir(settings.data_dir))
+_entry_point(settings, DataDir(settings.data_dir), argparse.Namespace())
 assert os.environ == before
 contexts = [it for it in gc.get_objects() if isinstance(it, ssl.SSLContext)]
 print(json.dumps([list(sys.modules), [it.cert_store_stats()["x509"] for it in contexts]]))
