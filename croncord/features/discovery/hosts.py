@@ -37,7 +37,7 @@ class Hosts:
 
     async def move(self, node: str, orders: Sequence[Order]) -> Sequence[Result]:
         """Send orders to a nearby node. Raises CronCordError; they may still take effect."""
-        data = msgspec.msgpack.encode(Move(orders=tuple(orders)))
+        data = self._encoded(Move(orders=tuple(orders)))
         results = _decoded(await self._ask_nearby(node, data, is_change=True), Results).results
         if len(results) != len(orders):
             raise Unreachable("the node's reply is incomplete")
@@ -56,7 +56,7 @@ class Hosts:
                 by_member[member_of.get(node.name, node.name)].append(node.name)
             else:
                 found[node.name] = NoReply("down", "the node is down")
-        data = msgspec.msgpack.encode(scan)
+        data = self._encoded(scan)
 
         async def ask(member: str, names: Sequence[str]) -> None:
             replies = await self._through(member, HostRequest(nodes=tuple(names), data=data))
@@ -69,6 +69,10 @@ class Hosts:
                 for start in range(0, len(names), NODES_MAX):
                     tasks.create_task(ask(member, names[start : start + NODES_MAX]))
         return found
+
+    def _encoded(self, request: Scan | Move) -> bytes:
+        level = self._services.replica.state.level
+        return msgspec.msgpack.encode(msgspec.structs.replace(request, level=level))
 
     async def _through(self, member: str, request: HostRequest) -> list[HostReply]:
         services = self._services

@@ -54,6 +54,19 @@ class Entry(Message, frozen=True, kw_only=True):
     """The name of its crontab in the origin of imported jobs, without the host."""
     line_digest: Text = ""
     command_digest: Text = ""
+    last_start: Instant | None = None
+    last_result: Literal["", "succeeded", "failed", "running", "nothing"] = ""
+    """Empty if it is unknown, as it always is under cron."""
+    idle: Text = ""
+    """Why it does nothing on this host, although it is started."""
+
+
+class Difference(Message, frozen=True, kw_only=True):
+    """A way in which a job would differ from its entry, and which can break it."""
+
+    kind: Annotated[str, msgspec.Meta(pattern=r"\A[a-z-]{1,32}\Z")]
+    """The word with which a user accepts it."""
+    text: Text
 
 
 class Draft(Message, frozen=True, kw_only=True):
@@ -64,6 +77,7 @@ class Draft(Message, frozen=True, kw_only=True):
     fingerprint: Digest
     notes: Texts = ()
     warnings: Texts = ()
+    differences: Annotated[tuple[Difference, ...], msgspec.Meta(max_length=20)] = ()
     mail_to: Text = ""
     """The recipients of cron's email."""
 
@@ -110,14 +124,19 @@ class Order(Message, frozen=True, kw_only=True):
     """A lower limit for the handover time."""
 
 
-class Scan(Message, frozen=True, kw_only=True, tag=True):
+class Request(Message, frozen=True, kw_only=True):
+    level: int = 5
+    """The cluster's feature level. Release 0.5.0 omits it."""
+
+
+class Scan(Request, frozen=True, kw_only=True, tag=True):
     is_brief: bool = False
     """Omit next runs and packages."""
     drafts: tuple[str, ...] | Literal["all"] = ()
     """The entries for which the reply has a draft. `all` omits those of packages."""
 
 
-class Move(Message, frozen=True, kw_only=True, tag=True):
+class Move(Request, frozen=True, kw_only=True, tag=True):
     orders: tuple[Order, ...]
 
 

@@ -14,6 +14,7 @@ from croncord.features.discovery.messages import Move, Scan
 def main() -> None:
     machine = Machine.of_node(*sys.argv[1:])
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Scan | Move)
+    machine.level = request.level
     reply = scan(machine, request) if isinstance(request, Scan) else move(machine, request)
     sys.stdout.buffer.write(msgspec.msgpack.encode(reply))
 

@@ -9,24 +9,21 @@ from pathlib import PurePosixPath
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from croncord.features.discovery.host import files
 from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.line_jobs import LineJobs
 from croncord.features.discovery.host.machine import Found, Machine, short_digest
 from croncord.features.discovery.host.marks import Marks
-from croncord.features.discovery.host.masking import has_credential, masked, shown
+from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.messages import ENTRIES_MAX, Entry
 from croncord.features.imports.crontab import Assignment, Refusal
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.host_files import SPOOLS, is_read
 from croncord.features.imports.crontab.marker import Marker, unmark
-from croncord.features.imports.crontab.names import name_for
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, digest_of
 from croncord.features.imports.crontab.pam.host import HostPam
-from croncord.features.imports.crontab.pam.settings import with_pam
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
 from croncord.text.os_errors import os_error_text
 
@@ -81,6 +78,7 @@ class Crontabs:
         self._pam = HostPam(machine.now().date())
         self._entries_max, self._bytes_left = entries_max, _BYTES_MAX
         self.daemon = CronDaemon(machine)
+        self._jobs = LineJobs(machine, self.daemon)
         self.marks = Marks(machine)
         self.unreadable: dict[str, str] = {}
         """The cause, by file or directory."""
@@ -236,19 +234,9 @@ class Crontabs:
             line_digest=digest_of(item.spec.origin.line if item.spec else shown(item.text)),
             command_digest=short_digest(user, command),
         )
-        found = Found(entry, marker, notes=[*item.remarks, *item.pam.describe()])
+        found = Found(entry, marker)
         if item.spec is not None and isinstance(line, CronEntry):
-            spec = with_pam(item.spec, line, item.pam)
-            found.spec = replace(spec, name=name_for(masked(line.command), entry.file, {}))
-            if has_credential(command) or any(
-                map(looks_like_credential, line.environment, line.environment.values())
-            ):
-                found.warnings.append(
-                    "the entry seems to contain a credential, which every viewer of the job can "
-                    "read; move it to a secret"
-                )
-            if line.at_boot:
-                found.notes.append("the job does not run until the next boot of the host")
+            self._jobs.draft(found, item, line)
         return found
 
     def _why_not_run(self, file: CronFile, item: ImportedLine, line: CronEntry | Refusal) -> str:

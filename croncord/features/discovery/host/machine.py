@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from croncord.clock import SystemClock
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.host import OWN_DIRECTORY
-from croncord.features.discovery.messages import Entry
+from croncord.features.discovery.messages import Difference, Entry
 from croncord.features.imports.crontab.host_files import machine_zone
 from croncord.features.imports.crontab.marker import Marker
 from croncord.storage.file_modes import user_name
@@ -30,6 +31,7 @@ class Found:
     spec: JobSpec | None = None
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    differences: list[Difference] = field(default_factory=list)
     mail_to: str = ""
 
 
@@ -51,6 +53,8 @@ class Machine:
     """A user releases entries on the host itself, and accepts that nothing may run them."""
     fault: str = ""
     """Why no entry can be changed at the moment, although the settings allow it."""
+    level: int = LEVEL
+    """The feature level for which jobs are drafted."""
 
     @classmethod
     def of_node(cls, name: str, mode: str, samples: str) -> Self:

@@ -95,6 +95,7 @@ def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
                 fingerprint=fingerprint(it),
                 notes=_limited([*map(masked, it.notes)]),
                 warnings=_limited([*map(masked, it.warnings)]),
+                differences=tuple(replace(d, text=masked(d.text)) for d in it.differences),
                 mail_to=it.mail_to,
             )
 
