@@ -33,6 +33,10 @@ from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.plans.batch import JobBatch
 
 _SIBLINGS_MAX: Final = 200
+_NEEDS_CLUSTER: Final = (
+    "unlike the entry, the job starts only while its node is running and reaches a quorum "
+    "(a majority of the cluster's voters) over the network"
+)
 
 
 @dataclass
@@ -102,11 +106,8 @@ class AdoptionPlan:
         job = owned.job or next(
             (it for it in others if adopted_jobs.has_same_command(it, spec)), None
         )
-        item.version, item.notes, item.warnings = (
-            draft.fingerprint,
-            [*draft.notes],
-            [*draft.warnings],
-        )
+        item.version, item.differences = draft.fingerprint, [*draft.differences]
+        item.notes, item.warnings = [_NEEDS_CLUSTER, *draft.notes], [*draft.warnings]
         if job is None:
             name = adopted_jobs.free_name(state, spec.name, node, self._names)
             spec = replace(spec, name=name, tags=self._request.tags, paused=True)
@@ -153,6 +154,11 @@ class AdoptionPlan:
 
     async def check(self) -> None:
         """Check the jobs under the rules for saving them. Raises TooLarge."""
+        async for it in paced(self._candidates):
+            self._explain_alerts(it)
+            it.item.confirm(self._request.accept)
+        if not self._request.dry_run:  # a preview also checks the entries that await a confirmation
+            self._candidates = [it for it in self._candidates if it.item.result == "ready"]
         changes = [
             Change(it.spec.name, it.spec, it.job.version if it.job else 0)
             for it in self._candidates
@@ -167,9 +173,7 @@ class AdoptionPlan:
             if refusal := plan.refused.get(it.spec.name):
                 it.item.refuse(refusal)
                 continue
-            it.item.result = "ready"
             it.item.warnings += filter(is_script_warning, warnings.get(it.spec.name, ()))
-            self._explain_alerts(it)
         self._candidates = [it for it in self._candidates if it.item.result == "ready"]
 
     def _explain_alerts(self, it: _Candidate) -> None:

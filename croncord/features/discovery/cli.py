@@ -87,6 +87,14 @@ def _add_adopt(verbs: Verbs[Any]) -> None:
         default=[],
         help="tag for the new jobs; can be repeated",
     )
+    verb.add_argument(
+        "--accept",
+        action="extend",
+        type=entries,
+        default=[],
+        metavar="KIND",
+        help="accept the preview's differences of this kind, which --yes does not; can be repeated",
+    )
     _add_move_options(verb)
 
 

@@ -113,6 +113,7 @@ def _previewed(machine: Machine, host: HostEntries, entry: Entry) -> PlannedMove
         version="",
         notes=[],
         warnings=warnings,
+        differences=[],
     )
 
 

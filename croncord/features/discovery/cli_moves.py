@@ -20,6 +20,7 @@ from croncord.features.discovery import operations as ops
 from croncord.features.discovery.cli_list import warn_of_gaps
 from croncord.features.discovery.cli_output import (
     PATIENCE_SECONDS,
+    accepted_kinds,
     count_entries,
     is_confirmed,
     print_preview,
@@ -37,7 +38,7 @@ Start = Callable[[Sequence[ops.PlannedMove]], Awaitable[ops.PlannedMoves]]
 
 async def adopt(client: Transport, args: argparse.Namespace) -> int:
     async def call(body: ops.AdoptionRequest) -> ops.PlannedMoves:
-        body = replace(body, tags=tuple(args.tag))
+        body = replace(body, tags=tuple(args.tag), accept=tuple(args.accept))
         given = ops.EntryAdoption(body=body)
         return (await client.call(ops.ADOPT_ENTRIES, given, is_idempotent=body.dry_run)).value
 
@@ -89,19 +90,27 @@ async def _move(
     if args.node:
         query = ops.DiscoveryQuery(node=args.node, refresh=True)
         warn_of_gaps((await client.call(ops.LIST_DISCOVERED, query)).value.nodes)
-    ready = [it for it in preview.items if it.result == "ready"]
+    offered = ready = [it for it in preview.items if it.result == "ready" or it.is_unconfirmed]
+    if any(it.is_unconfirmed for it in offered):
+        args.accept = accepted_kinds(args, offered)
+        ready = [it for it in offered if it.kinds <= args.accept]
     if args.dry_run or not ready:
         note("Nothing was changed.")
         return _finish(args, preview, None)
     if not is_confirmed(args, len(ready)):
         return 1
     try:
-        started = await start(ready)
+        started = await start(offered)  # without the unconfirmed ones, names could change
     except asyncio.CancelledError:
         note(f"If the {_MOVES[args.verb]} has started, it {_CONTINUES}")
         raise
     if not args.json:
-        print_remarks((it.id, f"{it.result}: {it.reason}") for it in started.items if it.reason)
+        names = {it.id: it.job or it.id for it in ready}
+        print_remarks(
+            (names[it.id], f"{it.result}: {it.reason}")
+            for it in started.items
+            if it.reason and it.id in names
+        )
     results = {it.id: it for it in (*preview.items, *started.items)}
     moves = replace(started, items=list(results.values()))
     progress = None
@@ -167,9 +176,13 @@ def _print_outcome(
     waiting = [it for it in progress.items if it.status in _MOVING]
     print_remarks(
         [
-            *((it.id, f"failed: {it.reason}") for it in progress.items if it.status == "failed"),
             *(
-                (it.id, f"not finished: {it.reason or 'the node has not replied'}")
+                (it.job or it.id, f"failed: {it.reason}")
+                for it in progress.items
+                if it.status == "failed"
+            ),
+            *(
+                (it.job or it.id, f"not finished: {it.reason or 'the node has not replied'}")
                 for it in waiting
             ),
             *((it, "a later request has moved the entry") for it in _superseded(moves, progress)),

@@ -14,7 +14,7 @@ from croncord.text.format import count
 
 PATIENCE_SECONDS: Final = 120.0
 """How long a command waits while no entry finishes. A change can take until the next minute."""
-_COLOURS: Final = {"ready": "green", "refused": "red"}
+_COLOURS: Final = {"ready": "green", "unconfirmed": "yellow", "refused": "red"}
 
 
 def count_entries(number: int) -> str:
@@ -22,16 +22,20 @@ def count_entries(number: int) -> str:
 
 
 def print_remarks(remarks: Iterable[tuple[str, str]], *, total: int = 0) -> None:
-    """Print each distinct text once, with the IDs that have it. `total` IDs are called "all"."""
+    """Print each distinct text once, with the entries that have it. `total` of them are "all"."""
     by_text: dict[str, dict[str, None]] = defaultdict(dict)
-    for entry_id, text in remarks:
-        by_text[text][entry_id] = None
+    for name, text in remarks:
+        by_text[text][name] = None
+    by_names = defaultdict(list)
+    for text, found in by_text.items():
+        by_names[tuple(found)].append(text)
     if by_text:
         echo()
-    for text, ids in by_text.items():
-        echo(fmt.printable(text))
-        if len(ids) != total:
-            echo(fmt.printable(f"  for {' '.join(ids)}"))
+    for names, texts in by_names.items():
+        for text in texts:
+            echo(fmt.printable(text))
+        if len(names) != total:
+            echo(fmt.printable(f"  for {', '.join(names)}"))
         elif total > 1:
             echo("  for both entries" if total == 2 else f"  for all {count_entries(total)}")
     sys.stdout.flush()  # before any note on standard error
@@ -43,25 +47,58 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
         return
     columns: list[Column[PlannedMove]] = [
         Column("ID", lambda it: fmt.cell(it.id)),
-        Column("RESULT", lambda it: it.result, colour=lambda it: _COLOURS.get(it, "")),
+        Column("RESULT", _result, colour=lambda it: _COLOURS.get(it, "")),
         Column("JOB", _job),
         Column("USER", lambda it: fmt.cell(it.user)),
         Column("SCHEDULE", lambda it: fmt.cell(it.schedule), priority="high", wraps=True),
         Column("FILE", lambda it: fmt.cell(it.file), priority="low"),
         Column("COMMAND", lambda it: fmt.cell(it.command), priority="essential", wraps=True),
     ]
-    remarks = [
-        *((it.id, f"note: {text}") for it in items for text in it.notes),
-        *((it.id, f"warning: {text}") for it in items for text in it.warnings),
-        *((it.id, f"{it.result}: {it.reason}") for it in items if it.reason),
+    named = [(it.job or it.id, it) for it in items]
+    differences = [
+        (name, f"difference ({one.kind}): {one.text}")
+        for name, it in named
+        for one in it.differences
+    ]
+    sections = [
+        sorted(differences, key=lambda it: it[1]),
+        [
+            (name, f"{it.result}: {it.reason}")
+            for name, it in named
+            if it.reason and not it.is_unconfirmed
+        ],
+        [(name, f"warning: {text}") for name, it in named for text in it.warnings],
+        [(name, f"note: {text}") for name, it in named for text in it.notes],
     ]
     with redirect_stdout(sys.stderr if args.json else sys.stdout):
         print_table(columns, items, empty)
-        print_remarks(remarks, total=len(items))
+        for remarks in sections:
+            print_remarks(remarks, total=len(items))
+
+
+def _result(item: PlannedMove) -> str:
+    return "unconfirmed" if item.is_unconfirmed else item.result
 
 
 def _job(item: PlannedMove) -> str:
     return fmt.cell(item.job) + (" (new)" if item.change == "create" else "")
+
+
+def accepted_kinds(args: argparse.Namespace, items: Sequence[PlannedMove]) -> set[str]:
+    """Return the kinds of `--accept`, and those that the user accepts when asked."""
+    accepted, declined = set(args.accept), set[str]()
+    is_interactive = can_ask() and not args.yes and not args.dry_run
+    for kind in sorted({kind for it in items for kind in it.kinds} - accepted):
+        names = [it.job or it.id for it in items if kind in it.kinds and not it.kinds & declined]
+        which = count_entries(len(names)) if len(names) > 3 else fmt.printable(", ".join(names))
+        if is_interactive and names and ask(f"Accept the difference ({kind}) for {which}?"):
+            accepted.add(kind)
+        else:
+            declined.add(kind)
+    if declined:
+        options = " ".join(f"--accept {kind}" for kind in sorted(declined))
+        note(f"Unconfirmed entries are left as they are. To {args.verb} them anyway, add {options}")
+    return accepted
 
 
 def is_confirmed(args: argparse.Namespace, number: int) -> bool:

@@ -69,6 +69,13 @@ class Difference(Message, frozen=True, kw_only=True):
     text: Text
 
 
+_UNKNOWN: Final = Difference(
+    kind="old-node",
+    text="the node runs release 0.5.0, which does not check whether the job gets the entry's "
+    "variables, limits and email; upgrade the node first",
+)
+
+
 class Draft(Message, frozen=True, kw_only=True):
     """The job that an entry is equivalent to."""
 
@@ -77,7 +84,8 @@ class Draft(Message, frozen=True, kw_only=True):
     fingerprint: Digest
     notes: Texts = ()
     warnings: Texts = ()
-    differences: Annotated[tuple[Difference, ...], msgspec.Meta(max_length=20)] = ()
+    differences: Annotated[tuple[Difference, ...], msgspec.Meta(max_length=20)] = (_UNKNOWN,)
+    """Only release 0.5.0 omits the field."""
     mail_to: Text = ""
     """The recipients of cron's email."""
 

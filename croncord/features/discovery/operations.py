@@ -92,6 +92,8 @@ class AdoptionRequest(Value, frozen=True, kw_only=True):
     """Added to each new job."""
     versions: dict[str, str] = msgspec.field(default_factory=dict)
     """The `version` of each entry in a preview, by ID. An entry that differs now is refused."""
+    accept: Annotated[tuple[Label, ...], msgspec.Meta(max_length=100)] = ()
+    """The kinds of differences to accept. An entry with a difference of another kind is refused."""
     dry_run: bool = False
 
 
@@ -104,6 +106,14 @@ class ReleaseRequest(Value, frozen=True, kw_only=True):
     node: str = ""
     """All adopted entries of this node."""
     dry_run: bool = False
+
+
+class PlannedDifference(View, frozen=True, kw_only=True):
+    """A way in which a job would differ from its entry, and which can break it."""
+
+    kind: str
+    """The word for `accept`."""
+    text: str
 
 
 class PlannedMove(View, frozen=True, kw_only=True):
@@ -126,6 +136,16 @@ class PlannedMove(View, frozen=True, kw_only=True):
     notes: list[str]
     warnings: list[str]
     """Risks to consider before confirming."""
+    differences: list[PlannedDifference] = msgspec.field(default_factory=list)
+    """If a refused entry has any, accepting them makes it ready."""
+
+    @property
+    def kinds(self) -> set[str]:
+        return {it.kind for it in self.differences}
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        return self.result == "refused" and bool(self.differences)
 
 
 class PlannedMoves(View, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import paced
-from croncord.errors import CronCordError, FieldError, Invalid, NotFound
+from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.pages_inventory import (
     PATH,
@@ -111,6 +111,7 @@ class MovePages:
         dry_run: bool,
         versions: Mapping[str, str] | None = None,
         tags: str = "",
+        accept: tuple[str, ...] = (),
     ) -> ops.PlannedMoves:
         caller = auth.caller(request)
         if not _is_adoption(request):
@@ -123,6 +124,7 @@ class MovePages:
             node=chosen.node,
             tags=_tags(tags),
             versions=dict(versions or {}),
+            accept=accept,
             dry_run=dry_run,
         )
         return await self._service.adopt(caller, ops.EntryAdoption(body=adoption))
@@ -136,8 +138,9 @@ class MovePages:
         *,
         error: CronCordError | None = None,
         status: int = 200,
+        accept: tuple[str, ...] = (),
     ) -> web.Response:
-        ready = [it for it in items if it.result == "ready"]
+        ready = [it for it in items if it.result == "ready" or it.is_unconfirmed]
         warnings = _shared(await _by_text(ready, lambda it: it.warnings), len(ready))
         notes = _shared(await _by_text(ready, lambda it: it.notes), len(ready))
         warned = {it.id for it in ready if any(text not in warnings for text in it.warnings)}
@@ -151,10 +154,12 @@ class MovePages:
             "rows": page["items"],
             "pages": shown(request.path, selection, page, ROWS),
             "changes": Counter(it.change for it in ready),
+            "differences": await _differences(ready),
+            "accept": accept,
             "warnings": warnings,
             "notes": notes,
             "warned": len(warned),
-            "refused": await _reasons(items, "refused"),
+            "refused": await _reasons((it for it in items if not it.is_unconfirmed), "refused"),
             "unchanged": await _reasons(items, "unchanged"),
             "confirm_at": address(request.path, selection, cursor=None, at=None, trail=None),
             "back": address(
@@ -174,19 +179,39 @@ class MovePages:
         if not 0 < len(versions) <= ops.IDS_MAX:
             raise Invalid([FieldError("entries", f"must have 1 to {ops.IDS_MAX:,} entries")])
         chosen, tags = Chosen(tuple(versions)), str(post.get("tags", ""))
+        accept = tuple(map(str, post.getall("accept", ())))
         try:
             async with self._confirming:
                 moves = await self._move(
-                    request, chosen, dry_run=False, versions=versions, tags=tags
+                    request, chosen, dry_run=False, versions=versions, tags=tags, accept=accept
                 )
         except CronCordError as error:
             items = (await self._move(request, chosen, dry_run=True, versions=versions)).items
             return await self._show_preview(
-                request, chosen, items, {"tags": tags}, error=error, status=error.status
+                request,
+                chosen,
+                items,
+                {"tags": tags},
+                error=error,
+                status=error.status,
+                accept=accept,
             )
         started = moves.request or self._earlier_request(moves.items)
         if started is None:
-            return await self._show_preview(request, chosen, moves.items, {}, status=409)
+            unconfirmed = None
+            if any(it.is_unconfirmed for it in moves.items):
+                unconfirmed = Conflict(
+                    "nothing was adopted", hint="To adopt an entry, accept all its differences."
+                )
+            return await self._show_preview(
+                request,
+                chosen,
+                moves.items,
+                {"tags": tags},
+                error=unconfirmed,
+                status=409,
+                accept=accept,
+            )
         refused = await _reasons(moves.items, "refused")
         if refused:
             self._refused = dict([*self._refused.items(), (started, refused)][-_REMEMBERED_MAX:])
@@ -251,7 +276,22 @@ async def _by_text(
 
 
 async def _reasons(items: Iterable[ops.PlannedMove], result: str) -> Texts:
-    return await _by_text((it for it in items if it.result == result), lambda it: [it.reason])
+    return await _by_text((it for it in items if it.result == result), _causes)
+
+
+def _causes(item: ops.PlannedMove) -> list[str]:
+    if item.is_unconfirmed:  # its reason names an option of the CLI
+        return [f"not all its differences were accepted: {', '.join(sorted(item.kinds))}"]
+    return [item.reason]
+
+
+async def _differences(items: Iterable[ops.PlannedMove]) -> dict[str, Texts]:
+    """Group the entries by the kinds of their differences, and then by their texts."""
+    found: dict[str, Texts] = {}
+    async for item in paced(items):
+        for it in item.differences:
+            found.setdefault(it.kind, {}).setdefault(it.text, []).append(item)
+    return found
 
 
 def _shared(texts: Texts, total: int) -> Texts:

@@ -1,14 +1,15 @@
 """The entries that a request names, and what the request does with each."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
 
 from croncord.errors import FieldError, Invalid
 from croncord.features.discovery.inventory import NodeEntries
-from croncord.features.discovery.operations import DiscoveredEntry, PlannedMove
+from croncord.features.discovery.messages import Difference
+from croncord.features.discovery.operations import DiscoveredEntry, PlannedDifference, PlannedMove
 from croncord.features.discovery.ownership import Owned
 
 
@@ -26,6 +27,7 @@ class Selected:
     version: str = ""
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    differences: list[Difference] = field(default_factory=list)
 
     @classmethod
     def of(cls, host: NodeEntries, owned: Owned, now: datetime) -> "Selected":
@@ -35,11 +37,22 @@ class Selected:
     def refuse(self, reason: str) -> None:
         self.result, self.reason, self.change = "refused", reason, None
         self.job = self.view.job if self.view else None
-        self.notes, self.warnings = [], []
+        self.notes, self.warnings, self.differences = [], [], []
+
+    def confirm(self, accept: Collection[str]) -> None:
+        """Make the entry ready if all its differences are accepted."""
+        missing = [it for it in self.differences if it.kind not in accept]
+        if not missing:
+            self.result = "ready"
+            return
+        options = " ".join(dict.fromkeys(f"--accept {it.kind}" for it in missing))
+        texts = "; also, ".join(it.text for it in missing)
+        self.result, self.reason = "refused", f"{texts}; to continue anyway, add {options}"
 
     def as_planned(self) -> PlannedMove:
         shown = ("file", "user", "schedule", "command")
         fields = {name: getattr(self.view, name, "") for name in shown}
+        fields["differences"] = [PlannedDifference.of(it) for it in self.differences]
         return PlannedMove.of(self, node=self.id.rpartition(":")[0], **fields)
 
 

@@ -26,6 +26,8 @@ class ListedHosts:
         """By command: the result of each order, instead of success."""
         self.warnings = {}
         """By command."""
+        self.differences = {}
+        """By command."""
         self.environment = {}
         """That of all crontabs. It changes the version of each entry, but not its ID."""
         self.scans = 0
@@ -69,6 +71,7 @@ class ListedHosts:
             spec=spec,
             fingerprint=digest_of(f"{entry.id} {self.environment}"),
             warnings=self.warnings.get(entry.command, ()),
+            differences=self.differences.get(entry.command, ()),
         )
 
     async def _move(self, node, orders):
