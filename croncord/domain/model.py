@@ -357,6 +357,8 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """The job runs outside the cluster and reports to a ping URL. The cluster never starts it."""
     ping_grace_seconds: Annotated[PositiveSeconds | None, since(6)] = None
     """How long a heartbeat job's success may be overdue. Default: one hour with a schedule."""
+    run_like: Annotated[Literal["", "cron", "cronie", "cronie_without_pam"], since(6)] = ""
+    """The cron whose variables, limits and account checks each run gets from its host."""
 
     @property
     def has_ping_schedule(self) -> bool:

@@ -183,6 +183,7 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     container: JobContainer | None = None
     heartbeat: bool = False
     ping_grace_seconds: int | None = None
+    run_like: str = ""
 
     @property
     def schedules(self) -> list[str]:

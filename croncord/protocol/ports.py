@@ -421,6 +421,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     umask: int = 0o022
     nice: int = 0
     ionice: str = "none"
+    run_like: str = ""
     cpu_percent: int | None = None
     """Percent of one CPU, for the whole process tree."""
     files_bytes: int | None = None

@@ -279,6 +279,8 @@ def container_conflicts(spec: JobSpec) -> Iterator[FieldError]:
         yield FieldError(
             "nice", "does not apply in a container; set it to 0 and use limits.cpu_percent"
         )
+    if spec.run_like:
+        yield FieldError("run_like", "does not apply in a container; remove it")
     if spec.ionice != "none":
         yield FieldError("ionice", "does not apply in a container; set it to none")
     if (spec.limits.memory_bytes or MEMORY_BYTES_MIN) < MEMORY_BYTES_MIN:

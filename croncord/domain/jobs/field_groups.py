@@ -50,7 +50,7 @@ GROUPS: Final = (
     Group("execution", "Execution", (
         Section(
             "environment", "Timeout and environment", "timeout, user, variables, secrets, directory", "jobs/scripts",
-            "timeout_seconds user environment secrets working_directory",
+            "timeout_seconds user environment secrets working_directory run_like",
         ),
         Section(
             "concurrency", "Concurrency", "overlapping runs, locks", "jobs/concurrency",

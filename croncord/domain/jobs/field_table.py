@@ -451,6 +451,15 @@ FIELDS: Final = (
         "maximum size of the artifacts of a run",
         "Total size of the files that a run writes to $CRONCORD_FILES. Files over the limit are listed but not stored.",
     ),
+    JobField(
+        "run_like", "Run like", "--run-like", "CRON",
+        "give each run the variables, limits and account checks of the host's cron; requires a node that runs as root",
+        "Each run gets the variables and limits that cron would give it on its host. The node must run as root.",
+        (
+            ("", "Other jobs"), ("cron", "Debian's cron"), ("cronie", "cronie"),
+            ("cronie_without_pam", "cronie without PAM"),
+        ),
+    ),
     JobField("umask", "Umask", "--umask", "MASK", "file mode creation mask, as three octal digits; default 022", "Three octal digits."),
     JobField(
         "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root",

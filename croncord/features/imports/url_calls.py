@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable, Iterator
 
 from croncord.errors import Invalid
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.source_job import Found, Refused
+from croncord.text.credentials import looks_like_credential
 from croncord.text.curl_script import Text, UrlCall, curl_script, shown
 
 _CREDENTIAL_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})

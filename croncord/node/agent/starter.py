@@ -265,6 +265,7 @@ def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
         umask=int(spec.umask, 8),
         nice=spec.nice,
         ionice=spec.ionice,
+        run_like=spec.run_like,
         cpu_percent=spec.limits.cpu_percent,
         container=spec.container,
         trusted_tags=job.trusted_tags,

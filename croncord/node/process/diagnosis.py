@@ -8,7 +8,7 @@ from typing import Any, Final
 from croncord.domain.runs.record import Execution
 from croncord.node.shim import rundir
 from croncord.node.shim.order import Order
-from croncord.node.shim.spawn import FALLBACK_DIRECTORY, FALLBACK_NOTE
+from croncord.node.shim.spawn import FALLBACK_NOTE, fallback_directory
 from croncord.protocol.log_frames import STDERR, STDOUT, Frame, shown
 from croncord.text.error_line import LogLine, choose_error
 
@@ -102,7 +102,7 @@ def execution_of(order: Order, result: dict[str, Any]) -> Execution | None:
     directory = order.get("directory", "")  # older releases omit it for containers
     return Execution(
         user=order.get("user", ""),
-        directory=FALLBACK_DIRECTORY if FALLBACK_NOTE in result["detail"] else directory,
+        directory=fallback_directory(order) if FALLBACK_NOTE in result["detail"] else directory,
         interpreter=" ".join(interpreter),
         path=order["environment"].get("PATH", ""),
     ).bounded()

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.process.job_home import JobHome
-from croncord.node.process.script import prepare_script
+from croncord.node.process.script import PreparedScript, prepare_script
 from croncord.node.process.temp_dirs import SHARED_MEMORY, usable_temp_dirs
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, PROCESSES
@@ -31,6 +31,8 @@ from croncord.protocol.ports import LaunchRequest, LogKey
 
 _FALLBACK_HOME: Final = "/"
 _FALLBACK_SHELL: Final = "/bin/sh"
+_CRONS_DIRECTORY: Final = Path("/var/spool/cron")
+_ARGUMENT_BYTES_MAX: Final = 100_000
 _NO_SHELLS = frozenset({"", "/usr/sbin/nologin", "/sbin/nologin", "/bin/false", "/usr/bin/false"})
 
 
@@ -144,6 +146,10 @@ def draw_up(
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
+    if request.run_like and os.geteuid() != 0:
+        raise StartRefused(
+            "the job has `run_like`, which needs root; run `croncord service --run-as root` here"
+        )
     account = job_account(request.user, needs_own_user=request.needs_own_user)
     account = account._replace(home=job_home.prepare(account.home, account.uid, account.gid))
     prepared = prepare_script(request.script)
@@ -174,7 +180,24 @@ def draw_up(
         "group": groups.places(name, _roles(request)),
         "oom_kills": groups.memory.oom_kills(),
     }
+    if request.run_like:
+        _start_like_cron(order, request.run_like, account, prepared)
     return Draft(directory, order, request, account, prepared.content, homes)
+
+
+def _start_like_cron(order: Order, kind: str, account: Account, script: PreparedScript) -> None:
+    order["run_like"] = kind
+    order["uid"] = account.uid  # cron sets root's groups too
+    order["groups"] = os.getgrouplist(account.name, account.gid)
+    if kind != "cron":
+        order["directory_is_wanted"] = True  # cronie runs nothing without the home directory
+    elif _CRONS_DIRECTORY.is_dir():
+        order["fallback_directory"] = str(_CRONS_DIRECTORY)
+    # Commands that search the process list depend on seeing their own line there.
+    shell = order["environment"]["SHELL"]
+    first, _, line = script.content.removesuffix(b"\n").partition(b"\n")
+    if first == f"#!{shell}".encode() and b"\n" not in line and len(line) < _ARGUMENT_BYTES_MAX:
+        order["argv"] = [shell, "-c", line.decode(errors="surrogateescape")]
 
 
 def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:
@@ -400,6 +423,10 @@ def _is_traversable(directory: Path) -> bool:
 
 
 def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
+    if request.run_like:
+        user = {} if request.run_like == "cron" else {"USER": account.name}
+        usual = {"HOME": account.home, "SHELL": _FALLBACK_SHELL, "LOGNAME": account.name}
+        return usual | user | _own_environment(request)
     # The run record must not claim the default if a secret replaces it.
     path = {} if "PATH" in request.secrets else {"PATH": PATH}
     return {
@@ -415,8 +442,11 @@ def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
 
 def job_environment(request: LaunchRequest) -> dict[str, str]:
     """Return the variables that do not describe this host."""
+    return {UNBUFFERED: os.environ.get(UNBUFFERED, "1")} | _own_environment(request)
+
+
+def _own_environment(request: LaunchRequest) -> dict[str, str]:
     return {
-        UNBUFFERED: os.environ.get(UNBUFFERED, "1"),
         **request.environment,
         # These identify the run's processes, so jobs must not override them.
         "CRONCORD_RUN_ID": request.key.run_id,

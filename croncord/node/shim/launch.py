@@ -10,11 +10,14 @@ Imported by the shim: standard library only.
 
 import contextlib
 import errno
+import json
 import os
+import select
 import signal
 from typing import Final, NamedTuple, NoReturn
 
 from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.cron_session import CronSession
 from croncord.node.shim.order import Order
 from croncord.node.shim.resource_limits import constrain
 from croncord.node.shim.spawn import (
@@ -28,10 +31,12 @@ from croncord.node.shim.spawn import (
     spawn,
     wait_for_start_time,
 )
+from croncord.text.credentials import looks_like_credential
 
 _STAGES: Final = {
     "fork": "cannot create a process for the script",
     "session": "cannot create a process session for the script",
+    "cron": "cannot run the script as cron would for {user}",
     "group": "cannot move the script into its cgroup",
     "limits": "cannot apply the job's resource limits and priorities",
     "user": "cannot run the script as {user}",
@@ -42,6 +47,8 @@ _STAGES: Final = {
 _FIRST_FREE_DESCRIPTOR = 3
 _NO_STATUS = 127
 _STATUS_BYTES = 65_536
+_SESSION_SECONDS = 120
+"""For PAM, which may ask a directory service. The run cannot be killed meanwhile."""
 
 
 class LaunchError(Exception):
@@ -62,6 +69,7 @@ class Launched(NamedTuple):
     """A message for the user; normally empty."""
     at: float
     """The start time, from `boottime`."""
+    credentials: dict[str, str] | None = None
 
 
 def launch(order: Order, group: Cgroup | None = None) -> Launched:
@@ -85,7 +93,7 @@ def launch(order: Order, group: Cgroup | None = None) -> Launched:
     finally:
         os.close(out_write)
         os.close(err_write)
-    return Launched(started.pid, out_read, err_read, started.note, started.at)
+    return Launched(started.pid, out_read, err_read, started.note, started.at, started.credentials)
 
 
 def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
@@ -101,6 +109,11 @@ def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
             _become_script(order, group, out, err, status_write)
     finally:
         os.close(status_write)
+    if "run_like" in order and not select.select([status_read], (), (), _SESSION_SECONDS)[0]:
+        os.close(status_read)
+        os.killpg(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+        raise SpawnError("cron", ValueError(f"PAM did not answer in {_SESSION_SECONDS} seconds"))
     report = b""
     # Ends when exec closes the other end, or when the child exits.
     while part := os.read(status_read, _STATUS_BYTES):
@@ -111,7 +124,8 @@ def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
         os.waitpid(pid, 0)
         stage, number, text = failure.split("\0", 2)
         raise SpawnError(stage, OSError(int(number), text) if int(number) else ValueError(text))
-    return Started(pid, note, boottime())
+    note, credentials = json.loads(note or '["", {}]')  # empty if the child was killed
+    return Started(pid, note, boottime(), credentials)
 
 
 def _become_script(
@@ -120,9 +134,11 @@ def _become_script(
     stage = "session"
     try:
         os.setsid()
-        _reset_signals()
         _place_descriptors(out, err, status_fd)
         status_fd = _FIRST_FREE_DESCRIPTOR
+        stage = "cron"
+        session = _fork_in_session(order) if "run_like" in order else None
+        _reset_signals()
         stage = "group"
         if group is not None:
             group.join()
@@ -133,20 +149,41 @@ def _become_script(
         if order["uid"] is not None:
             os.setgroups(order["groups"])
             os.setgid(order["gid"])
+        from_host = session.enter() if session else {}
+        if order["uid"] is not None:
             os.setuid(order["uid"])
         stage = "directory"
-        os.write(status_fd, enter(order).encode(errors="replace"))
+        os.write(status_fd, json.dumps([enter(order), _credentials(from_host)]).encode())
         stage = "script"
         os.close(os.open(order["script"], os.O_RDONLY))
         stage = "interpreter"
         argv = order["argv"]
-        os.execve(argv[0], argv, order["environment"])  # noqa: S606  running scripts is the trade
+        os.execve(argv[0], argv, from_host | order["environment"])  # noqa: S606  running scripts is the trade
     # Report any error to the parent: this process must never return into the shim's code.
     except BaseException as error:  # noqa: BLE001
         number = error.errno if isinstance(error, OSError) and error.errno else 0
         with contextlib.suppress(OSError):
             os.write(status_fd, f"\0{stage}\0{number}\0{error}".encode(errors="replace"))
     os._exit(_NO_STATUS)
+
+
+def _fork_in_session(order: Order) -> CronSession:
+    """Return in a child. As under cron, its parent remains root, in order to close the session."""
+    signal.set_wakeup_fd(-1)  # it is closed, and PAM may reuse its number
+    session = CronSession(order)
+    if script := os.fork():
+        for descriptor in range(1, _FIRST_FREE_DESCRIPTOR + 1):
+            os.dup2(0, descriptor)
+        session.hold(script)
+    os.setsid()
+    empty_input, other_end = os.pipe()  # some programs treat /dev/null like a terminal
+    os.dup2(empty_input, 0)
+    os.close(other_end)
+    return session
+
+
+def _credentials(variables: dict[str, str]) -> dict[str, str]:
+    return {k: v for k, v in variables.items() if v.isprintable() and looks_like_credential(k, v)}
 
 
 def _reset_signals() -> None:

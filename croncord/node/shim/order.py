@@ -95,6 +95,10 @@ class Order(_CommonFields, total=False):
     script_sha256: str
     directory_is_wanted: bool
     """False for the home directory, which may be missing."""
+    fallback_directory: str
+    """Used if the home directory is missing. Only with `run_like`."""
+    run_like: str
+    """If it is present, the host's variables are added to `environment`."""
     umask: int
     nice: int
     ionice: str

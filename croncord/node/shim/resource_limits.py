@@ -12,6 +12,7 @@ import resource
 from typing import Final
 
 from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.cron_session import UMASK
 from croncord.node.shim.order import Order
 from croncord.node.shim.usage import threads_of_user
 
@@ -38,7 +39,8 @@ def constrain(order: Order, group: Cgroup | None) -> None:
 
     Limits that the cgroup enforces are not set again.
     """
-    os.umask(order["umask"])
+    if "run_like" not in order or order["umask"] != UMASK:
+        os.umask(order["umask"])
     if order["nice"]:
         os.setpriority(os.PRIO_PROCESS, 0, order["nice"])
     if order["ionice"] != "none":

@@ -27,8 +27,7 @@ IGNORED: Final = (
 )
 """Signals that the zygote and shim ignore. They must be reset for the script, because exec keeps
 them ignored."""
-FALLBACK_DIRECTORY: Final = "/"
-FALLBACK_NOTE: Final = f"the script ran in {FALLBACK_DIRECTORY}"
+FALLBACK_NOTE: Final = "the script ran in "
 OOM_SCORE_STEP: Final = 900
 """Added to a script's `oom_score_adj`, so that the kernel kills it before the daemon or a shim.
 The systemd unit lowers the daemon's by as much, which leaves scripts at 0, as under cron."""
@@ -51,6 +50,7 @@ def is_plain(order: Order) -> bool:
     """Check whether the script can inherit everything that the launch spec requires."""
     return (
         order["uid"] is None
+        and "run_like" not in order
         and order["nice"] == 0
         and order["ionice"] == "none"
         and order["open_files"] is None
@@ -133,6 +133,8 @@ class Started(NamedTuple):
     """Message for the user, normally empty."""
     at: float
     """Start time on the `boottime` clock."""
+    credentials: dict[str, str] | None = None
+    """Those among the variables that the host has added."""
 
 
 def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
@@ -197,7 +199,11 @@ def enter(order: Order) -> str:
     except OSError as error:
         if order["directory_is_wanted"]:
             raise
-        os.chdir(FALLBACK_DIRECTORY)
+        os.chdir(fallback_directory(order))
         message = f"cannot change to the home directory {order['directory']} ({error.strerror}); "
-        return message + FALLBACK_NOTE
+        return message + FALLBACK_NOTE + fallback_directory(order)
     return ""
+
+
+def fallback_directory(order: Order) -> str:
+    return order.get("fallback_directory", "/")

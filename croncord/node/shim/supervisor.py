@@ -147,12 +147,8 @@ class Shim:
         self._secrets = secrets
         self._marks = marks_of(order["run_id"], order["attempt"])
         self._result = files.result
-        tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
-        masks = {stream: Mask(secrets) for stream in (STDOUT, STDERR)}
-        head_bytes = order["log_bytes"] - tail_bytes
-        external = {name: variables[name] for name in order.get("external_secrets", ())}
-        recorder = OutputRecorder(secrets, external)
-        self._capture = Capture(files.spool, head_bytes, tail_bytes, masks, recorder)
+        self._spool = files.spool
+        self._capture = self._new_capture({})
         self._loop = PollLoop()
         on_kill = functools.partial(self._begin_ending, "killed")
         self._control = Control(files.server, self._loop, on_kill)
@@ -174,6 +170,15 @@ class Shim:
         self._is_inside = is_inside
         self._group: Cgroup | None = None
         self._gauge = Gauge(order["memory_bytes"], order["processes"])
+
+    def _new_capture(self, of_host: dict[str, str]) -> Capture:
+        """Treat the host's credentials like external secrets, since logs are replicated."""
+        order, secrets = self._order, [*self._secrets, *of_host.values()]
+        tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
+        masks = {stream: Mask(secrets) for stream in (STDOUT, STDERR)}
+        external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
+        recorder = OutputRecorder(secrets, of_host | external)
+        return Capture(self._spool, order["log_bytes"] - tail_bytes, tail_bytes, masks, recorder)
 
     def supervise(self, report_ready: Callable[[], None]) -> None:
         """Start the script, supervise it until it exits, and write the result."""
@@ -273,6 +278,8 @@ class Shim:
         return launch(self._order)
 
     def _adopt(self, launched: Launched) -> None:
+        if launched.credentials:
+            self._capture = self._new_capture(launched.credentials)
         self._main = launched.pid
         main = look(launched.pid)
         known = {

@@ -7,9 +7,9 @@ from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import has_credential, masked
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.names import name_for
 from croncord.features.imports.crontab.pam.settings import with_pam
+from croncord.text.credentials import looks_like_credential
 
 
 class LineJobs:

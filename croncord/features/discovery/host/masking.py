@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import Final
 
 from croncord.features.discovery.messages import TEXT_MAX
-from croncord.features.imports.crontab.credentials import looks_like_credential
+from croncord.text.credentials import looks_like_credential
 
 MASK: Final = "***"
 _SCANNED_MAX: Final = 2 * TEXT_MAX

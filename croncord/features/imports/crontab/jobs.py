@@ -4,11 +4,11 @@ from collections.abc import Iterable
 from typing import Any
 
 from croncord.features.imports.crontab.command import script
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.dialects import DEBIAN, Cron
 from croncord.features.imports.crontab.lines import Assignment, Entry, Line, Refusal
 from croncord.features.imports.crontab.names import name_for
 from croncord.schedule.explain import explain
+from croncord.text.credentials import looks_like_credential
 
 DESCRIPTION_MAX = 4000
 MISSED_AFTER_SECONDS = 60

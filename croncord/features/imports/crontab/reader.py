@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 
 from croncord.errors import ScheduleError
 from croncord.features.imports.crontab.command import cannot_script, is_cut, split_percent
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.dialects import BSD, CRONIE, DEBIAN, Cron
 from croncord.features.imports.crontab.lines import (
     Assignment,
@@ -23,6 +22,7 @@ from croncord.features.imports.crontab.lines import (
 )
 from croncord.features.imports.crontab.times import column_schedule, word_schedule
 from croncord.schedule import check_schedule, zone_info
+from croncord.text.credentials import looks_like_credential
 
 _ASSIGNMENT = re.compile(
     r"""(?:(["'])(?P<quoted>[^=]*?)\1|(?P<bare>[^\s=]+))[ \t]*=(?P<value>.*)"""

@@ -6,12 +6,12 @@ from functools import partial
 from itertools import chain
 from typing import Any, Final
 
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.conditions import Conditions
 from croncord.features.imports.systemd.script import PATH, VARIABLE, Script, parse_commands
 from croncord.features.imports.systemd.units import Unit
 from croncord.features.imports.systemd.values import integer, quoted_words, seconds, size, unquote
+from croncord.text.credentials import looks_like_credential
 
 _COMMANDS_MAX: Final = 200
 _STOP_SECONDS: Final = 90

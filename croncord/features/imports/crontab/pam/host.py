@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Final
 
 from croncord.features.imports.crontab import CRONS, Cron, Entry
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.origin import Crontab
 from croncord.features.imports.crontab.pam.env import apply_environment_file, apply_rules
 from croncord.features.imports.crontab.pam.limits import Limit, UnixUser, limits_of
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED, PamSettings
 from croncord.features.imports.crontab.pam.stack import Module, modules_of
 from croncord.features.imports.crontab.unix_users import find_user
+from croncord.text.credentials import looks_like_credential
 from croncord.text.os_errors import os_error_text
 
 ROOT = Path("/")

@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from croncord.features.imports.crontab import CRONS, host_files
-from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.pam import host as crontab_pam
 from croncord.features.imports.crontab.pam.limits import UnixUser
+from croncord.text.credentials import looks_like_credential
 
 pytestmark = pytest.mark.heavy
 

@@ -116,7 +116,7 @@ FULL = {
     },
 }
 VARIANTS = [
-    FULL,
+    FULL | {"run_like": "cronie"},
     FULL
     | {
         "script": "",
