@@ -2,7 +2,9 @@
 
 import re
 import shutil
+import zoneinfo
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -154,7 +156,24 @@ def machine_zone() -> str:
     try:
         return _ZONE_FILE.read_text("ascii").strip()
     except (OSError, UnicodeDecodeError) as e:
+        if zone := _copied_zone():
+            return zone
         raise ConfigError(
-            "cannot detect the time zone of this host",
+            "cannot detect the time zone of this host; "
+            "make /etc/localtime a link to a file in /usr/share/zoneinfo",
             hint="Specify the time zone, for example --tz Europe/Berlin.",
         ) from e
+
+
+def _copied_zone() -> str:
+    """Return the zone whose file equals /etc/localtime; empty if there is none."""
+    for directory in map(Path, zoneinfo.TZPATH):
+        with suppress(OSError):  # most directories of the search path do not exist
+            data = _ZONE_LINK.read_bytes()
+            table = (directory / "zone.tab").read_text("utf-8")  # it omits the old aliases
+            names = re.findall(r"^[^#\s]+\t\S+\t(\S+)", table, re.MULTILINE)
+            offsets = sorted(f"Etc/{it.name}" for it in directory.glob("Etc/GMT*"))
+            for name in ("UTC", *names, *offsets):
+                if (file := directory / name).is_file() and file.read_bytes() == data:
+                    return name
+    return ""

@@ -22,7 +22,7 @@ from croncord.domain.jobs.validation import READ_ONLY, read_job_without_patterns
 from croncord.domain.model import JobSpec, Origin, script_sha256
 from croncord.domain.source_model import managed_message
 from croncord.features.imports.crontab import Cron, Entry, Line, read_crontab
-from croncord.features.imports.crontab.names import stem_of
+from croncord.features.imports.crontab.names import quoted_words, says_nothing, stem_of
 
 UNNAMED: Final = "crontab"
 """Name of a crontab read from a pipe; also its `place` if no user is given."""
@@ -216,14 +216,25 @@ def _same_name(_: Entry | None, name: str) -> Hashable:
     return name
 
 
+def _same_quoted_words(entry: Entry | None, _: str) -> Hashable:
+    return entry and quoted_words(entry.command)
+
+
+def _is_quoted(entry: Entry | None, name: str) -> Hashable:
+    return bool(_same_quoted_words(entry, name))
+
+
 def pairs(
     lines: Iterable[tuple[Entry, str]], known: Sequence[ExistingJob]
 ) -> Iterator[tuple[Entry, ExistingJob]]:
     """Match lines, each given with its proposed job name, to existing jobs.
 
-    Identical lines match first, then identical commands, then identical names.
+    Identical lines match first, then identical commands, then identical names. A job with a name
+    like `deploy-bash` matches the lines that had such names: by their words, or else in order.
     """
-    for key in (_same_line, _same_command, _same_name):
+    for key in (_same_line, _same_command, _same_name, _same_quoted_words, _is_quoted):
+        if key is _same_quoted_words:
+            known = [it for it in known if says_nothing(it.name) and _is_quoted(it.entry, it.name)]
         jobs: dict[Hashable, list[ExistingJob]] = defaultdict(list)
         for job in reversed(known):
             jobs[key(job.entry, job.name)].append(job)

@@ -7,6 +7,7 @@ import pytest
 from croncord.errors import ConfigError
 from croncord.features.imports.crontab import CRONS, host_files
 from croncord.features.imports.crontab.host_files import find_crontabs, machine_zone
+from croncord.schedule.zone_files import bundled_release
 
 pytestmark = pytest.mark.heavy
 
@@ -194,6 +195,16 @@ def test_the_zone_of_the_machine_is_found_as_the_system_keeps_it(
         timezone.write_text(file)
     monkeypatch.setattr(host_files, "_ZONE_LINK", localtime)
     monkeypatch.setattr(host_files, "_ZONE_FILE", timezone)
+    assert machine_zone() == zone
+
+
+@pytest.mark.parametrize("zone", ["Asia/Tokyo", "UTC", "Etc/GMT+5"])
+def test_a_copied_zone_file_is_recognized_by_its_content(tmp_path, monkeypatch, zone):
+    zones = bundled_release().directory
+    (tmp_path / "localtime").write_bytes((zones / zone).read_bytes())
+    monkeypatch.setattr("zoneinfo.TZPATH", (str(tmp_path / "none"), str(zones)))
+    monkeypatch.setattr(host_files, "_ZONE_LINK", tmp_path / "localtime")
+    monkeypatch.setattr(host_files, "_ZONE_FILE", tmp_path / "timezone")
     assert machine_zone() == zone
 
 

@@ -237,3 +237,30 @@ def test_a_pipe_is_a_crontab_like_standard_input(croncord, node, tmp_path):
             other.submit(pipe.write_text, "0 2 * * * $HOME/bin/backup.sh\n")
             croncord("crontab", "import", str(pipe), "--user", user, "--yes")
     assert sorted(schedules(node)) == ["crontab-backup", "crontab-backup-nobody"]
+
+
+def whenever(release, *tasks):
+    line = "0 3 * * * /bin/bash -l -c 'cd /srv/shop/releases/{} && bundle exec rake {}'\n"
+    return "".join(line.format(release, it) for it in tasks)
+
+
+def tasks_by_job(node):
+    return {it.name: it.spec.script.split()[-1].rstrip("'") for it in node.state.jobs.values()}
+
+
+def test_a_shell_call_is_named_after_its_script(node, imported):
+    imported(whenever(1, "mail", "prune"))
+    imported(whenever(2, "sync", "mail"), "--yes")
+    assert tasks_by_job(node) == {"app-shop-mail": "mail", "app-shop-sync": "sync"}
+
+
+def test_jobs_that_were_named_after_the_shell_keep_their_names_and_tasks(
+    node, imported, monkeypatch
+):
+    with monkeypatch.context() as release_0_5:
+        release_0_5.setattr("croncord.features.imports.crontab.names.quoted_words", lambda _: ())
+        imported(whenever(1, "mail", "prune"))
+    imported(whenever(2, "prune", "mail"))
+    assert tasks_by_job(node) == {"app-bash": "mail", "app-bash-2": "prune"}
+    imported(whenever(3, "mail", "purge"))
+    assert tasks_by_job(node) == {"app-bash": "mail", "app-bash-2": "purge"}
