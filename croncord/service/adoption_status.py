@@ -35,7 +35,7 @@ def _visible(state: ClusterState, caller: Caller) -> Iterator[Adoption]:
 
 def deletion_warnings(state: ClusterState, job: Job) -> Iterator[str]:
     adoption = ADOPTIONS.of(state).get(job.id)
-    if adoption and adoption.phase == "adopted" and not adoption.has_conflict:
+    if adoption and adoption.phase == "adopted" and not adoption.has_returned:
         yield (
             f"Without the job, nothing runs its adopted entry in {adoption.entry.file} on "
             f"{adoption.node}. To enable the entry again, run `croncord discover release --job "

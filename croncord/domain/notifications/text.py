@@ -337,6 +337,10 @@ def _passed(start: datetime, notice: Notice) -> str:
 
 def _adoption_headline(notice: Notice) -> str:
     subject, is_open = notice.job or "an entry", notice.kind == "adoption_problem"
+    if notice.reason == "changed" and is_open:
+        return f"{subject} no longer matches its entry on {notice.node}"
+    if notice.reason == "changed":
+        return f"the change to the entry of {subject} on {notice.node} is resolved"
     if notice.reason == "conflict":
         how = "is in conflict" if is_open else "is no longer in conflict"
         return f"{subject} {how} with cron or systemd on {notice.node}"

@@ -14,6 +14,11 @@ from croncord.state.adoptions.table import AdoptedEntry
 ENTRIES_MAX: Final = 2000
 TEXT_MAX: Final = 1000
 LAPSES_MAX: Final = 5
+TRANSLATED: Final[tuple[str, ...]] = (
+    *("script", "user", "environment", "working_directory"),
+    *("limits", "umask", "nice", "ionice", "exit_codes"),
+)
+"""The fields with which an import imitates the service of a timer."""
 
 Text = Annotated[str, msgspec.Meta(max_length=TEXT_MAX)]
 Texts = Annotated[tuple[Text, ...], msgspec.Meta(max_length=100)]
@@ -26,6 +31,19 @@ Lapse = tuple[Instant, Instant]
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """Base class. Unknown fields are ignored, so that releases can differ."""
+
+
+class Source(Message, frozen=True, kw_only=True):
+    """What defines an entry, besides its schedule, time zone and command."""
+
+    settings: dict[Text, Digest] = {}
+    """The variables above a line, or the directives of a timer."""
+    for_cron: tuple[Text, ...] = ()
+    """The variables that the command does not get."""
+    halt: Text = ""
+    """Why it would not run even without a marker, other than that cron is stopped."""
+    translation: dict[Text, Digest] = {}
+    """For an adopted timer, the `TRANSLATED` fields that an import would now give its job."""
 
 
 class Entry(Message, frozen=True, kw_only=True):
@@ -54,6 +72,7 @@ class Entry(Message, frozen=True, kw_only=True):
     """The name of its crontab in the origin of imported jobs, without the host."""
     line_digest: Text = ""
     command_digest: Text = ""
+    source: Source = Source()
     last_start: Instant | None = None
     last_result: Literal["", "succeeded", "failed", "running", "nothing"] = ""
     """Empty if it is unknown, as it always is under cron."""

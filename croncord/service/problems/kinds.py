@@ -1,6 +1,7 @@
 """The kinds of open problems. To add one, write its function and add a row to `KINDS`."""
 
 import shlex
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from types import MappingProxyType
@@ -256,6 +257,17 @@ def _calendar(alert: Notice) -> Problem:
 
 
 def _adoption(alert: Notice) -> Problem:
+    if alert.reason == "changed":
+        return Problem(
+            key=problem_key(alert),
+            name=alert.job,
+            summary=f"no longer matches its entry on {alert.node}",
+            detail=alert.detail,
+            cause=f"changed {zlib.crc32(alert.detail.encode())}",
+            advice=f"croncord discover update {shlex.quote(alert.job)}",
+            path=f"/discover/changes?job={quote(alert.job, safe='')}",
+            job_id=alert.job_id,
+        )
     is_conflict = alert.reason == "conflict"
     how = "is in conflict with cron or systemd" if is_conflict else "has an unfinished handover"
     return Problem(

@@ -20,6 +20,7 @@ def notified_job(state: ClusterState, key: str) -> Job | None:
 def alert_notice(state: ClusterState, adoption: Adoption, at: datetime) -> Notice:
     """Describe an adoption's open alert."""
     job = notified_job(state, adoption.key)
+    conflict = "changed" if adoption.is_changed else "conflict"
     return Notice(
         kind="adoption_problem",
         at=at,
@@ -27,7 +28,7 @@ def alert_notice(state: ClusterState, adoption: Adoption, at: datetime) -> Notic
         job_id=job.id if job else "",
         job=job.name if job else "",
         node=adoption.node,
-        reason="conflict" if adoption.has_conflict else "unfinished",
+        reason=conflict if adoption.has_conflict else "unfinished",
         detail=adoption.alert,
     )
 
@@ -38,7 +39,7 @@ def notify_adoption(state: ClusterState, old: Adoption | None, new: Adoption, at
         notice = alert_notice(state, new, at)
     elif old and old.alert and not new.alert:
         ended = alert_notice(state, old, at)
-        notice = replace(ended, kind="adoption_recovery", detail=_outcome(state, new))
+        notice = replace(ended, kind="adoption_recovery", detail=_outcome(state, old, new))
     else:
         return
     job = notified_job(state, new.key)
@@ -48,7 +49,7 @@ def notify_adoption(state: ClusterState, old: Adoption | None, new: Adoption, at
         notify_job(state, job, notice, at)
 
 
-def _outcome(state: ClusterState, adoption: Adoption) -> str:
+def _outcome(state: ClusterState, old: Adoption, adoption: Adoption) -> str:
     """Explain the end of an alert, which does not mean that the request has succeeded."""
     if adoption.node not in state.nodes:
         return "the node was removed from the cluster, so its entry can no longer be checked"
@@ -57,4 +58,13 @@ def _outcome(state: ClusterState, adoption: Adoption) -> str:
         return f"the {action} has not succeeded: {adoption.problem}"
     if adoption.is_owned and adoption.key not in state.jobs:
         return "the job was deleted"
+    if old.is_changed and adoption.is_owned:
+        return _outcome_of_change(state.jobs[adoption.key], adoption)
     return "the job owns the entry" if adoption.is_owned else "the entry is not adopted"
+
+
+def _outcome_of_change(job: Job, adoption: Adoption) -> str:
+    if job.spec.paused:
+        return "the job is paused"
+    baseline = adoption.entry.baseline
+    return "the job is kept as it is" if baseline and baseline.kept else "the job matches the entry"

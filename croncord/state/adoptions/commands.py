@@ -2,10 +2,11 @@
 """Changes an adoption's record and its job's schedule in one step."""
 
 from collections.abc import Sequence
-from typing import Never
+from typing import Annotated, Literal, Never
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import HANDOVER
 from croncord.domain.runs.record import Run
@@ -42,6 +43,7 @@ class StartAdoptions(Command[None], frozen=True, kw_only=True, tag="StartAdoptio
     is_slow = True
 
     batch: JobBatch = JobBatch()
+    action: Annotated[Literal["adopt", "update"], since(6)] = "adopt"
     changes: tuple[AdoptionChange, ...]
 
     def apply(self, state: ClusterState) -> Outcome[None]:
@@ -62,7 +64,7 @@ class StartAdoptions(Command[None], frozen=True, kw_only=True, tag="StartAdoptio
         return None
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        return AuditText("discovery.adopt", "cluster", f"entries: {len(self.changes)}")
+        return AuditText(f"discovery.{self.action}", "cluster", f"entries: {len(self.changes)}")
 
 
 class ChangeAdoptions(Command[None], frozen=True, kw_only=True, tag="ChangeAdoptions"):
@@ -71,6 +73,7 @@ class ChangeAdoptions(Command[None], frozen=True, kw_only=True, tag="ChangeAdopt
     needs_level = 5
 
     changes: tuple[AdoptionChange, ...]
+    action: Annotated[Literal["release", "keep", "pause"], since(6)] = "release"
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         return _check_steps(state, self.changes) or _apply_changes(state, self, self.changes)
@@ -78,7 +81,7 @@ class ChangeAdoptions(Command[None], frozen=True, kw_only=True, tag="ChangeAdopt
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
         if not self.is_requested:
             return None
-        return AuditText("discovery.release", "cluster", f"entries: {len(self.changes)}")
+        return AuditText(f"discovery.{self.action}", "cluster", f"entries: {len(self.changes)}")
 
 
 def _check_steps(state: ClusterState, changes: Sequence[AdoptionChange]) -> Outcome[Never] | None:

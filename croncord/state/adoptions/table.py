@@ -1,14 +1,28 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The record of each adopted entry. `croncord/features/discovery/DESIGN.md` explains its phases."""
 
-from typing import Literal, Never
+from typing import Annotated, Literal, Never
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Job, Value
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 
 Phase = Literal["adopting", "failed", "adopted", "releasing", "returning", "draining", "released"]
+
+
+class Baseline(Value, frozen=True, kw_only=True):
+    """The state of the host from which a job was made. None stands for unknown."""
+
+    settings: dict[str, str] | None = None
+    """The digest of each variable above the line, or directive of the timer, and of the zone."""
+    similar: tuple[str, ...] | None = None
+    """The IDs of the similar lines in its file."""
+    kept: tuple[str, ...] = ()
+    """The keys of the changes that a user has accepted since."""
+    is_current: bool = False
+    """The job was made or updated at feature level 6 or later."""
 
 
 class AdoptedEntry(Value, frozen=True, kw_only=True):
@@ -29,7 +43,8 @@ class AdoptedEntry(Value, frozen=True, kw_only=True):
     """How many of them were the same line."""
     program_digest: str = ""
     relatives: int = 0
-    """How many other entries of its file and user named that program."""
+    """Only release 0.5.0 uses this and `program_digest`."""
+    baseline: Annotated[Baseline | None, since(6)] = None
 
 
 class Adoption(Value, frozen=True, kw_only=True):
@@ -62,6 +77,8 @@ class Adoption(Value, frozen=True, kw_only=True):
     handed_over_at: Instant | None = None
     """The scheduled times after this belong to the current owner."""
     has_conflict: bool = False
+    is_changed: Annotated[bool, since(6)] = False
+    """The conflict is that the entry has changed, not that the host runs it again."""
     problem: str = ""
     """Why the last request waits or has failed."""
     alert: str = ""
@@ -70,6 +87,10 @@ class Adoption(Value, frozen=True, kw_only=True):
     @property
     def key(self) -> str:
         return self.job_id if self.has_job else f"{self.node}:{self.entry.id}"
+
+    @property
+    def has_returned(self) -> bool:
+        return self.has_conflict and not self.is_changed
 
     @property
     def is_moving(self) -> bool:

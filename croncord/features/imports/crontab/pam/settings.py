@@ -90,10 +90,9 @@ def with_pam(spec: JobSpec, entry: Entry, pam: PamSettings, job: JobSpec | None 
     """
     previous = job.origin.imported if job else {}
     if job is not None and not pam.is_complete:
-        known = {name: it for name, it in job.environment.items() if _key(name) in previous}
         pam = replace_fields(
             pam,
-            environment={**known, **pam.environment},
+            environment={**copied_variables(job), **pam.environment},
             open_files=pam.open_files or _number(previous, _OPEN_FILES),
             nice=pam.nice or _number(previous, _NICE) or 0,
         )
@@ -141,6 +140,11 @@ def adds_only_records(spec: JobSpec, job: JobSpec) -> bool:
     records = {key for key in changed if key.startswith("pam.") and key != _PAUSED}
     same = replace(spec, script=job.script, origin=replace(spec.origin, imported=old)) == job
     return same and bool(records) and changed <= {*records, "environment"}
+
+
+def copied_variables(job: JobSpec) -> dict[str, str]:
+    """Return the variables that the job has from PAM, with their current values in the job."""
+    return {name: it for name, it in job.environment.items() if _key(name) in job.origin.imported}
 
 
 def _has_edited_variables(job: JobSpec) -> bool:
