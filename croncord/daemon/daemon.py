@@ -69,7 +69,7 @@ from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
 from croncord.features.backups.automatic import AutomaticBackups
 from croncord.features.backups.service import BackupService
-from croncord.features.discovery.host_process import wait_after_local_release
+from croncord.features.discovery.host_process import why_left_to_host
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.secrets.checks import SecretChecks
 from croncord.features.sources.git_programs import ProgramCheck
@@ -112,6 +112,7 @@ from croncord.service.cluster.shrinking import ShrinkService
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
+from croncord.state.adoptions.table import is_adopted_on
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.port import nothing_to_wait_for
 from croncord.storage.heap import keep_returning_free_memory
@@ -452,6 +453,9 @@ class Daemon(BackgroundTasks):
         execution = build_execution(
             settings,
             replica=replica,
+            skip_cause=lambda run: why_left_to_host(
+                settings, run, is_adopted=is_adopted_on(replica.state, settings.name, run.job_id)
+            ),
             logs=self._logs,
             clock=clock.machine,
             offset=clock_watch.ahead_of_leader_ms,
@@ -478,10 +482,6 @@ class Daemon(BackgroundTasks):
         self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
         if not settings.run_jobs:  # leaders of every release skip a node under pressure
             probe.withheld = probe.pressure = "configured to run no jobs"
-        waiting = wait_after_local_release(
-            settings, probe, lambda: replica.status().has_quorum, clock
-        )
-        self._in_background("local-release", waiting, endless=False)
         self._in_background("agent", agent.run())
         if checks := checks_for(settings, os.environ, self._secret_stores):
             self._in_background("capabilities", watch_capabilities(checks, probe, clock.machine))

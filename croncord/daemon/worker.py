@@ -40,7 +40,7 @@ from croncord.domain.expiry import Expiry
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
-from croncord.features.discovery.host_process import HostProcess, wait_after_local_release
+from croncord.features.discovery.host_process import HostProcess, why_left_to_host
 from croncord.node.execution import build_execution
 from croncord.node.host.instance import instance_id
 from croncord.node.secret_stores.stores import ExternalStores
@@ -212,6 +212,9 @@ class Worker:
         self._execution = build_execution(
             settings,
             replica=self._attachment,
+            skip_cause=lambda run: why_left_to_host(
+                settings, run, is_adopted=run.job_id in self._attachment.adopted_jobs
+            ),
             logs=self._outputs,
             clock=self._clock,
             offset=self._attachment.ahead_of_leader_ms,
@@ -302,7 +305,6 @@ class Worker:
 
     def _parts(self) -> list[Coroutine[Any, Any, None]]:
         parts = [
-            self._wait_after_local_release(),
             self._attachment.run(self._measure),
             self._introduce(),
             self._execution.files.run(),
@@ -318,12 +320,6 @@ class Worker:
             checks = capability_checks.checks_for(self._settings, os.environ, self._stores)
             parts.append(capability_checks.watch_capabilities(checks, self._probe, self._clock))
         return parts
-
-    async def _wait_after_local_release(self) -> None:
-        await wait_after_local_release(
-            self._settings, self._probe, lambda: self._attachment.link is not None, self._clock
-        )
-        await asyncio.Event().wait()  # a part that ends stops the worker
 
     async def _become_member(self) -> None:
         """Stop accepting runs, finish the active ones, and restart to join as a member."""

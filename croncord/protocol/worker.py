@@ -287,6 +287,8 @@ class Orders(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     before: tuple[Run, ...] = ()
     """The upstream runs of its runs."""
     secrets: tuple[Secret, ...] = ()
+    adopted: tuple[str, ...] = ()
+    """The IDs of these runs' jobs that have adopted an entry of the worker's host."""
     members: dict[str, str]
     """URLs of the nodes that store logs, by name."""
     member: str = ""

@@ -123,6 +123,11 @@ def _add_release(verbs: Verbs[Any]) -> None:
         action="store_true",
         help="restore entries on this host, as root and without a cluster; default: all of them",
     )
+    verb.add_argument(
+        "--keep-retargeted",
+        action="store_true",
+        help="with --local, omit the entries whose jobs can run on other nodes",
+    )
     _add_move_options(verb)
 
 
@@ -144,6 +149,8 @@ def _release(args: argparse.Namespace) -> int:
     # An empty value, as from an unset shell variable, must not select all entries.
     selectors = [it for it in (args.trailing or None, args.job, args.node) if it is not None]
     if not args.local:
+        if args.keep_retargeted:
+            raise ConfigError("--keep-retargeted needs --local")
         if len(selectors) != 1 or not selectors[0]:
             raise ConfigError("give one of IDs, --job, --node and --local", hint=_FIND_IDS)
         return connected(cli_moves.release)(args)

@@ -19,23 +19,26 @@ from croncord.features.discovery.cli_output import (
     print_preview,
     print_remarks,
 )
-from croncord.features.discovery.host import RELEASED_LOCALLY
+from croncord.features.discovery.host.files import Receipts
 from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.marks import retargeted_jobs
 from croncord.features.discovery.host.requests import find_entries, move
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
 from croncord.features.discovery.operations import MoveProgress, MoveStatus, PlannedMove
 from croncord.features.discovery.ownership import HostEntries
-from croncord.text.os_errors import os_error_text
 from croncord.text.timestamps import iso_or_none
 
+_REPORT_SECONDS: Final = 75
+"""The cluster checks each host once a minute."""
 _NODE_RUNS: Final = (
-    "warning: a node runs on this host. The cluster notices this release within about a minute of "
-    "the node being connected, and then pauses the jobs. Until then, an entry may run twice. "
-    "If the cluster works, omit --local to avoid that."
+    "note: a node runs on this host. It skips the jobs' runs after the release, and the cluster "
+    "pauses the jobs within a minute."
 )
-_NODE_RETURNS: Final = (
-    "note: if this host's node connects to its cluster again, the cluster pauses these jobs."
+_UNREPORTED: Final = (
+    "warning: the cluster does not know of this release. It pauses the jobs when this host's node "
+    "runs as root and connects to its cluster again. If it will not, pause them yourself."
 )
+_RETARGETED: Final = "the job can run on other nodes, and does so until the cluster has paused it"
 _DUPLICATE: Final = "the same entry is also enabled, so it will run twice; remove one afterward"
 _STILL_MARKED: Final = "another copy of the entry was restored; this one still has its marker"
 
@@ -56,10 +59,16 @@ def release_here(args: argparse.Namespace) -> int:
     for gap in gaps:
         note(f"warning: this host may have more adopted entries: {fmt.printable(gap)}")
     chosen = _chosen(args, [it.entry for it in found if it.entry.marker])
-    items = [_previewed(machine, host, it) for it in chosen]
-    print_preview(args, items, "No adopted entries were found on this host.")
-    if items:
-        note(_NODE_RUNS if _has_node(machine) else _NODE_RETURNS)
+    retargeted = retargeted_jobs(machine)
+    if args.keep_retargeted:
+        for entry in (it for it in chosen if it.marker in retargeted):
+            place = f"{entry.file}, line {entry.line}" if entry.line else entry.file
+            note(f"Not released, because its job can run on other nodes: {fmt.printable(place)}")
+        chosen = [it for it in chosen if it.marker not in retargeted]
+    items = [_previewed(machine, host, it, retargeted) for it in chosen]
+    print_preview(args, items, "No adopted entries to release were found on this host.")
+    if items and _has_node(machine):
+        note(_NODE_RUNS)
     statuses = []
     if args.dry_run or not items:
         note("Nothing was changed.")
@@ -67,8 +76,8 @@ def release_here(args: argparse.Namespace) -> int:
         return 1
     else:
         statuses = _statuses(machine, items, _restore(machine, host, chosen))
-        if any(it.status == "released" for it in statuses) and not _has_node(machine):
-            _tell_next_start(machine)
+        if not _wait_for_cluster(machine, [it.marker for it in chosen if it.marker]):
+            note(_UNREPORTED)
     failed = [it for it in statuses if it.status == "failed"]
     if args.json:
         progress = MoveProgress(is_finished=True, items=statuses) if statuses else None
@@ -95,8 +104,12 @@ def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
     return [it for it in marked if it.marker in jobs or not args.trailing]
 
 
-def _previewed(machine: Machine, host: HostEntries, entry: Entry) -> PlannedMove:
+def _previewed(
+    machine: Machine, host: HostEntries, entry: Entry, retargeted: set[str]
+) -> PlannedMove:
     warnings = [entry.obstacle] if entry.obstacle else []
+    if entry.marker in retargeted:
+        warnings.append(_RETARGETED)
     # Only the cluster knows whether such an entry came back, or has always been there.
     if any(
         it.is_active and it.id != entry.id and it.line_digest == entry.line_digest
@@ -125,12 +138,17 @@ def _has_node(machine: Machine) -> bool:
     )
 
 
-def _tell_next_start(machine: Machine) -> None:
-    try:
-        machine.path(RELEASED_LOCALLY).touch()
-    except OSError as error:
-        cause = f"cannot write to {machine.own_directory}: {os_error_text(error)}"
-        note(f"warning: pause the jobs before the node starts, or each may run twice ({cause})")
+def _wait_for_cluster(machine: Machine, job_ids: Sequence[str]) -> bool:
+    """Return whether the cluster has learned of the releases, so that the node can be stopped."""
+    receipts = Receipts(machine)
+    with Progress("Release") as bar:
+        for _ in range(_REPORT_SECONDS if _has_node(machine) else 0):
+            is_reported = not any(map(receipts.is_unreported, job_ids))
+            bar.tell(1, "waiting for the cluster to pause the jobs")
+            time.sleep(1)  # also after the report, which the node has yet to commit
+            if is_reported:
+                break
+    return not any(map(receipts.is_unreported, job_ids))
 
 
 def _restore(machine: Machine, host: HostEntries, entries: Sequence[Entry]) -> dict[str, Result]:

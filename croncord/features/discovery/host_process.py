@@ -7,53 +7,35 @@ import asyncio
 import logging
 import os
 import sys
-from collections.abc import Callable
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
-from croncord.clock import Clock
 from croncord.clock.bounded_process import TooMuchOutput, run_bounded
 from croncord.config.settings import Settings
+from croncord.domain.runs.gates import Source, source_of
+from croncord.domain.runs.record import Run
 from croncord.errors import Unreachable
-from croncord.features.discovery.host import RELEASED_LOCALLY
+from croncord.features.discovery.host import RECEIPTS, stored_time
 from croncord.protocol.host_requests import READ_SECONDS, REPLY_BYTES_MAX
 from croncord.text.os_errors import os_error_text
 
 _log = logging.getLogger(__name__)
 
 CHANGE_SECONDS: Final = 60.0
+SCHEDULED: Final = (Source.SCHEDULE, Source.CATCH_UP, Source.EVERY_NODE)
+"""The runs that an entry would make too. The last is that of an `@reboot` line."""
 _READS_MAX: Final = 3
 _PATH: Final = "/usr/sbin:/usr/bin:/sbin:/bin"
-_NOTICE_SECONDS: Final = 10
-"""How long a member may need to check a node that has connected."""
-_WAITING: Final = "waiting for the cluster to pause the jobs of released entries"
 
 
-class Gate(Protocol):
-    """Keeps a node from starting runs; see `croncord.node.host.vitals`."""
-
-    withheld: str
-    pressure: str
-
-
-async def wait_after_local_release(
-    settings: Settings, gate: Gate, has_cluster: Callable[[], bool], clock: Clock
-) -> None:
-    """Start no runs at first: those that queued up while the node was stopped may be cron's."""
-    flag = (settings.discovery_samples or Path("/")) / RELEASED_LOCALLY
-    if gate.withheld or not os.access(flag, os.F_OK):
-        return
-    gate.withheld = gate.pressure = _WAITING
-    seconds = 0
-    while seconds < _NOTICE_SECONDS:
-        await clock.sleep(1)
-        seconds = seconds + 1 if has_cluster() else 0
-    if gate.withheld == _WAITING:
-        gate.withheld = ""
-    try:
-        flag.unlink(missing_ok=True)
-    except OSError as error:
-        _log.warning("cannot delete %s: %s", flag, os_error_text(error))
+def why_left_to_host(settings: Settings, run: Run, *, is_adopted: bool) -> str:
+    """Return why a run must not start: the host has taken its entry back, unknown to the cluster."""
+    if not is_adopted or source_of(run) not in SCHEDULED:
+        return ""
+    at = stored_time((settings.discovery_samples or Path("/")) / RECEIPTS / run.job_id)
+    if at is None or run.nominal_time <= at:
+        return ""
+    return f"its entry was released on {settings.name}, where cron or systemd runs it again"
 
 
 class HostProcess:

@@ -120,6 +120,8 @@ class Inventory(Message, frozen=True, kw_only=True):
     is_off: bool = False
     released: tuple[JobId, ...] = ()
     """The jobs whose entries the host has restored."""
+    receipts: tuple[JobId, ...] = ()
+    """The same with interrupted releases. The node skips their runs, unlike release 0.5.0."""
     drafts: tuple[Draft, ...] = ()
 
 
@@ -161,6 +163,8 @@ class Scan(Request, frozen=True, kw_only=True, tag=True):
     """Omit next runs and packages."""
     drafts: tuple[str, ...] | Literal["all"] = ()
     """The entries for which the reply has a draft. `all` omits those of packages."""
+    retargeted: tuple[JobId, ...] | None = None
+    """The adopted jobs that can run on other nodes, which the host stores for an uninstallation."""
 
 
 class Move(Request, frozen=True, kw_only=True, tag=True):

@@ -12,9 +12,11 @@ from croncord.domain.jobs.scheduled_times import tick_run_id
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
-from croncord.domain.runs.gates import GATES, Source, gates_of
+from croncord.domain.runs.gates import GATES, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import run_id
+from croncord.features.discovery.host_process import SCHEDULED
 from croncord.features.discovery.messages import Lapse, Order, Result
 from croncord.scheduler.due_ticks import TICKS_PER_JOB
 from croncord.scheduler.ticks import skip_cause
@@ -90,6 +92,20 @@ class Steps:
             ended = replace(ended, problem="", is_canceled=ended.is_unconfirmed)
         return self._change(replace(ended, is_stopped=False), next_due=self._next_due())
 
+    def follow_local_release(self) -> AdoptionChange:
+        """Stop the job. The host's reply to the order that follows has the handover time."""
+        old = self._adoption
+        asked = replace(old, requested_at=self._now, requested_by=f"node:{old.node}")
+        return self._change(replace(asked, phase="returning", is_stopped=True))
+
+    def is_retargeted(self) -> bool:
+        """Whether the job would still run without the node of its entry."""
+        own = self._adoption.node
+        if self._job is None or self._job.spec.target.nodes == (own,):
+            return False
+        others = (it for it in self._state.nodes.values() if it.name != own)
+        return any(matches(self._job.spec.target, it) for it in others)
+
     def end_draining(self) -> AdoptionChange | None:
         """Pause the job of a released entry, unless one of its own runs has yet to start."""
         if self._has_pending_runs(self._adoption.handed_over_at):
@@ -142,15 +158,17 @@ class Steps:
         return AdoptionChange(adoption=adoption, next_due=next_due)
 
     def _has_pending_runs(self, until: datetime | None) -> bool:
-        """Whether a pause would hold a run that is the job's to make."""
+        """Whether a pause would hold a run that the node has yet to start, or to skip."""
         if self._job is None or self._job.spec.paused or until is None:
             return False
-        return any(
-            run.state is RunState.PENDING
-            and gates_of(run).job_pause == "stops"
-            and run.nominal_time <= until
-            for run in self._state.runs_of_job(self._job.id)
-        )
+        for run in self._state.runs_of_job(self._job.id):
+            is_pending = run.state is RunState.PENDING
+            if run.nominal_time <= until:
+                if is_pending and gates_of(run).job_pause == "stops":
+                    return True
+            elif source_of(run) in SCHEDULED and (is_pending or run.node == self._adoption.node):
+                return True
+        return False
 
     def _decided_until(self) -> datetime:
         return max(self._now, (self._job and self._job.decided_until) or self._now)

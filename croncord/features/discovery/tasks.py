@@ -152,8 +152,13 @@ class NodeHandover:
         services = self._services
         self._check_at = services.clock.monotonic() + CHECK_SECONDS
         node = services.replica.state.nodes[self._node]
+        retargeted = tuple(it.job_id for it in adoptions if self._steps(it).is_retargeted())
         # It is connected, even if the leader has not noticed that yet.
-        reply = (await self._hosts.scan([replace(node, up=True)], Scan(is_brief=True)))[node.name]
+        reply = (
+            await self._hosts.scan(
+                [replace(node, up=True)], Scan(retargeted=retargeted, is_brief=True)
+            )
+        )[node.name]
         if not isinstance(reply, Inventory):
             _log.warning("could not check the adopted entries of %s: %s", node.name, reply.reason)
             return
@@ -161,6 +166,8 @@ class NodeHandover:
         await _commit(services, [self._checked(host, it) async for it in paced(adoptions)])
 
     def _checked(self, host: HostEntries, adoption: Adoption) -> AdoptionChange:
+        if adoption.phase == "adopted" and adoption.job_id in host.inventory.receipts:
+            return self._steps(adoption).follow_local_release()
         job = self._services.replica.state.jobs.get(adoption.key)
         conflict = host.conflict(adoption, job)
         is_adopted = adoption.phase == "adopted"

@@ -82,6 +82,7 @@ class Agent:
         runs_jobs: bool = True,
         capabilities: Sequence[str] | None = None,
         check_files: FileCheck | None = None,
+        skip_cause: Callable[[Run], str] = lambda _: "",
     ) -> None:
         """Create the agent.
 
@@ -91,6 +92,7 @@ class Agent:
         `croncord.node.host.instance`. Without `runs_jobs`, no script is started, not even for a run
         that was claimed for this node. While the node is registered with more than its
         `capabilities`, no run is claimed. `check_files` lists the files that runs have waited for.
+        `skip_cause` returns why a claimed run must not start after all.
         """
         self._name = name
         self._instance = instance
@@ -123,6 +125,7 @@ class Agent:
             vault=vault,
             stores=stores,
             ended_run=ended_run,
+            skip_cause=skip_cause,
         )
         self._wakeup = asyncio.Event()
         self._background = TaskSet("the run agent")

@@ -62,6 +62,7 @@ class Starter:
         vault: Vault | None = None,
         stores: SecretStores | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
+        skip_cause: Callable[[Run], str],
     ) -> None:
         """Create the starter.
 
@@ -74,6 +75,7 @@ class Starter:
         self._leader_now = leader_now
         self._journal = journal
         self._launch = launch
+        self._skip_cause = skip_cause
         self._inputs = InputSource(
             replica=replica,
             runner=runner,
@@ -107,6 +109,8 @@ class Starter:
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:
             raise NotStarted("the job definition no longer exists")
+        if detail := self._skip_cause(run):  # see `Rule.NODES_SKIP_RUNS`
+            return self._ended(key, RunState.KILLED, Reason.PAUSED, detail)
         job = _with_trusted_tags(job)
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
             detail = (

@@ -113,6 +113,7 @@ class Attachment:
         self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
         self._state = ClusterState()
         self._upstream_runs: dict[str, Run] = {}
+        self.adopted_jobs: tuple[str, ...] = ()
         self.members: dict[str, str] = {}
         """URLs of the nodes that store logs, by name."""
         self.member = ""
@@ -365,6 +366,7 @@ class Attachment:
             return
         self._state = state_of(incoming, self._state)
         self.member = incoming.member
+        self.adopted_jobs = incoming.adopted
         self._upstream_runs = {run.id: run for run in incoming.before}
         if incoming.members != self.members:
             self.members = dict(incoming.members)

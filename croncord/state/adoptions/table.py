@@ -117,6 +117,14 @@ def is_left_to_host(state: ClusterState, job_id: str) -> bool:
     return adoption is not None and not adoption.is_owned and not adoption.is_unconfirmed
 
 
+def is_adopted_on(state: ClusterState, node: str, job_id: str) -> bool:
+    """Whether the job has an entry on this node, whose release has not finished."""
+    adoption = ADOPTIONS.of(state).get(job_id)
+    if adoption is None or adoption.node != node:
+        return False
+    return adoption.is_owned or adoption.phase == "draining"
+
+
 def put_rescheduled(state: ClusterState, job: Job) -> None:
     """Store a job with a recomputed `next_due`. A stopped job gets it only if it runs again."""
     adoption = ADOPTIONS.of(state).get(job.id)

@@ -12,6 +12,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Orders
+from croncord.state.adoptions.table import is_adopted_on
 from croncord.state.runs.concurrency import running_beside
 from croncord.state.runs.reconnecting import lost_attempt
 from croncord.state.state import ClusterState
@@ -94,6 +95,7 @@ class OrderTracker:
             jobs=tuple(job for job in jobs if (job.id, job.version) not in known),
             before=self._earlier_runs(state, runs),
             secrets=secrets,
+            adopted=tuple(job.id for job in jobs if is_adopted_on(state, self._name, job.id)),
             members=members,
         )
 

@@ -101,6 +101,12 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             state_after = move(run.state, _END_EVENTS[result.state])
             if state_after is None:
                 continue
+            if state.has(Rule.NODES_SKIP_RUNS) and _is_declined(run, result):
+                run = msgspec.structs.replace(run.unassigned(), claimed_at=None)
+                row = not_launched(run, RunState.SKIPPED, Reason.PAUSED, self, result.detail)
+                rows += end_run(state, row, self)
+                finished.append(run.id)
+                continue
             by = self.by or f"node:{self.node}"
             if (
                 run.state is RunState.LOST
@@ -137,6 +143,12 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
 
     def affected_run_ids(self) -> Iterable[str]:
         return (result.run_id for result in self.results)
+
+
+def _is_declined(run: Run, result: RunResult) -> bool:
+    """Whether the node has withdrawn its claim, because the job's entry was released on its host."""
+    is_withdrawn = (result.state, result.reason) == (RunState.KILLED, Reason.PAUSED)
+    return is_withdrawn and run.is_open and run.kill is None and result.started_at is None
 
 
 def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:

@@ -21,6 +21,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from croncord.features.discovery.host import RECEIPTS, stored_time
 from croncord.features.discovery.host.machine import Machine, short_digest
 from croncord.features.discovery.messages import LAPSES_MAX, Lapse
 from croncord.features.imports.crontab.host_files import BYTES_MAX
@@ -307,20 +308,12 @@ def _back_up(machine: Machine, name: str, data: bytes) -> None:
         outdated.unlink()
 
 
-def stored_time(path: Path) -> datetime | None:
-    """Return the time in one of CronCord's own files, which only root can read."""
-    try:
-        return datetime.fromisoformat(path.read_text("ascii"))
-    except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
-        return None
-
-
 class Receipts:
     """The times at which entries were restored, because a restored entry has no marker."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._folder = machine.own_directory / "released"
+        self._folder = machine.path(RECEIPTS)
 
     def job_ids(self) -> list[str]:
         is_readable = os.access(self._folder, os.R_OK)
@@ -331,7 +324,19 @@ class Receipts:
         return stored_time(self._folder / job_id)
 
     def store(self, job_id: str, at: datetime) -> None:
-        write(own_folder(self._machine, self._folder.name) / job_id, at.isoformat().encode())
+        own_folder(self._machine, self._folder.name)
+        if self._machine.is_local:
+            self._unreported_file(job_id).touch(0o600)
+            for folder in (self._folder.parent, self._folder):
+                folder.chmod(0o711)  # the node may no longer be root
+        write(self._folder / job_id, at.isoformat().encode(), 0o644)
+
+    def is_unreported(self, job_id: str) -> bool:
+        """Whether the cluster has yet to learn of a local release."""
+        return self._unreported_file(job_id).exists()
+
+    def set_reported(self, job_id: str) -> None:
+        self._unreported_file(job_id).unlink(missing_ok=True)
 
     def lapses(self, job_id: str) -> tuple[Lapse, ...]:
         try:
@@ -348,6 +353,10 @@ class Receipts:
     def delete(self, job_id: str) -> None:
         self._lapse_file(job_id).unlink(missing_ok=True)
         (self._folder / job_id).unlink(missing_ok=True)
+        self.set_reported(job_id)
+
+    def _unreported_file(self, job_id: str) -> Path:
+        return self._folder / f"{job_id}.unreported"
 
     def _lapse_file(self, job_id: str) -> Path:
         return self._folder / f"{job_id}.lapses"

@@ -4,11 +4,11 @@ Users can write any marker into their crontabs, so a marker alone does not prove
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from datetime import datetime
 
-from croncord.features.discovery.host import files
+from croncord.features.discovery.host import files, stored_time
 from croncord.features.discovery.host.machine import Machine, short_digest
 from croncord.features.imports.crontab.marker import Marker
 
@@ -43,8 +43,22 @@ class Marks:
             files.write(record, at.isoformat().encode())
 
     def handover_time(self, marker: Marker, name: str) -> datetime:
-        postponed = files.stored_time(self._folder / f"{marker.job_id}{_suffix(name)}")
+        postponed = stored_time(self._folder / f"{marker.job_id}{_suffix(name)}")
         return max(marker.at, postponed or marker.at)
+
+
+def retargeted_jobs(machine: Machine) -> set[str]:
+    """Return the adopted jobs that could run on other nodes at the cluster's last check."""
+    try:
+        return set((machine.own_directory / "retargeted").read_text("ascii").split())
+    except (FileNotFoundError, NotADirectoryError):
+        return set()
+
+
+def store_retargeted_jobs(machine: Machine, job_ids: Collection[str]) -> None:
+    if set(job_ids) != retargeted_jobs(machine):
+        folder = files.own_folder(machine, "adopted").parent
+        files.write(folder / "retargeted", "\n".join(job_ids).encode())
 
 
 def _suffix(name: str) -> str:

@@ -14,6 +14,7 @@ from croncord.features.discovery.host import files
 from croncord.features.discovery.host.crontab_moves import CrontabMoves
 from croncord.features.discovery.host.crontabs import Crontabs
 from croncord.features.discovery.host.machine import Found, Machine
+from croncord.features.discovery.host.marks import store_retargeted_jobs
 from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.host.orders import fingerprint, waiting
 from croncord.features.discovery.host.packages import packages_of
@@ -62,13 +63,20 @@ def scan(machine: Machine, request: Scan) -> Inventory:
         wanted = {it.entry.id for it in found if not it.entry.package}
     else:
         wanted = set(request.drafts)
+    if request.retargeted is not None and not machine.read_only:
+        try:
+            store_retargeted_jobs(machine, request.retargeted)
+        except OSError as error:
+            gaps.append(f"cannot write to {machine.own_directory}: {os_error_text(error)}")
+    receipts = files.Receipts(machine).job_ids()
     # A receipt beside a marker is only the intent to restore a line.
     marked = {it.entry.marker for it in found}
     return Inventory(
         entries=tuple(it.entry for it in found),
         gaps=_limited([*map(shown, gaps)]),
         read_only=machine.read_only,
-        released=tuple(it for it in files.Receipts(machine).job_ids() if it not in marked),
+        released=tuple(it for it in receipts if it not in marked),
+        receipts=tuple(receipts),
         drafts=tuple(_drafts(it for it in found if it.entry.id in wanted)),
     )
 
@@ -122,4 +130,9 @@ def _carry_out(machine: Machine, orders: Sequence[Order]) -> Results:
     lines = [it for it in orders if it.entry.kind == "crontab"]
     of_lines = CrontabMoves(machine).run(lines) if lines else {}
     of_timers = TimerMoves(machine).run(timers) if timers else {}
-    return Results(results=tuple(of_lines.get(it) or of_timers[it.job_id] for it in orders))
+    results = tuple(of_lines.get(it) or of_timers[it.job_id] for it in orders)
+    if not machine.is_local and not machine.read_only:
+        for order, result in zip(orders, results, strict=True):
+            if (order.action, result.outcome) == ("release", "done"):
+                files.Receipts(machine).set_reported(order.job_id)
+    return Results(results=results)

@@ -4,7 +4,6 @@ import asyncio
 import os
 import subprocess
 import sys
-from types import SimpleNamespace
 
 import msgspec
 import psutil
@@ -14,12 +13,9 @@ from croncord.clock.bounded_process import Finished, run_bounded
 from croncord.config.settings import Settings
 from croncord.errors import Unreachable
 from croncord.features.discovery import host_process
-from croncord.features.discovery.host import RELEASED_LOCALLY
-from croncord.features.discovery.host_process import HostProcess, wait_after_local_release
+from croncord.features.discovery.host_process import HostProcess
 from croncord.features.discovery.messages import Inventory, Scan
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
-from tests.support.builders import NOON
-from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_SECONDS, eventually
 
 
@@ -117,25 +113,6 @@ async def test_a_crash_is_logged_without_its_data(host, caplog):
         await host.answer(msgspec.msgpack.encode({"type": "hunter22"}), is_change=False)
     assert "ValidationError" in caplog.text
     assert "hunter22" not in caplog.text
-
-
-@pytest.mark.parametrize("was_released", [True, False])
-async def test_a_node_starts_no_runs_until_it_could_report_a_local_release(tmp_path, was_released):
-    flag, clock = tmp_path / RELEASED_LOCALLY, ManualClock(NOON)
-    if was_released:
-        flag.parent.mkdir(parents=True)
-        flag.touch()
-    settings = Settings(name="web1", data_dir=tmp_path, discovery_samples=tmp_path)
-    gate = SimpleNamespace(withheld="", pressure="")
-    waiting = asyncio.create_task(
-        wait_after_local_release(settings, gate, lambda: clock.monotonic() > 60, clock)
-    )
-    await asyncio.sleep(0)
-    await clock.advance(69)
-    assert bool(gate.withheld) == bool(gate.pressure) == was_released
-    await clock.advance(2)
-    await waiting
-    assert (gate.withheld, flag.exists()) == ("", False)
 
 
 async def test_a_reply_is_limited_in_size(host, run_instead):
