@@ -1,0 +1,206 @@
+"""Finds the guards and locks that let a line do nothing, and gives that case its own exit code.
+
+A rewritten line has only insertions. It runs the same commands, and exits either as before or,
+if none of its work ran, with `NOTHING_TO_DO`.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import Final, NamedTuple
+
+from croncord.features.imports.crontab.shell import Command, Pipeline, parse, program_name
+
+NOTHING_TO_DO: Final = 199
+"""Above the codes of signals, and below those of systemd."""
+
+_GUARDS: Final = tuple(
+    (re.compile(pattern), codes)
+    for pattern, codes in (
+        (r"\[ .* \]|\[\[ .* \]\]|(?:test|[efp]?grep|pidof|which) .*|on_ac_power", (1,)),
+        (r"(?:command -v|type|hash) .*", (1, 127)),
+        (r"flock(?: -[nxes]+| --nonblock)+ \d", (1,)),
+        (r"systemctl(?: -q| --quiet)? is-active .*", (3,)),
+    )
+)
+"""With the exit codes that mean false. Any other is an error."""
+_QUERIES: Final = frozenset(
+    {"ps", "pgrep", "df", "mount", "date", "hostname", "ip", "ss", "netstat", "echo", "grep"}
+)
+"""They can feed a guard. A pipe would hide the failure of any other program."""
+_SETUP: Final = re.compile(
+    r"|(?:cd|export|umask|ulimit|sleep|exit)(?: .*)?"
+    r"""|(?:\.|source) \S*(?:profile|env|environment|env\.sh|shrc|activate|/default/\S+)["']?"""
+)
+_SUBSTITUTION: Final = re.compile(r"(?:\$\((?!\()|`(?=\s*[\w./]))(?!date\b|shuf\b|hostname\b)")
+_WRAPPERS: Final = frozenset({"nice", "ionice", "timeout", "env", "nohup", "exec", "chronic"})
+_WRAPPER_ARGUMENT: Final = re.compile(r"-[-\w=.]+|[\d.]+[smhd]?|\w+=.*|(?:SIG)?(?:KILL|TERM|INT)")
+_GIVES_UP: Final = re.compile(r"-[sexoF]*[nw].*|--(?:nb|nonblock(?:ing)?|(?:wait|timeout)(?:=.*)?)")
+_READS_STATUS: Final = re.compile(r"\$\{?(?:_\b|PIPESTATUS)")
+
+
+class Guard(NamedTuple):
+    """A condition without which none of a line's work runs."""
+
+    pipeline: Pipeline
+    must_succeed: bool
+    """False for the guard in `GUARD || WORK`."""
+    is_status_ignored: bool
+    """Whether the line exits with 0 even after an error in the guard."""
+
+
+def leading_guards(line: str, *, is_bash: bool = False) -> list[Guard]:
+    """Return the guards in their order. The second one in `A || B && WORK` may never be run."""
+    return [it for it in _gates(parse(line, is_bash=is_bash)) if isinstance(it, Guard)]
+
+
+def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool) -> str:
+    """Rewrite the line. `has_flock`: the host has util-linux's flock, which accepts `-E`."""
+    if _READS_STATUS.search(line):
+        return line
+    for it in reversed([*_gates(parse(line, is_bash=is_bash))]):
+        if isinstance(it, Guard):
+            start, end = it.pipeline.start, it.pipeline.end
+            line = f"{line[:start]}{{ {line[start:end]} {_exit(it)}; }}{line[end:]}"
+        elif has_flock:
+            line = f"{line[:it]} -E {NOTHING_TO_DO}{line[it:]}"
+    return line
+
+
+def failing_conditions(line: str, *, is_bash: bool) -> Iterator[str]:
+    """Yield the guards and locks of a rewritten line that still fail it if they are false or held."""
+    pipelines = parse(line, is_bash=is_bash)
+    for index, it in enumerate(pipelines):
+        last = it.commands[-1]
+        is_condition = false_codes(it) or _lock_position(last) or last.program == "run-one"
+        if is_condition and _is_chain(pipelines[index:], "&&"):
+            yield line[it.start : it.end]
+
+
+def _exit(guard: Guard) -> str:
+    if not guard.must_succeed:
+        return f"&& exit {NOTHING_TO_DO}"
+    if guard.is_status_ignored:
+        return f"|| exit {NOTHING_TO_DO}"
+    is_false = " || ".join(f"$? == {it}" for it in false_codes(guard.pipeline))
+    return f"|| exit $(({is_false} ? {NOTHING_TO_DO} : $?))"
+
+
+def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterator[Guard | int]:
+    """Yield the guards before the first work, and the position for the option of a lock there."""
+    if len(pipelines) > 1 and _ends_well(pipelines[-2], pipelines[-1], "true", ":"):
+        pipelines, is_ignored = [*pipelines[:-2], pipelines[-2]._replace(then=";")], True
+    work = next((i for i, it in enumerate(pipelines) if _is_work(it)), None)
+    if work is None or any(it.then == "&" for it in pipelines[:work]):
+        return
+    has_setup = may_have_failed = False
+    for index, it in enumerate(pipelines[:work]):
+        rest = pipelines[index:]
+        if false_codes(it) and not may_have_failed:
+            yield from _guard(rest, is_ignored=is_ignored)
+        has_setup |= it.commands[0].program in ("cd", ".", "source")
+        if it.then == "||" and rest[1].commands[0].program == "exit":
+            has_setup = False
+        may_have_failed |= has_setup and it.then != "&&"  # a guard would then be false by mistake
+    first, rest = pipelines[work], pipelines[work:]
+    if first.is_negated or len(first.commands) > 1 or not _is_chain(rest, "&&"):
+        return
+    if not is_ignored and (position := _lock_position(first.commands[0])):
+        yield position
+    elif len(rest) == 1 and not may_have_failed:
+        yield from _block_gates(first.commands[0], is_ignored=is_ignored)
+
+
+def _block_gates(block: Command, *, is_ignored: bool) -> Iterator[Guard | int]:
+    if block.program in ("(", "{"):
+        yield from _gates(block.parts[0], is_ignored=is_ignored)
+    elif block.program == "if" and len(block.parts) == 2:
+        condition, body = block.parts
+        if all(map(false_codes, condition)) and any(map(_is_work, body)) and not _is_check(body):
+            for index, it in enumerate(condition):
+                if _is_chain(condition[index:], "&&"):
+                    yield Guard(it, must_succeed=True, is_status_ignored=True)
+            yield from _gates(body, is_ignored=is_ignored)
+
+
+def _guard(rest: Sequence[Pipeline], *, is_ignored: bool) -> Iterator[Guard]:
+    """Yield the first pipeline if it guards all the others."""
+    first, second = rest[:2]
+    is_lock = first.commands[0].program == "flock"
+    if _ends_well(first, second, *(("exit 1",) if is_lock else ()), "exit"):
+        yield Guard(first, True, _plain(second) == "exit 0")
+    elif first.then == "&&" and second.then == ";" and _plain(second) in ("exit", "exit 0"):
+        yield Guard(first, False, True)
+    elif _is_chain(rest, "&&"):
+        yield Guard(first, True, is_ignored)
+    elif _is_chain(rest, "||") and not _is_check(rest):
+        yield Guard(first, False, is_ignored)
+
+
+def _ends_well(first: Pipeline, second: Pipeline, *endings: str) -> bool:
+    """Whether they are `FIRST || exit 0;`, or have one of the other endings."""
+    return (first.then, second.then) == ("||", ";") and _plain(second) in ("exit 0", *endings)
+
+
+def _is_check(pipelines: Sequence[Pipeline]) -> bool:
+    """Whether they end in a deliberate failure. Not reaching it is then a success."""
+    last = pipelines[-1].commands[-1]
+    if last.parts:
+        return _is_check(last.parts[-1])
+    return bool(re.fullmatch(r"false|exit [1-9]\d*", _text(last)))
+
+
+def _is_chain(pipelines: Sequence[Pipeline], operator: str) -> bool:
+    return pipelines[-1].then == ";" and all(it.then == operator for it in pipelines[:-1])
+
+
+def _text(command: Command) -> str:
+    return " ".join([command.program, *command.words[1:]])
+
+
+def _plain(pipeline: Pipeline) -> str:
+    """Return the text of a single command that has nothing but words."""
+    first, *others = pipeline.commands
+    has_more = others or pipeline.is_negated or first.redirections or first.assignments
+    return "" if has_more else _text(first)
+
+
+def _uses_files(pipeline: Pipeline) -> bool:
+    targets = {target for it in pipeline.commands for _, target in it.redirections}
+    return not targets <= {"/dev/null", "1", "2"}
+
+
+def false_codes(pipeline: Pipeline) -> tuple[int, ...]:
+    """Return the exit codes with which a guard is false; none for any other pipeline."""
+    *feeding, last = pipeline.commands
+    # In bash, a failed redirection has the exit code 1 too.
+    if _uses_files(pipeline) or any(it.program not in _QUERIES for it in feeding):
+        return ()
+    codes = next((codes for pattern, codes in _GUARDS if pattern.fullmatch(_text(last))), ())
+    return (1,) if codes and pipeline.is_negated else codes
+
+
+def is_setup(command: Command) -> bool:
+    """Whether it only prepares for other commands, and prints nothing unless it fails."""
+    has_work = any(map(_SUBSTITUTION.search, [*command.assignments, *command.words]))
+    return not has_work and bool(_SETUP.fullmatch(_text(command)))
+
+
+def _is_work(pipeline: Pipeline) -> bool:
+    if false_codes(pipeline):
+        return False
+    return _uses_files(pipeline) or not all(map(is_setup, pipeline.commands))
+
+
+def _lock_position(command: Command) -> int | None:
+    """Return the end of the word `flock`, if it gives up on a held lock with the exit code 1."""
+    words = [*map(program_name, command.words)]
+    if "flock" not in words or command.program not in (*_WRAPPERS, "flock"):
+        return None
+    index = words.index("flock")
+    if not all(it in _WRAPPERS or _WRAPPER_ARGUMENT.fullmatch(it) for it in words[:index]):
+        return None
+    options = [*takewhile(re.compile(r"-|[\d.]+\Z").match, words[index + 1 :])]
+    has_own_code = any(re.match(r"-\w*E|--con", it) for it in options)
+    gives_up = any(map(_GIVES_UP.fullmatch, options))
+    return command.word_ends[index] if gives_up and not has_own_code else None
