@@ -18,7 +18,7 @@ from croncord.state.state import ClusterState
 _FROM_HOST: Final[tuple[str, ...]] = (
     *("script", "schedule", "description", "timezone", "dst", "jitter_seconds", "user"),
     *("working_directory", "environment", "overlap", "misfire", "timeout_seconds"),
-    *("kill_grace_seconds", "limits", "umask", "nice", "ionice", "exit_codes"),
+    *("kill_grace_seconds", "limits", "umask", "nice", "ionice", "exit_codes", "run_like"),
 )
 """All that a host may decide. The other fields could reach secrets, other nodes or other jobs."""
 

@@ -30,33 +30,41 @@ class CronDaemon:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.cron = CRONS["debian"] if machine.is_sample else machine_cron()
-        self._is_debian = self.cron is CRONS["debian"]
-        self.is_supported = self._is_debian or self.cron is CRONS["cronie"]
-        self.wakes_after = timedelta(seconds=1 if self._is_debian else 0)
+        self.is_debian = self.cron is CRONS["debian"]
+        self.is_supported = self.is_debian or self.cron is CRONS["cronie"]
+        self.wakes_after = timedelta(seconds=1 if self.is_debian else 0)
         """When in each minute it reloads changed files."""
 
     @cached_property
-    def _process(self) -> Process | None:
+    def process(self) -> Process | None:
         return next((it for it in self._machine.processes("cron", "crond") if it.uid == 0), None)
 
     @cached_property
     def is_running(self) -> bool:
         """Also true if this user cannot see root's processes, and so cannot adopt anything."""
-        return self._machine.is_sample or self._process is not None or not Path("/proc/1").exists()
+        return self._machine.is_sample or self.process is not None or not Path("/proc/1").exists()
 
-    def _has_option(self, letter: str) -> bool:
-        arguments = self._process.arguments if self._process else ()
+    @cached_property
+    def program(self) -> bytes:
+        """Its executable, which holds the defaults of its build; empty if that cannot be read."""
+        installed = Path("/usr/sbin/cron" if self.is_debian else "/usr/sbin/crond")
+        with suppress(OSError):
+            return (self.process.program if self.process else installed).read_bytes()
+        return b""
+
+    def has_option(self, letter: str) -> bool:
+        arguments = self.process.arguments if self.process else ()
         return any(re.fullmatch(rf"-[A-Za-z]*{letter}[A-Za-z]*", it) for it in arguments)
 
     def reads_system_file(self, name: str) -> bool:
         """Whether it reads a file of this name in /etc/cron.d."""
-        if self._is_debian and self._has_option("l"):
+        if self.is_debian and self.has_option("l"):
             return not name.startswith(".") and _LSB_NAME.fullmatch(name) is not None
         return is_read(name, self.cron, system=True)
 
     def syntax(self, owner: str) -> Syntax:
         is_sample = self._machine.is_sample
-        return Syntax(self._is_debian, owner, lambda it: is_sample or find_user(it) is not None)
+        return Syntax(self.is_debian, owner, lambda it: is_sample or find_user(it) is not None)
 
     def why_ignored(self, name: str, owner: str, snapshot: Snapshot) -> str:
         """Return why it runs no entry of a crontab."""
@@ -73,13 +81,13 @@ class CronDaemon:
             return (
                 f"the entries of {self.cron.name} cannot be adopted; use `croncord crontab import`"
             )
-        if owner and not self._is_debian and self._has_option("c"):
+        if owner and not self.is_debian and self.has_option("c"):
             return "cronie shares this crontab with other hosts; use `croncord crontab import`"
         return ""
 
     def drops_comment(self, owner: str, number: int) -> bool:
         """Whether `crontab -l` and `-e` may omit this line as their header, unless it is indented."""
-        is_real = self._is_debian and not self._machine.is_sample
+        is_real = self.is_debian and not self._machine.is_sample
         return is_real and bool(owner) and number <= _DEBIANS_HEADER_LINES
 
     def is_edited(self, owner: str) -> bool:
@@ -98,11 +106,10 @@ class CronDaemon:
     @cached_property
     def _spools(self) -> set[str]:
         """The directory of user crontabs. For cronie, each distribution compiles in its own."""
-        names = [_DEBIANS_SPOOL] if self._is_debian else []
-        if self._process is not None and not names:
-            with suppress(OSError):  # only root can read it
-                program = self._process.program.read_bytes()
-                names = [it for it in SPOOLS if f"{it}\0".encode() in program]
+        if self.is_debian:
+            names = [_DEBIANS_SPOOL]
+        else:
+            names = [it for it in SPOOLS if f"{it}\0".encode() in self.program]
         return {os.path.realpath(it) for it in names or SPOOLS}
 
     def _file_fault(self, name: str, owner: str, status: os.stat_result) -> str:
@@ -111,19 +118,19 @@ class CronDaemon:
             return "it is in another cron's directory"
         if owner and account is None:
             return "the user does not exist"
-        if not self._is_debian and self._has_option("p"):
+        if not self.is_debian and self.has_option("p"):
             return ""
         link, mode = os.lstat(name), stat.S_IMODE(status.st_mode)
-        if self._is_debian:
+        if self.is_debian:
             is_insecure = mode != 0o600 if owner else bool(mode & 0o022)
         else:
             is_insecure = mode & 0o7533 != 0o400
-        is_link = self._is_debian and stat.S_ISLNK(link.st_mode)
+        is_link = self.is_debian and stat.S_ISLNK(link.st_mode)
         faults = {
             "it is a symbolic link": is_link and owner,
             "it is a symbolic link that does not belong to root": is_link and link.st_uid != 0,
             "it belongs to another user": status.st_uid not in (0, account.uid if account else 0),
             f"of its mode {mode:04o}": is_insecure,
-            "it has several hard links": status.st_nlink > 1 and (self._is_debian or owner),
+            "it has several hard links": status.st_nlink > 1 and (self.is_debian or owner),
         }
         return next((cause for cause, applies in faults.items() if applies), "")

@@ -3,25 +3,26 @@
 from msgspec.structs import replace
 
 from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.line_environment import LineEnvironment
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import has_credential, masked
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.names import name_for
-from croncord.features.imports.crontab.pam.settings import with_pam
 from croncord.text.credentials import looks_like_credential
 
 
 class LineJobs:
     def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
         self._machine, self._daemon = machine, daemon
+        self._environment = LineEnvironment(machine, daemon)
 
     def draft(self, found: Found, item: ImportedLine, line: CronEntry) -> None:
         """Give an entry its job, and the remarks for its preview."""
         assert item.spec is not None
         spec = replace(item.spec, name=name_for(masked(line.command), found.entry.file, {}))
-        found.notes += [*item.remarks, *item.pam.describe()]
-        found.spec = with_pam(spec, line, item.pam)  # last, since it records the fields' digests
+        found.notes += item.remarks
+        found.spec = self._environment.apply(spec, found, item, line)  # last, for the digests
         if has_credential(line.text) or any(
             map(looks_like_credential, line.environment, line.environment.values())
         ):

@@ -40,6 +40,8 @@ class Entry:
     """The command's standard input: the part after the first `%`."""
     shell: str = "/bin/sh"
     environment: Mapping[str, str] = field(default_factory=dict)
+    assigned: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """All variables above it, including those that are meant for cron, such as MAILTO."""
     home: str = ""
     """The working directory if the file sets HOME; empty for the user's home directory."""
     timezone: str = ""

@@ -49,7 +49,7 @@ class _Settings:
     """The settings accumulated from the assignments so far."""
 
     environment: dict[str, str] = field(default_factory=dict)
-    mail: dict[str, str] = field(default_factory=dict)
+    assigned: dict[str, str] = field(default_factory=dict)
     shell: str = "/bin/sh"
     home: str = ""
     timezone: str = ""
@@ -170,8 +170,8 @@ def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]
     """Apply an assignment and return notes. Raises NotImported if it cannot be imported."""
     if not _VARIABLE.fullmatch(name):
         raise NotImported(f"{name!r} is not a valid environment variable name")
+    settings.assigned[name] = value
     if name in _MAIL:
-        settings.mail[name] = value
         return [
             f"CronCord does not use {name} for email: to get each run's output, create an email channel and turn on the notification event `output`"
         ]
@@ -263,8 +263,9 @@ def _entry(
         shell=settings.shell,
         environment={
             **settings.environment,
-            **{name: value for name, value in settings.mail.items() if name in rest},
+            **{k: v for k, v in settings.assigned.items() if k in _MAIL and k in rest},
         },
+        assigned=dict(settings.assigned),
         home=settings.home,
         timezone=settings.timezone,
         jitter_seconds=settings.jitter_seconds,

@@ -1,0 +1,121 @@
+"""The variables, limits and privileges that cron gives a line, and how its job gets them."""
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import Final, Literal
+
+from msgspec.structs import replace
+
+from croncord.domain.model import JobSpec
+from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.machine import Found, Machine
+from croncord.features.discovery.messages import Difference
+from croncord.features.imports.crontab import Entry as CronEntry
+from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.crontab.origin import field_digests, origin_of
+from croncord.features.imports.crontab.pam.settings import PamSettings, with_pam
+
+_RUN_LIKE_LEVEL: Final = 6
+_BUILT_IN_PATH: Final = re.compile(rb"\0((?:/[a-z/]*bin:)+/[a-z/]*bin)\0")
+_OWN_PROCESS: Final = Path("/proc/self")
+_GAINS_PRIVILEGES: Final = re.compile(r"\b(?:sudo|doas)\b")
+
+
+class LineEnvironment:
+    def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
+        self._machine, self._daemon = machine, daemon
+
+    def apply(self, spec: JobSpec, found: Found, item: ImportedLine, line: CronEntry) -> JobSpec:
+        """Return the job with its environment, and with the digests of its fields."""
+        if self._machine.is_sample:
+            return with_pam(spec, line, item.pam)
+        found.differences += self._sandbox_differences(spec.user, line.command)
+        spec = replace(spec, environment=self._variables(line))
+        if self._machine.level < _RUN_LIKE_LEVEL:
+            found.differences += _lost_in_a_copy(item.pam)
+            found.notes += item.pam.describe()
+            return with_pam(spec, line, item.pam)
+        # Runs start in $HOME by themselves, and each cron has its own rule for a missing one.
+        spec = replace(spec, run_like=self._run_like(spec.user, item), working_directory="")
+        origin = origin_of(spec, spec.origin.crontab, line)
+        imported = origin.imported | field_digests(spec, ["run_like"])
+        return replace(spec, origin=replace(origin, imported=imported))
+
+    def _variables(self, line: CronEntry) -> dict[str, str]:
+        fixed = {"LOGNAME"} if self._daemon.is_debian else {"LOGNAME", "USER"}
+        assigned = {name: it for name, it in line.assigned.items() if name not in fixed}
+        return {"SHELL": line.shell, **self._path, **assigned}
+
+    @cached_property
+    def _path(self) -> dict[str, str]:
+        """Cron's default, which depends on its version and its distribution."""
+        daemon = self._daemon
+        if daemon.process is not None and daemon.has_option("P"):
+            if daemon.is_debian:
+                return {}  # it comes from PAM
+            variables = _read(daemon.process.program.with_name("environ"))
+            if own := re.search(r"(?:^|\0)PATH=([^\0]*)", variables):
+                return {"PATH": own[1]}
+        built_in = _BUILT_IN_PATH.search(daemon.program)
+        return {"PATH": built_in[1].decode() if built_in else daemon.cron.path}
+
+    def _run_like(
+        self, user: str, item: ImportedLine
+    ) -> Literal["cron", "cronie", "cronie_without_pam"]:
+        if self._daemon.is_debian:
+            return "cron"
+        program = self._daemon.program
+        if (item.crontab.system and user == "root") or (program and b"libpam.so" not in program):
+            return "cronie_without_pam"
+        return "cronie"
+
+    def _sandbox_differences(self, user: str, command: str) -> Iterator[Difference]:
+        unlike = self._unlike_cron
+        if user != "root" and not _GAINS_PRIVILEGES.search(command):
+            unlike = [it for it in unlike if it != "capabilities"]
+        if unlike:
+            yield Difference(
+                kind="sandbox",
+                text=f"the node's service has other {' and '.join(unlike)} than cron's, and the "
+                "job inherits them; compare the two units with `systemctl cat`",
+            )
+
+    @cached_property
+    def _unlike_cron(self) -> list[str]:
+        if self._daemon.process is None:
+            return []
+        with suppress(OSError):  # a node that is not root, or a cron that has ended, adopts nothing
+            own, of_cron = _sandbox(_OWN_PROCESS), _sandbox(self._daemon.process.program.parent)
+            return [name for name in own if own[name] != of_cron[name]]
+        return []
+
+
+def _sandbox(process: Path) -> dict[str, object]:
+    status = _read(process / "status")
+    return {
+        "mounts": (process / "ns/mnt").readlink(),
+        "network interfaces": (process / "ns/net").readlink(),
+        "capabilities": re.findall(r"\nCapBnd:.*", status),
+        "restrictions": re.findall(r"\n(?:NoNewPrivs|Seccomp):.*", status),
+    }
+
+
+def _read(path: Path) -> str:
+    with suppress(OSError):  # as in `_unlike_cron`
+        return os.fsdecode(path.read_bytes())
+    return ""
+
+
+def _lost_in_a_copy(pam: PamSettings) -> Iterator[Difference]:
+    lost = [f"{name} is left out, because it looks like a credential" for name in pam.credentials]
+    lost += [it for it in pam.notes if "pam_loginuid" not in it]  # that cannot break a job
+    if lost:
+        yield Difference(
+            kind="environment",
+            text="until all nodes are upgraded, a job gets only a partial copy of the host's "
+            f"variables and limits: {'; '.join(lost)}",
+        )
