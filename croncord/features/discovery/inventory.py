@@ -109,6 +109,10 @@ class NodeEntries:
             + entry.command_digest,
             can_adopt=is_usable and state in ("unmanaged", "conflict"),
             can_release=is_owned and state != "releasing" and not self.inventory.read_only,
+            last_start=iso_or_none(entry.last_start),
+            last_result=entry.last_result or ("unknown" if entry.last_start else None),
+            last_note=entry.last_note,
+            idle=entry.idle,
         )
 
     def _state(self, owned: Owned) -> tuple[EntryState, str]:

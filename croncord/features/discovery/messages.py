@@ -76,6 +76,8 @@ class Entry(Message, frozen=True, kw_only=True):
     last_start: Instant | None = None
     last_result: Literal["", "succeeded", "failed", "running", "nothing"] = ""
     """Empty if it is unknown, as it always is under cron."""
+    last_note: Text = ""
+    """Why `last_start` is missing or inexact."""
     idle: Text = ""
     """Why it does nothing on this host, although it is started."""
 
@@ -160,7 +162,7 @@ class Request(Message, frozen=True, kw_only=True):
 
 class Scan(Request, frozen=True, kw_only=True, tag=True):
     is_brief: bool = False
-    """Omit next runs and packages."""
+    """Omit next runs, packages, cron's last starts and the search for idle lines."""
     drafts: tuple[str, ...] | Literal["all"] = ()
     """The entries for which the reply has a draft. `all` omits those of packages."""
     retargeted: tuple[JobId, ...] | None = None

@@ -12,10 +12,11 @@ Ids = Annotated[
     tuple[Annotated[str, msgspec.Meta(max_length=160)], ...], msgspec.Meta(max_length=IDS_MAX)
 ]
 EntryState = Literal["unmanaged", "adopting", "adopted", "releasing", "conflict", "unsupported"]
+LastResult = Literal["failed", "unknown", "nothing", "running", "succeeded"]
 
 
 class DiscoveredEntry(View, frozen=True, kw_only=True):
-    """A crontab line, a systemd timer, or a script in a directory such as `/etc/cron.daily`."""
+    """A crontab line, a systemd timer, or a `script` in `/etc/anacrontab`, `/etc/cron.daily` or the like."""
 
     id: str
     """It stays the same if the line moves in its file, and if it is adopted."""
@@ -40,6 +41,14 @@ class DiscoveredEntry(View, frozen=True, kw_only=True):
     """Equal for the same entry on different nodes."""
     can_adopt: bool
     can_release: bool
+    last_start: Time | None = None
+    """When the host last started it. The runs of an adopted line are those of its job."""
+    last_result: LastResult | None = None
+    """`unknown` under cron and anacron, which record none. `nothing` means a false condition."""
+    last_note: str = ""
+    """Why `last_start` is missing or inexact."""
+    idle: str = ""
+    """Why it does nothing on its host, although it is started."""
 
 
 class DiscoveredNode(View, frozen=True, kw_only=True):
@@ -61,6 +70,8 @@ class DiscoveredEntries(View, frozen=True, kw_only=True):
     nodes: list[DiscoveredNode]
     hidden: int
     """The number of matching entries that `system=true` would add."""
+    hidden_failed: int = 0
+    """How many of those failed in their last run."""
 
 
 class DiscoveryQuery(ReadInput, frozen=True, kw_only=True):
