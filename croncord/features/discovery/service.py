@@ -43,7 +43,7 @@ class DiscoveryService:
         nodes = _nodes(state, [query.node] if query.node else state.nodes)
         hosts = await self._fleet.entries(nodes, refresh=query.refresh)
         now, words = self._client.now(), query.q.casefold().split()
-        items, hidden = [], 0
+        items, hidden, failed = [], 0, 0
         for host in hosts:
             for owned in host.owned:
                 await checkpoint()
@@ -52,9 +52,12 @@ class DiscoveryService:
                     continue
                 if view.package and not query.system and view.state in ("unmanaged", "unsupported"):
                     hidden += 1
+                    failed += view.last_result == "failed"
                 else:
                     items.append(view)
-        return ops.DiscoveredEntries(items=items, nodes=[it.view for it in hosts], hidden=hidden)
+        return ops.DiscoveredEntries(
+            items=items, nodes=[it.view for it in hosts], hidden=hidden, hidden_failed=failed
+        )
 
     @implements(ops.ADOPT_ENTRIES)
     async def adopt(self, caller: Caller, given: ops.EntryAdoption) -> ops.PlannedMoves:
