@@ -87,6 +87,8 @@ class Misfire(Value, frozen=True, kw_only=True):
     """With `run_all`, catch up on only this many of the newest runs; None for all in the window."""
     per_minute: Annotated[int, msgspec.Meta(ge=1, le=600)] | None = None
     """Maximum catch-up runs started per minute; None for no limit."""
+    if_host_was_up: Annotated[bool, since(6)] = False
+    """With `run_once` on one named node: catch up after any delay, unless the host was off."""
 
 
 class Retries(Value, frozen=True, kw_only=True):

@@ -20,11 +20,12 @@ class JobTarget(View, frozen=True, kw_only=True, omit_defaults=True):
     on_boot: bool = False
 
 
-class JobMisfire(View, frozen=True, kw_only=True):
+class JobMisfire(View, frozen=True, kw_only=True, omit_defaults=True):
     policy: str
     window_seconds: int
     max_runs: int | None
     per_minute: int | None
+    if_host_was_up: bool = False
 
 
 class JobRetries(View, frozen=True, kw_only=True):

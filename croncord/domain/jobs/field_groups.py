@@ -112,7 +112,7 @@ GROUPS: Final = (
         ),
         Section(
             "misfire", "Missed runs", "catch up after an outage", "jobs/schedules",
-            "misfire.policy misfire.window_seconds misfire.max_runs misfire.per_minute",
+            "misfire.policy misfire.window_seconds misfire.max_runs misfire.per_minute misfire.if_host_was_up",
         ),
         Section(
             "wait", "Waiting", "wait for files or for jobs with their own schedules", "workflows/waiting",

@@ -356,6 +356,11 @@ FIELDS: Final = (
         "start at most N catch-up runs per minute",
         "How many catch-up runs may start per minute. Leave empty for no limit.",
     ),
+    JobField(
+        "misfire.if_host_was_up", "Catch up if the host was up", "--if-host-was-up", "",
+        "with --misfire run_once on one named node, catch up even after the misfire window, unless the host was off",
+        "On one named node, catch up once after any delay, unless the host was off",
+    ),
     JobField("retries.count", "Retries", "--retries", "N", "retry a failed run up to N times"),
     JobField(
         "retries.delay_seconds", "Retry delay", "--retry-delay", "DURATION", "delay before the first retry",
