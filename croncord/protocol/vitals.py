@@ -24,6 +24,11 @@ class NodeProblem(msgspec.Struct, frozen=True, kw_only=True):
     """The command to try first."""
 
 
+OffPeriods = tuple[tuple[int, int], ...]
+"""When a host was off, as ascending pairs of Unix times. The first begins at 0, before its records."""
+OFF_PERIODS_MAX = 8
+
+
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """The heartbeat that a node sends to the leader about once a second."""
 
@@ -76,6 +81,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     release."""
     is_caught_up: bool = False
     """Whether it has reconciled the runs that its previous process may have started."""
+    off_periods: OffPeriods = ()
+    """Empty until the node has read its host's records."""
     has_cluster_secret: bool = False
     """Workers only: whether it can still read the cluster secret."""
     member: str = ""

@@ -227,6 +227,7 @@ class Dispatcher:
             pressed=self._node_reports.pressed(),
             users=self._node_reports.users(),
             faults=self._node_reports.faults(),
+            off_periods=self._node_reports.off_periods(),
             holding_cpu=self._node_reports.holding_cpu(),
             scripts=self._node_reports.scripts(),
             members_of_workers=self._node_reports.members_of_workers(),

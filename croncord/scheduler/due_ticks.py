@@ -104,11 +104,11 @@ def _read(
         batch.append(tick)
     later = chain([following], ticks) if following else ()
     newer: Iterator[datetime] = takewhile(lateness.is_late, later)
-    misfire, candidates = timetable.job.spec.misfire, batch
+    candidates = batch
     if timetable.calendars:
         newer = filter(timetable.allows, islice(newer, _LOOK_AHEAD))
         candidates = [*filter(timetable.allows, batch)]
-    return batch, caught_up(misfire, lateness, candidates, newer), following
+    return batch, caught_up(timetable.job.spec, lateness, candidates, newer), following
 
 
 def _kinds(

@@ -2,17 +2,28 @@
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from itertools import islice, takewhile, tee
 from typing import Final
 
 import msgspec
 
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job, Misfire
-from croncord.domain.runs.lifecycle import Reason, Trigger
-from croncord.domain.runs.record import Run
+from croncord.domain.model import Job, JobSpec, Misfire
+from croncord.domain.runs.business_date import date_for_command
+from croncord.domain.runs.deferral import Skip, is_scheduled
+from croncord.domain.runs.explanation import when
+from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
+from croncord.domain.runs.start_window import catch_up_host
+from croncord.errors import ScheduleError
+from croncord.scheduler.placement import Placer
+from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.cluster.retention import retention_limits
+from croncord.state.command import Command
+from croncord.state.runs.missed_times import MISSED_TIMES, MissedTimes
+from croncord.state.runs.results import ConcludeRuns, Conclusion
+from croncord.state.runs.scheduling import CatchUp, DecideCatchUps, Decision
 from croncord.state.state import ClusterState
 
 _RECORDS_MAX: Final = 5000
@@ -51,10 +62,15 @@ class Lateness(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def caught_up(
-    misfire: Misfire, lateness: Lateness, batch: Sequence[datetime], newer: Iterable[datetime]
+    spec: JobSpec, lateness: Lateness, batch: Sequence[datetime], newer: Iterable[datetime]
 ) -> frozenset[datetime]:
     """Return the late ticks of the batch that will run. `newer` are the late ticks after it."""
+    misfire = spec.misfire
     window = timedelta(seconds=misfire.window_seconds)
+    if catch_up_host(spec):
+        if batch and not lateness.is_late(batch[-1]):  # the current run stands for the late ones
+            return frozenset()
+        window = timedelta.max
     late = [t for t in batch if lateness.is_late(t) and lateness.now - t <= window]
     limit = _max_catch_ups(misfire)
     if limit is None:
@@ -141,3 +157,152 @@ def starts(misfire: Misfire, lateness: Lateness, runs: Iterable[Run]) -> Iterato
     while True:
         yield at
         at += gap
+
+
+class HostCatchUps:
+    """The rules of `misfire.if_host_was_up`, for one plan. See DESIGN.md."""
+
+    def __init__(self, state: ClusterState, facts: PlannerInput, placer: Placer) -> None:
+        self._state = state
+        self._facts = facts
+        self._placer = placer
+
+    def commands(self, until: datetime, limit: int) -> list[Command]:
+        """Return what has to be committed before the ticks up to `until` are decided."""
+        at, by, term = self._facts.now, self._facts.by, self._facts.term
+        if not self._facts.knows_time:
+            return []
+        if ends := tuple(islice(self._superseded(until), limit)):
+            return [ConcludeRuns(at=at, by=by, term=term, conclusions=ends)]
+        if jobs := tuple(islice(self._catch_ups(until), limit)):
+            return [DecideCatchUps(at=at, by=by, term=term, jobs=jobs)]
+        return []
+
+    def awaits_report(self, run: Run, job: Job) -> bool:
+        """Whether the run's node counts as usable, but has not said when its host was off."""
+        node = self._usable_host(run, job)
+        return bool(node) and not self._has_report(node)
+
+    def miss(self, run: Run, job: Job) -> Skip | None:
+        """Return why a run that could now be assigned is missed instead."""
+        node = self._usable_host(run, job)
+        if not node:
+            return None
+        if back_at := self._off_until(node, run.nominal_time):
+            return Skip(Reason.HOST_OFF, _off_detail(node, back_at), RunState.MISSED)
+        is_for_boot = run.trigger is Trigger.EVERY_NODE
+        if is_for_boot and any(it.nominal_time > run.nominal_time for it in self._unstarted(job)):
+            return Skip(Reason.NODE_DOWN, "a newer run was queued meanwhile", RunState.MISSED)
+        return None
+
+    def _usable_host(self, run: Run, job: Job) -> str:
+        node = catch_up_host(job.spec)
+        return node if node and _is_unstarted(run) and not self._placer.obstacle_for(job) else ""
+
+    def _has_report(self, node: str) -> bool:
+        # The last report of a quiet node may be from before its reboot.
+        return node not in self._facts.quiet and bool(self._facts.off_periods.get(node))
+
+    def _off_until(self, node: str, tick: datetime) -> datetime | None:
+        for since, until in self._facts.off_periods[node]:
+            if since <= tick.timestamp() < until:
+                return datetime.fromtimestamp(until, UTC)
+        return None
+
+    def _unstarted(self, job: Job) -> Iterator[Run]:
+        return filter(_is_unstarted, self._state.runs_of_job(job.id))
+
+    def _superseded(self, until: datetime) -> Iterator[Conclusion]:
+        """End the runs that still wait for their node when their job is due again."""
+        for job in takewhile(lambda it: _is_due(it, until), self._state.jobs_by_tick()):
+            if not self._state.count_runs(job.id) or not catch_up_host(job.spec):
+                continue
+            for run in self._unstarted(job):
+                if run.is_held or run.due_at > self._facts.now:
+                    continue
+                reason, detail = self._placer.obstacle_of(run) or (run.reason, run.detail)
+                if reason in WITHOUT_NODE:
+                    yield Conclusion(
+                        run_id=run.id,
+                        attempt=run.attempt,
+                        state=RunState.MISSED,
+                        reason=reason,
+                        detail=detail,
+                    )
+
+    def _catch_ups(self, until: datetime) -> Iterator[CatchUp]:
+        state = self._state
+        if not MISSED_TIMES.of(state):
+            return
+        away = {
+            name
+            for name, it in state.nodes.items()
+            if not it.up or it.draining or name in self._facts.pressed or not self._has_report(name)
+        }
+        for job_id, missed in MISSED_TIMES.of(state).items():
+            if missed.node in away:
+                continue
+            job, decision = state.jobs.get(job_id), None
+            if job and missed.node in state.nodes and catch_up_host(job.spec) == missed.node:
+                if _is_due(job, until) or self._will_start(job) or self._placer.obstacle_for(job):
+                    continue
+                try:
+                    decision = self._decision(job, missed)
+                except ScheduleError:  # `decide_due` reports it
+                    continue
+            version = job.version if job else 0
+            yield CatchUp(job_id=job_id, job_version=version, missed=missed, decision=decision)
+
+    def _will_start(self, job: Job) -> bool:
+        """Whether the job has a pending run that may stand for its missed times."""
+        runs = self._state.runs_of_job(job.id)
+        return any(
+            it.state is RunState.PENDING and (is_scheduled(it) or it.rerun_of) for it in runs
+        )
+
+    def _decision(self, job: Job, missed: MissedTimes) -> Decision | None:
+        """Return the catch-up run, or else a record that says why there is none."""
+        timetable, now = Timetable(job, self._state.calendars), self._facts.now
+        tick = self._time_to_run(timetable, missed)
+        decision = Decision(
+            run_id=run_id(job.id, tick, f"catch-up {now.isoformat()}"),
+            nominal_time=tick,
+            business_date=date_for_command(self._state.level, job.spec, tick),
+            due_at=now,
+            trigger=Trigger.CATCH_UP,
+            state=RunState.PENDING,
+            environment=timetable.parameter_values(tick),
+        )
+        back_at = self._off_until(missed.node, tick)
+        if back_at is None:
+            return decision
+        if missed.has_off_record:
+            return None
+        detail = _off_detail(missed.node, back_at)
+        return msgspec.structs.replace(
+            decision, state=RunState.SKIPPED, reason=Reason.HOST_OFF, detail=detail
+        )
+
+    def _time_to_run(self, timetable: Timetable, missed: MissedTimes) -> datetime:
+        """Return the last missed time. If the host was off then, prefer the first when it was up."""
+        if not self._off_until(missed.node, missed.last):
+            return missed.last
+        tick: datetime | None = missed.first
+        while tick is not None and tick < missed.last:
+            back_at = self._off_until(missed.node, tick)
+            if back_at is None and timetable.allows(tick):
+                return tick
+            tick = timetable.first_after(back_at or tick)
+        return missed.last
+
+
+def _is_due(job: Job, until: datetime) -> bool:
+    return job.next_due is not None and job.next_due <= until
+
+
+def _is_unstarted(run: Run) -> bool:
+    return run.state is RunState.PENDING and not run.attempts and is_scheduled(run)
+
+
+def _off_detail(node: str, back_at: datetime) -> str:
+    return f"{node} booted at {when(back_at)}, and has no record of being up at the scheduled time"

@@ -18,7 +18,7 @@ from croncord.scheduler.deferral import DEFERRED_FOR, without_node
 from croncord.scheduler.ephemeral import Departures
 from croncord.scheduler.holds import CHECKED_AHEAD, Holds
 from croncord.scheduler.lock_queue import LockQueue
-from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
+from croncord.scheduler.misfire import HostCatchUps, Lateness, waits_for_its_turn, was_caught_up
 from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
 from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placed, Placer
@@ -92,6 +92,7 @@ class PendingRuns:
         self._locks = locks
         self._backfills = BackfillTurns(state)
         self._departures = Departures(state, placer)
+        self._catch_ups = HostCatchUps(state, facts, placer)
         self._unreachable = unreachable
         self._holds = Holds(state, facts, unreachable)
         self._held: dict[str, Hold] = {}
@@ -411,6 +412,11 @@ class PendingRuns:
         if self._has_outlasted_deferral(run, job):
             self._miss(run, Reason.LATE)
             return
+        if self._catch_ups.awaits_report(run, job):
+            return
+        if miss := self._catch_ups.miss(run, job):
+            self._conclude(run, miss.state, miss.reason, miss.detail)
+            return
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""
         placed = self._placer.place(job, run.id, target=run.required_node, avoid=avoid)
         if isinstance(placed, Placed):
@@ -439,7 +445,9 @@ class PendingRuns:
         if reason in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
             self._miss(run, reason)  # a rollout does not wait for a node
             return
-        if self._blocks_others(run, job) and self._state.has(Rule.REQUEUE_RUNS):
+        # After a boot, the node would claim its run without asking whether the host was off.
+        may_be_off = run.node in self._unreachable and start_window.catch_up_host(job.spec)
+        if (may_be_off or self._blocks_others(run, job)) and self._state.has(Rule.REQUEUE_RUNS):
             self._requeued.append(
                 Requeue(run_id=run.id, attempt=run.attempt, job_version=job.version)
             )

@@ -19,7 +19,7 @@ from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.file_watches import unpin_runs
 from croncord.scheduler.lock_queue import LockQueue
-from croncord.scheduler.misfire import Lateness
+from croncord.scheduler.misfire import HostCatchUps, Lateness
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.pause_ends import due_ends
 from croncord.scheduler.pending_runs import PendingRuns
@@ -72,8 +72,13 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     if unpin := unpin_runs(state, facts, unreachable, limits.batch):  # before they count as missed
         return Plan(commands=(*commands, unpin), wake_at=facts.now, node_waits=facts.node_waits)
     placer = Placer(state, facts, unreachable)
-    if moves := StrandedRuns(state, facts, placer).commands(limits.batch):  # before they block
-        return Plan(commands=(*commands, *moves), wake_at=facts.now, node_waits=facts.node_waits)
+    horizon = _horizon(state, placer, facts.now, limits)
+    first = StrandedRuns(state, facts, placer).commands(limits.batch)
+    first = first or HostCatchUps(state, facts, placer).commands(
+        facts.now + horizon, limits.records
+    )
+    if first:  # before those runs block others
+        return Plan(commands=(*commands, *first), wake_at=facts.now, node_waits=facts.node_waits)
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
     commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect
@@ -94,7 +99,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             locks,
             deferrals,
             lateness=lateness,
-            horizon=_horizon(state, placer, facts.now, limits),
+            horizon=horizon,
             limits=limits,
             postponed=facts.postponed,
         )

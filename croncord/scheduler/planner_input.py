@@ -6,7 +6,7 @@ from datetime import datetime
 import msgspec
 
 from croncord.protocol.unix_users import UnixUsers
-from croncord.protocol.vitals import RunningScripts
+from croncord.protocol.vitals import OffPeriods, RunningScripts
 from croncord.scheduler.node_waits import NodeWaits
 
 
@@ -50,6 +50,7 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     users: Mapping[str, UnixUsers] = {}
     faults: Mapping[str, Collection[str]] = {}
     """By node, the capabilities that fail their health check."""
+    off_periods: Mapping[str, OffPeriods] = {}
     holding_cpu: frozenset[str] = frozenset()
     """Nodes that have reported that they can enforce `limits.cpu_percent`."""
     answering: frozenset[str] = frozenset()

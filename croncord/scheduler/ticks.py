@@ -29,6 +29,7 @@ from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_d
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.start_window import catch_up_host
 from croncord.domain.runs.wait import WAITING_MAX
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals, without_node
@@ -362,6 +363,8 @@ class _JobTicks:
         return max(starts_at, next(self._starts)) if self._lateness.is_late(tick) else starts_at
 
     def _starts_later(self, tick: datetime, starts_at: datetime) -> bool:
+        if self._lateness.is_late(tick) and catch_up_host(self._job.spec):
+            return True  # its host may have been off
         is_paced = starts_at > self._lateness.now and self._lateness.is_late(tick)
         return is_paced or bool(self._job.spec.wait_for) or self._starts_in_blackout(starts_at)
 

@@ -31,6 +31,7 @@ from croncord.state.notifications.alerts import reset_alerts_after_restore
 from croncord.state.quiet.table import CLUSTER, clear_pause_details
 from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
+from croncord.state.runs.missed_times import MISSED_TIMES
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
 from croncord.state.waiting.date_results import DATES, forget_results
@@ -146,6 +147,7 @@ class Restoring:
             yield [row]
         GROUPS.of(state).clear()
         HANDOVERS.of(state).clear()
+        MISSED_TIMES.of(state).clear()
         for job_id in list(DATES.of(state)):
             forget_results(state, job_id)
         state.external_runs.clear()  # their results may have gone to the old cluster

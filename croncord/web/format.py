@@ -75,6 +75,7 @@ REASONS = MappingProxyType(
         "no_target": "no node in the job's target could run it",
         "no_capacity": "all matching nodes were at capacity",
         "node_down": "the node was unavailable",
+        "host_off": "the host was off",
         "node_left": "the ephemeral worker left the cluster",
         "node_restarted": "the node restarted and lost track of the run",
         "node_stopped": "the node shut down and terminated the script",

@@ -76,6 +76,7 @@ _HELP: Final = {
     Reason.REFUSED: _Help("skipped", "", "secure/approvals"),
     Reason.OUTSIDE_DATES: _Help("skipped", "Change or remove that date.", "jobs/schedules#start-and-end-dates"),
     Reason.PERMISSION_REVOKED: _Help("skipped", "Request the run again."),
+    Reason.HOST_OFF: _Help("missed skipped", "Run the job manually if it cannot wait."),
     Reason.NODE_LEFT: _Help("skipped", "Nothing. The other nodes decide the outcome."),
     Reason.CLUSTER_DELAY: _Help(
         "skipped", "Read the run's detail. Look for a failover at that time, and check the leader and the node that "

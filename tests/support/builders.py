@@ -109,6 +109,7 @@ class Cluster:
         self.pressed: dict[str, str] = {}
         self.users = {}
         self.faults: dict[str, tuple[str, ...]] = {}
+        self.off_periods = {}
         self.holding_cpu: frozenset[str] = frozenset()
         self.members_of_workers: dict[str, str] = {}
         self.led_since: datetime | None = None
@@ -168,6 +169,7 @@ class Cluster:
             offsets_ms=self.offsets_ms,
             quiet=self.quiet,
             pressed=self.pressed,
+            off_periods=dict.fromkeys(self.state.nodes, ((0, 1),)) | self.off_periods,
             faults=self.faults,
             users=self.users,
             holding_cpu=self.holding_cpu,

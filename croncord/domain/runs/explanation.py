@@ -11,8 +11,9 @@ import msgspec
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.exit_codes import forbids_retry
-from croncord.domain.runs.lifecycle import HANDOVER, Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import HANDOVER, WITHOUT_NODE, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
+from croncord.domain.runs.start_window import catch_up_host, is_missed_time
 from croncord.domain.runs.status_style import reason_words
 from croncord.domain.runs.wait import Condition, Wait
 from croncord.schedule import zone_info
@@ -272,6 +273,8 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     reason, rule = _special_cause(run, spec) or (reason, _rule(run.reason))
     if run.reason is Reason.LATE and run.ended_by == HANDOVER:  # the detail explains it
         reason, rule = "", None
+    if spec and catch_up_host(spec) and run.reason in WITHOUT_NODE and is_missed_time(run):
+        detail += f"; {_misfire(spec)}"
     by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
     by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
     return Step(
@@ -359,6 +362,8 @@ def _rule(reason: Reason | None) -> str | None:
 def _misfire(spec: JobSpec | None) -> str:
     if spec is None:
         return "the misfire policy does not catch up on it"
+    if catch_up_host(spec):
+        return "one later run stands for all missed times at which the host was up"
     misfire = spec.misfire
     within = f"within {span(misfire.window_seconds)}"
     if misfire.policy == "skip":
@@ -417,6 +422,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
             "every matching node was at its run limit, or low on memory, disk or processes"
         ),
         Reason.NODE_DOWN: _plain("its node was unavailable"),
+        Reason.HOST_OFF: _plain("its host was off at the scheduled time, so it is not caught up"),
         Reason.NODE_LEFT: _plain(
             "its ephemeral worker left before it started; the runs on the other nodes decide the result"
         ),
@@ -478,6 +484,7 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.NO_TARGET: "target",
         Reason.NO_CAPACITY: "node capacity",
         Reason.NODE_DOWN: "node availability",
+        Reason.HOST_OFF: "misfire.if_host_was_up",
         Reason.NODE_LEFT: "ephemeral worker",
         Reason.NODE_RESTARTED: "delivery",
         Reason.NODE_STOPPED: "shutdown_wait_seconds",

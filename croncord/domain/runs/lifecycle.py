@@ -214,6 +214,8 @@ class Reason(StrEnum):
     """A node that the rollout has changed is down."""
     NODE_STOPPED = "node_stopped"
     """The run's host or container shut down, and the script was terminated."""
+    HOST_OFF = "host_off"
+    """The host was off at the scheduled time, and the job sets `misfire.if_host_was_up`."""
 
 
 WITHOUT_NODE = frozenset(
@@ -240,6 +242,7 @@ _SINCE_4 = since(
     "rollout_stopped",
 )
 _SINCE_5 = since(5, "file_replaced", "rollout_held", "node_stopped")
-KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5]
+_SINCE_6 = since(6, "host_off")
+KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6]
 """A reason with its feature level marks, for fields of the replicated state."""
-MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5]
+MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6]

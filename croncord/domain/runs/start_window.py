@@ -1,14 +1,34 @@
-"""The time window in which an assigned run may still start."""
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The time window in which a run may still start."""
 
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.domain.model import Misfire
-from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.model import JobSpec, Misfire
+from croncord.domain.runs.deferral import is_scheduled
+from croncord.domain.runs.lifecycle import HANDOVER, WITHOUT_NODE, Reason, RunState
 from croncord.domain.runs.record import Run
 
 LATE_AFTER_SECONDS: Final = 30.0
 """Minimum window, even if the job's misfire window is shorter."""
+_OUTAGES: Final = WITHOUT_NODE | {Reason.LATE, Reason.NO_QUORUM, Reason.HOST_OFF}
+
+
+def catch_up_host(spec: JobSpec) -> str:
+    """Return the node to which `misfire.if_host_was_up` applies; empty if it has no effect."""
+    misfire, target = spec.misfire, spec.target
+    if not misfire.if_host_was_up or misfire.policy != "run_once" or len(target.nodes) != 1:
+        return ""
+    if target.every_node or spec.has_groups or spec.wait_for or after_end_delay(spec):
+        return ""
+    return target.nodes[0]
+
+
+def is_missed_time(run: Run) -> bool:
+    """Whether an outage has dropped a scheduled run. A handover catches up by itself."""
+    is_missed = run.state is RunState.MISSED and run.reason in _OUTAGES
+    return is_missed and is_scheduled(run) and run.ended_by != HANDOVER
 
 
 def outlasts_shutdown(run: Run) -> bool:

@@ -80,6 +80,7 @@ STATUSES: Final = MappingProxyType[tuple[str, str | None], Status]({
     (_S.SKIPPED, _R.CLOCK_SET_BACK):     Status("skipped",       8,   "skipped",    "skipped",   "neutral", "never",        "dropped", "exempt", "ignored",    "no"),
     (_S.SKIPPED, _R.REFUSED):            Status("skipped",       8,   "skipped",    "skipped",   "neutral", "never",        "none",    "exempt", "unapproved", "no"),
     (_S.SKIPPED, _R.DELETED):            Status("skipped",       8,   "skipped",    "skipped",   "neutral", "never",        "none",    "exempt", "counts",     "no"),
+    (_S.SKIPPED, _R.HOST_OFF):           Status("skipped",       8,   "skipped",    "skipped",   "neutral", "never",        "none",    "exempt", "ignored",    "no"),
     (_S.SKIPPED, _R.NODE_LEFT):          Status("skipped",       8,   "skipped",    "left",      "exempt",  "never",        "none",    "exempt", "no_work",    "no"),
     (_S.SKIPPED, _R.NOTHING_TO_DO):      Status("not_needed",    8,   "not_needed", "nothing",   "exempt",  "never",        "none",    "exempt", "no_work",    "no"),
     (_S.SUCCEEDED, _R.WARNING):          Status("warning",       9,   "success",    "succeeded", "success", "never",        "none",    "met",    "counts",     "no"),

@@ -35,6 +35,7 @@ SKIPPING: Final = (
     Reason.CLUSTER_PAUSED,
     Reason.DELETED,
     Reason.DEPENDENCY_FAILED,
+    Reason.HOST_OFF,
     Reason.LOCK_HELD,
     Reason.NODE_LEFT,
     Reason.NOTHING_TO_DO,

@@ -13,7 +13,7 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.protocol.unix_users import UnixUsers
-from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals, users_by_node
+from croncord.protocol.vitals import NodeReport, OffPeriods, RunningScripts, Vitals, users_by_node
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000
@@ -175,6 +175,9 @@ class NodeReports:
             for name, (_, seen) in self._latest.items()
             if seen.vitals.faults
         }
+
+    def off_periods(self) -> dict[str, OffPeriods]:
+        return {name: seen.vitals.off_periods for name, (_, seen) in self._latest.items()}
 
     def users(self) -> dict[str, UnixUsers]:
         return users_by_node(seen for _, seen in self._latest.values())

@@ -15,6 +15,7 @@ from croncord.domain.health import Health
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
+from croncord.domain.runs.start_window import catch_up_host
 from croncord.errors import (
     Conflict,
     FieldError,
@@ -133,6 +134,8 @@ def _launches(job: Job, ticks: list[datetime], now: datetime) -> int:
     misfire = job.spec.misfire
     if job.spec.paused or misfire.policy == "skip":
         return 0
+    if catch_up_host(job.spec):
+        return min(len(ticks), 1)
     window = timedelta(seconds=misfire.window_seconds)
     inside = sum(now - tick <= window for tick in ticks)
     most = 1 if misfire.policy == "run_once" else misfire.max_runs

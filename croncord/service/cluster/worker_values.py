@@ -16,7 +16,7 @@ from croncord.domain.node_model import Node
 from croncord.errors import Malformed
 from croncord.protocol.capability_faults import bounded_faults
 from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStatuses
-from croncord.protocol.vitals import Vitals
+from croncord.protocol.vitals import OFF_PERIODS_MAX, Vitals
 from croncord.state.runs.results import RunResult
 from croncord.text.error_line import ERROR_CHARACTERS
 from croncord.text.script_outputs import Items
@@ -87,6 +87,11 @@ def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
         awaited_files=_if_valid(vitals.awaited_files),
         users=vitals.users and vitals.users.bounded(),
         expiries=tuple(filter(_is_ca_copy, vitals.expiries[:1])),
+        off_periods=tuple(
+            (since, until)
+            for since, until in vitals.off_periods[:OFF_PERIODS_MAX]
+            if 0 <= since < until <= (now + _CLOCK_TOLERANCE).timestamp()
+        ),
         faults=bounded_faults(vitals.faults),
         version=vitals.version[:TEXT_CHARACTERS_MAX],
         pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],

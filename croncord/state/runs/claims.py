@@ -7,6 +7,7 @@ import msgspec
 
 from croncord.domain.runs.lifecycle import RunEvent, move
 from croncord.state.command import Command, Part
+from croncord.state.runs.missed_times import forget_missed_times
 from croncord.state.state import ClusterState, Outcome
 
 
@@ -36,6 +37,7 @@ class ClaimRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="ClaimR
             if state_after is None:
                 continue
             state.put_run(msgspec.structs.replace(run, state=state_after, claimed_at=self.at))
+            forget_missed_times(state, run)
             accepted.append(run.id)
         return Outcome(tuple(accepted))
 

@@ -32,6 +32,7 @@ from croncord.state.runs.holds import (
     follow_pauses,
     pause_of,
 )
+from croncord.state.runs.missed_times import note_missed_time
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState
@@ -103,6 +104,7 @@ def _close(state: ClusterState, row: Run, command: Command) -> tuple[Ending, boo
         ending = close_member(state, row, command.at, is_correction=is_correction)
     else:
         state.close_run(row)
+        note_missed_time(state, row)
         ending = Ending(row, row, is_correction)
     repairs = record_run(state, row, command.at, was_lost=was_lost)
     if row.group and ending.result is not None:

@@ -19,6 +19,7 @@ from croncord.state.command import LeaderCommand, Part
 from croncord.state.runs.backlog import TimeRange, add_to_backlog
 from croncord.state.runs.concurrency import active_in_backfill, blocking_run
 from croncord.state.runs.endings import end_run, skip_pending, store_runs
+from croncord.state.runs.missed_times import MISSED_TIMES, MissedTimes
 from croncord.state.runs.starting import fan_out
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.waiting.progress import with_wait
@@ -131,6 +132,46 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         return (decision.run_id for batch in self.jobs for decision in batch.decisions)
 
 
+class CatchUp(Part, frozen=True, kw_only=True):
+    """Ignored if the job's version or missed times have changed."""
+
+    job_id: str
+    job_version: int
+    missed: MissedTimes
+    decision: Decision | None = None
+
+
+class DecideCatchUps(LeaderCommand[None], frozen=True, kw_only=True, tag="DecideCatchUps"):
+    """Replace each job's entry in `MISSED_TIMES` by at most one run."""
+
+    needs_level = 6
+
+    jobs: tuple[CatchUp, ...]
+
+    def apply(self, state: ClusterState) -> Outcome[None]:
+        rows: list[Run] = []
+        table = MISSED_TIMES.of(state)
+        for it in self.jobs:
+            job, decision = state.jobs.get(it.job_id), it.decision
+            if table.get(it.job_id) != it.missed or (job and job.version != it.job_version):
+                continue
+            del table[it.job_id]
+            if job is None or decision is None or decision.state not in _DECIDED_STATES:
+                continue
+            if state.has_row(job.id, decision.run_id):
+                continue
+            row = _decided_row(state, job, decision, self)
+            row = as_first_step(state, job, row, decision.environment)
+            rows += store_runs(state, [row], self)
+            pause = stopping_pause(GATES[Source.CATCH_UP], job, is_cluster_paused=state.paused)
+            if pause and row.is_open:
+                rows += skip_pending(state, [row], pause, self)
+        return Outcome(None, rows=tuple(rows))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (it.decision.run_id for it in self.jobs if it.decision)
+
+
 def _is_well_formed(batch: JobDecisions) -> bool:
     ahead = batch.next_due is None or batch.next_due > batch.due
     return ahead and all(
@@ -141,7 +182,9 @@ def _is_well_formed(batch: JobDecisions) -> bool:
     )
 
 
-def _decided_row(state: ClusterState, job: Job, decision: Decision, command: DecideTicks) -> Run:
+def _decided_row(
+    state: ClusterState, job: Job, decision: Decision, command: DecideTicks | DecideCatchUps
+) -> Run:
     pending = decision.state is RunState.PENDING
     reason, detail, locks = decision.reason, decision.detail, job.spec.locks
     assigned = pending and decision.node is not None and is_accepted(state, decision.node, job)

@@ -54,6 +54,7 @@ class PlannerBackend(Backend):
             term=term,
             leader=min({"n1", "n2", "n3"} - self.down),
             silent_seconds=silent_seconds,
+            off_periods=dict.fromkeys(self.state.nodes, ((0, 1),)),
             scripts=running_scripts(self.state, now),
         )
 

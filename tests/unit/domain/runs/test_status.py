@@ -25,7 +25,7 @@ SKIPS = {
     "job": (
         "dropped",
         {
-            "neutral": f"{STOPS} refused deleted restored clock_set_back dependency_failed",
+            "neutral": f"{STOPS} refused deleted restored clock_set_back dependency_failed host_off",
             "exempt": "node_left nothing_to_do",
         },
     ),
@@ -33,12 +33,15 @@ SKIPS = {
         "dropped",
         {
             "stopped": STOPS,
-            "none": "refused deleted dependency_failed node_left nothing_to_do wait_expired",
+            "none": "refused deleted dependency_failed node_left nothing_to_do wait_expired host_off",
         },
     ),
     "deadline": (
         "unmet",
-        {"waived": STOPS, "exempt": "refused deleted clock_set_back node_left nothing_to_do"},
+        {
+            "waived": STOPS,
+            "exempt": "refused deleted clock_set_back node_left nothing_to_do host_off",
+        },
     ),
     "date": (
         "counts",
@@ -46,7 +49,7 @@ SKIPS = {
             "no_work": "nothing_to_do node_left",
             "unapproved": "refused expired",
             "ignored": "calendar outside_dates clock_set_back overlap replaced queue_full "
-            "cluster_delay",
+            "cluster_delay host_off",
         },
     ),
     "broke": ("no", {}),
