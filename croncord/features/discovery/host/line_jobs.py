@@ -6,6 +6,7 @@ from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.line_environment import LineEnvironment
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import has_credential, masked
+from croncord.features.discovery.host.missed_times import line_misfire
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.names import name_for
@@ -22,6 +23,10 @@ class LineJobs:
         assert item.spec is not None
         spec = replace(item.spec, name=name_for(masked(line.command), found.entry.file, {}))
         found.notes += item.remarks
+        if misfire := line_misfire(self._machine.level, line):
+            spec = replace(spec, misfire=misfire)
+        else:
+            found.notes.append("the line can stop the host, so a missed time is not caught up")
         found.spec = self._environment.apply(spec, found, item, line)  # last, for the digests
         if has_credential(line.text) or any(
             map(looks_like_credential, line.environment, line.environment.values())
