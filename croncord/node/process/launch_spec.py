@@ -12,6 +12,7 @@ import pwd
 import shlex
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Mapping
 from functools import partial
@@ -33,6 +34,10 @@ _FALLBACK_HOME: Final = "/"
 _FALLBACK_SHELL: Final = "/bin/sh"
 _CRONS_DIRECTORY: Final = Path("/var/spool/cron")
 _ARGUMENT_BYTES_MAX: Final = 100_000
+_RUN_SERVICE: Final = {
+    "CRONCORD_PYTHON": sys.executable,
+    "CRONCORD_RUN_SERVICE": str(Path(__file__).parents[1] / "host/systemd_service.py"),
+}
 _NO_SHELLS = frozenset({"", "/usr/sbin/nologin", "/sbin/nologin", "/bin/false", "/usr/bin/false"})
 
 
@@ -159,6 +164,8 @@ def draw_up(
     script = f"{homes.script or directory}/{rundir.SCRIPT}"
     files = {it: f"{homes.files or directory}/{path}" for it, path in named_files(request).items()}
     environment = _environment(request, account) | files
+    if b"CRONCORD_RUN_SERVICE" in prepared.content:
+        environment |= _RUN_SERVICE
     home = environment["HOME"]
     order: Order = common_fields(request, prepared_ms) | {
         "argv": [*prepared.command, script],

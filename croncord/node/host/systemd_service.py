@@ -1,0 +1,407 @@
+"""Starts a systemd service, prints its journal, and exits with its result.
+
+This is the program `$CRONCORD_RUN_SERVICE`, which the job of an adopted timer calls. Stored jobs
+rely on its argument and on `NOTHING_TO_DO`. It imports only the standard library, so an upgrade
+cannot affect a run.
+"""
+
+import fcntl
+import json
+import os
+import pwd
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final, NamedTuple, Self
+
+NOTHING_TO_DO: Final = 199
+"""The highest exit code below those that systemd uses for its own errors."""
+_SIGNAL_BASE: Final = 128
+_STOPPED: Final = _SIGNAL_BASE + signal.SIGTERM
+_CALL_SECONDS: Final = 20
+_POLL_SECONDS: Final = 5.0
+_NOTICE: Final = "5"
+_ENVIRONMENT: Final = {"PATH": "/usr/bin:/bin", "TZ": "UTC", "LC_ALL": "C"}
+_LOCKS: Final = Path("/run/croncord-services")
+_WAKING: Final = (signal.SIGTERM, signal.SIGUSR1)
+
+
+@dataclass(frozen=True)
+class UnitState:
+    """What `systemctl show` reports about a unit."""
+
+    properties: Mapping[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        found: dict[str, str] = {}
+        for name, _, value in (line.partition("=") for line in text.split("\n")):
+            found[name] = f"{found[name]}\n{value}" if name in found else value
+        return cls(found)
+
+    def __getitem__(self, name: str) -> str:
+        return self.properties.get(name, "")
+
+    @property
+    def is_loaded(self) -> bool:
+        return self["LoadState"] == "loaded"
+
+    @property
+    def is_running(self) -> bool:
+        return self["ActiveState"] in ("active", "activating", "reloading", "refreshing")
+
+    @property
+    def has_job(self) -> bool:
+        """Whether systemd has yet to start or stop it."""
+        return self["Job"] not in ("", "0")
+
+    @property
+    def is_down(self) -> bool:
+        return self["ActiveState"] in ("inactive", "failed") and not self.has_job
+
+    @property
+    def is_persistent(self) -> bool:
+        return self["Persistent"] == "yes"
+
+    @property
+    def never_ends(self) -> bool:
+        return self["Restart"] in ("always", "on-success")
+
+    @property
+    def stays_active(self) -> bool:
+        """Whether a service has started, and will be active until it is stopped."""
+        return self["ActiveState"] == "active" and (self["SubState"] == "exited" or self.never_ends)
+
+    @property
+    def was_skipped(self) -> bool:
+        """Whether a condition prevented its last start."""
+        is_unmet = self["ConditionResult"] == "no" and bool(self.time("ConditionTimestamp"))
+        return is_unmet or self["Result"] == "exec-condition"
+
+    def items(self, *names: str) -> set[str]:
+        """Return the items of properties that are lists."""
+        return {item for name in names for item in shlex.split(self[name])}
+
+    def time(self, name: str) -> datetime | None:
+        """Return a timestamp, rounded down to a second."""
+        try:
+            return datetime.strptime(self[name][4:], "%Y-%m-%d %H:%M:%S UTC").replace(tzinfo=UTC)
+        except ValueError:
+            return None
+
+
+def call(program: str, *arguments: str, seconds: float | None = _CALL_SECONDS) -> str:
+    """Return the output of one of systemd's programs. Raises OSError."""
+    with _spawn(program, *arguments) as process:
+        try:
+            output, errors = process.communicate(timeout=seconds)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            raise OSError(f"{program} {arguments[0]} did not finish within {seconds} s") from None
+    if process.returncode:
+        raise OSError(f"{program} {arguments[0]} failed: {errors.strip()}")
+    return output
+
+
+def _spawn(*command: str, stderr: int | None = subprocess.PIPE) -> subprocess.Popen[str]:
+    return subprocess.Popen(  # noqa: S603 - unit names follow `--`
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=stderr,
+        encoding="utf-8",
+        errors="replace",
+        env=_ENVIRONMENT,
+    )
+
+
+def _state_of(unit: str) -> UnitState:
+    return UnitState.parse(call("systemctl", "show", "--", unit, seconds=None))
+
+
+def _log(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+
+
+def _warn(text: str) -> None:
+    _print(f"::warning {text}".encode())
+
+
+def _print(line: bytes) -> None:
+    sys.stdout.buffer.write(line + b"\n")
+    sys.stdout.buffer.flush()
+
+
+class Journal:
+    """Prints what a service logs, and systemd's complaints about it."""
+
+    def __init__(self, service: UnitState) -> None:
+        self._service = service
+        self._cursor = ""
+        self._stream_units: dict[str, str] = {}
+        self.other_invocation = ""
+        """A later start of the service, whose lines are not the run's."""
+        self.has_stop = False
+        self.last_remark = ""
+        """systemd's last message that was not printed. It names an unmet condition."""
+
+    @contextmanager
+    def followed(self) -> Iterator[None]:
+        """Print the entries that are written during this context."""
+        self._sync()
+        with self._reader("--lines=1") as newest:
+            for line in newest.stdout or ():
+                self._cursor = json.loads(line)["__CURSOR"]
+        follower = self._reader("--follow", *self._selection())
+        thread = threading.Thread(target=self._copy, args=(follower,))
+        thread.start()
+        try:
+            yield
+        finally:
+            follower.kill()
+            thread.join()
+            self._sync()
+            if self._copy(self._reader(*self._selection())):
+                _warn("the log may be incomplete, because journalctl failed")
+
+    def _sync(self) -> None:
+        namespace = self._service["LogNamespace"]
+        try:
+            call("journalctl", "--sync")
+            if namespace and Path(f"/run/systemd/journal.{namespace}").exists():
+                call("journalctl", "--sync", f"--namespace={namespace}")
+        except OSError as error:
+            _log(f"the log may be incomplete: {error}")
+
+    def _reader(self, *arguments: str) -> subprocess.Popen[str]:
+        options = ["--quiet", "--all", "--boot", "--output=json"]
+        if namespace := self._service["LogNamespace"]:
+            options.append(f"--namespace=+{namespace}")
+        return _spawn("journalctl", *options, *arguments, stderr=None)
+
+    def _selection(self) -> Iterator[str]:
+        service = self._service
+        yield "--no-tail"
+        if self._cursor:  # --after-cursor skips an entry if the cursor's own does not match
+            yield f"--cursor={self._cursor}"
+        yield from (f"_SYSTEMD_UNIT={service['Id']}", "+", f"UNIT={service['Id']}")
+        # journald cannot tell the unit of a process that has already exited, except for root's.
+        commands = "\n".join(service[it] for it in service.properties if it.startswith("Exec"))
+        paths = re.findall(r"^\{ path=(.+?) ; ", commands, re.MULTILINE)
+        if names := {service["SyslogIdentifier"] or Path(it).name for it in paths}:
+            yield from ("+", "_TRANSPORT=stdout", *(f"SYSLOG_IDENTIFIER={it}" for it in names))
+
+    def _copy(self, reader: subprocess.Popen[str]) -> int:
+        with reader:
+            for line in reader.stdout or ():
+                if line.endswith("\n"):  # a killed reader may leave half a line
+                    self.take(entry := json.loads(line))
+                    if "UNIT" in entry:
+                        os.kill(os.getpid(), signal.SIGUSR1)
+        return reader.returncode
+
+    def take(self, entry: Mapping[str, Any]) -> None:
+        is_repeated, self._cursor = entry["__CURSOR"] == self._cursor, entry["__CURSOR"]
+        invocation = entry.get("_SYSTEMD_INVOCATION_ID") or entry.get("INVOCATION_ID")
+        if is_repeated or invocation == self.other_invocation:
+            return
+        message = _as_bytes(entry.get("MESSAGE") or "")
+        if entry.get("_PID") == "1":
+            self.has_stop |= entry.get("JOB_TYPE") == "stop"
+            if entry.get("PRIORITY", _NOTICE) <= _NOTICE:
+                _log(message.decode(errors="replace"))
+            else:
+                self.last_remark = message.decode(errors="replace")
+        elif ("UNIT" in entry and entry.get("_UID") == "0") or self._is_own(entry):
+            _print(message)
+
+    def _is_own(self, entry: Mapping[str, Any]) -> bool:
+        service, stream = self._service, entry.get("_STREAM_ID", "")
+        unit: str = entry.get("_SYSTEMD_UNIT") or self._stream_units.get(stream, "")
+        if unit:
+            self._stream_units[stream] = unit
+            return unit == service["Id"]
+        user = service["User"] or "0"
+        with suppress(KeyError):  # an ID, or a dynamic user
+            user = str(pwd.getpwnam(user).pw_uid)
+        return service["DynamicUser"] == "yes" or entry.get("_UID") == user
+
+
+def _as_bytes(value: str | int | list[Any]) -> bytes:
+    """Journalctl writes a binary field as a list of bytes, and a repeated one as a list of values."""
+    if isinstance(value, list):
+        return b"".join(map(_as_bytes, value))
+    return value.encode() if isinstance(value, str) else bytes([value])
+
+
+@contextmanager
+def _guard(unit: str, lock: Path) -> Iterator[None]:
+    """Have a transient unit kill the service if this process dies, which releases `lock`.
+
+    Its `After=` also keeps systemd from unloading the service with its result. A shutdown stops the
+    guard first, so the service then gets all the time that its unit allows.
+    """
+    name = f"croncord-guard-{os.urandom(6).hex()}.service"
+    quoted = shlex.quote(unit)
+    kill = f"systemctl stop --no-block -- {quoted}; systemctl kill --signal=KILL -- {quoted}; true"
+    call(
+        *("systemd-run", "--quiet", "--collect", f"--unit={name}"),
+        f"--description=CronCord run of {unit}",
+        "--property=After=" + unit.replace("\\", "\\\\"),
+        *("flock", str(lock), "sh", "-c", kill),
+        seconds=None,
+    )
+    yield
+    try:
+        call("systemctl", "stop", name, seconds=None)
+    except OSError:
+        if not _state_of(name).is_down:
+            raise
+
+
+class Outcome(NamedTuple):
+    code: int
+    text: str = ""
+    """Follows the service's name in the log."""
+
+
+def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_stop: bool) -> Outcome:
+    """Judge a start by the states around it. `systemctl start` also fails if systemd is upgraded."""
+    has_started = after["InvocationID"] != before["InvocationID"]
+    if after.was_skipped and not start_error:
+        return Outcome(NOTHING_TO_DO, "has nothing to do, because a condition is not met")
+    if not has_started:
+        return Outcome(1, f"did not start: {start_error}")
+    if after.stays_active:
+        return Outcome(0, "has started and stays active")
+    is_complete = after["Type"] == "oneshot" and not start_error
+    if not is_complete and (has_stop or start_error.endswith(" canceled.")):
+        return Outcome(_STOPPED, "was stopped on the host before it finished")
+    if after["Result"] == "success":
+        return Outcome(0)
+    failed = f"failed with the result {after['Result']}"
+    main_start = "ExecMainStartTimestampMonotonic"
+    status = int(after["ExecMainStatus"]) if after[main_start] != before[main_start] else 0
+    if status and int(after["ExecMainCode"]) != os.CLD_EXITED:
+        return Outcome(_SIGNAL_BASE + status, f"{failed}, signal {status}")
+    text = f"{failed}, exit code {status}" if status else failed
+    return Outcome(1 if status in (0, NOTHING_TO_DO) else status, text)
+
+
+class _Run:
+    def __init__(self, unit: str) -> None:
+        self._unit = unit
+        self._is_killed = False
+
+    def carry_out(self) -> Outcome:
+        """Raises OSError."""
+        state = _state_of(self._unit)
+        if not state.is_loaded:
+            return Outcome(1, f"cannot start, because its unit is {state['LoadState']}")
+        if state["ActiveState"] == "deactivating":
+            _log(f"waiting for {self._unit} to stop")
+            for it in self._states():
+                if self._is_killed or it["ActiveState"] != "deactivating":
+                    break
+        _LOCKS.mkdir(0o700, exist_ok=True)
+        lock = _LOCKS / state["Id"]
+        with lock.open("w") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return Outcome(NOTHING_TO_DO, "was already started by another run")
+            if not _state_of(self._unit).is_down:
+                return Outcome(NOTHING_TO_DO, "is already active, so there is nothing to start")
+            return self._start(Journal(state), lock)
+
+    def _start(self, journal: Journal, lock: Path) -> Outcome:
+        with journal.followed(), _guard(self._unit, lock):
+            before = _state_of(self._unit)
+            if self._is_killed or signal.SIGTERM in signal.sigpending():
+                return Outcome(_STOPPED, "was not started")
+            starter = _spawn("systemctl", "start", "--", self._unit)
+            after = self._wait(before, starter, journal)
+            starter.kill()
+            errors = starter.communicate()[1].strip()
+        error = (errors or "systemctl start failed") if starter.returncode else ""
+        if journal.other_invocation:
+            if after["Type"] == "oneshot" and not error:
+                return Outcome(0)
+            return Outcome(1, "was restarted on the host; this run does not follow the new start")
+        if self._is_killed:
+            if after["TasksCurrent"].isdigit() and int(after["TasksCurrent"]):
+                _warn(f"processes of {self._unit} are still running, as its KillMode allows")
+            return Outcome(_STOPPED, "has stopped; units that it depends on were left alone")
+        outcome = outcome_of(before, after, error, has_stop=journal.has_stop)
+        if outcome.code == NOTHING_TO_DO and journal.last_remark:
+            _log(journal.last_remark)
+        return outcome
+
+    def _wait(
+        self, before: UnitState, starter: subprocess.Popen[str], journal: Journal
+    ) -> UnitState:
+        """Return the state in which the run ends. Stop the service if the run is killed."""
+        own, is_stopping, has_answer = "", False, False
+        states = self._states()
+        while True:
+            state = next(states)
+            if (current := state["InvocationID"]) != before["InvocationID"]:
+                if own and current not in (own, "") and state["NRestarts"] == "0":
+                    journal.other_invocation = current
+                    return state
+                own = current
+            if self._is_killed and not is_stopping:
+                starter.kill()
+                starter.wait()
+                self._stop()
+                is_stopping = True
+            elif has_answer and (state.is_down or (state.stays_active and not state.has_job)):
+                return state
+            # The state that ends the run must be newer than the answer to the start.
+            if not has_answer and starter.poll() is not None:
+                has_answer, states = True, self._states()
+
+    def _stop(self) -> None:
+        _log(f"stopping {self._unit}; it gets SIGKILL when the run's grace period ends")
+        try:
+            call("systemctl", "stop", "--no-block", "--", self._unit)
+        except OSError as error:
+            _warn(f"{self._unit} is still running: {error}")
+
+    def _states(self) -> Iterator[UnitState]:
+        """Yield the service's state now, after each message of systemd, and every few seconds."""
+        began = time.monotonic()
+        while True:
+            try:
+                yield _state_of(self._unit)
+            except OSError as error:  # systemd does not answer during its own upgrade
+                _log(f"{error}; trying again")
+            seconds = min(0.1 + (time.monotonic() - began) / 2, _POLL_SECONDS)
+            if woken := signal.sigtimedwait(_WAKING, seconds):
+                self._is_killed |= woken.si_signo == signal.SIGTERM
+                began = time.monotonic()
+
+
+def main(unit: str) -> int:
+    # A kill sends SIGTERM to the children too. They inherit this mask, and so finish their work.
+    signal.pthread_sigmask(signal.SIG_BLOCK, _WAKING)
+    try:
+        code, text = _Run(unit).carry_out()
+    except OSError as error:
+        code, text = 1, f"could not be run: {error}"
+    if text:
+        _log(f"{unit} {text}")
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
