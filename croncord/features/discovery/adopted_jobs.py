@@ -46,10 +46,13 @@ def trusted_spec(draft: Draft, entry: Entry, node: str) -> JobSpec:
     )
 
 
-def free_name(state: ClusterState, wanted: str, node: str, taken: set[str]) -> str:
+def free_name(
+    state: ClusterState, wanted: str, node: str, taken: set[str], *, needs_node: bool
+) -> str:
     """Return a name that no job has, depends on or left with an adopted entry, and add it to `taken`."""
     suffix = plain_name(node)[: NAME_MAX // 2]
-    for end in chain(["", f"-{suffix}"], (f"-{suffix}-{number}" for number in count(2))):
+    ends = [f"-{suffix}"] if needs_node else ["", f"-{suffix}"]
+    for end in chain(ends, (f"-{suffix}-{number}" for number in count(2))):
         name = composed(wanted)[: NAME_MAX - len(end)] + end
         is_used = state.job_named(name) or state.downstream_jobs(name, with_suspended=True)
         has_entry = any(it in ADOPTIONS.of(state) for it in state.deleted.get(name, ()))

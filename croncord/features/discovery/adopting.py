@@ -1,5 +1,6 @@
 """Previews and starts the adoption of entries."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
@@ -13,6 +14,7 @@ from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.errors import Conflict, CronCordError, TooLarge
 from croncord.features.discovery import adopted_jobs
+from croncord.features.discovery.cron_mail import explain_alerts, with_cron_mail
 from croncord.features.discovery.inventory import NodeEntries
 from croncord.features.discovery.messages import Draft
 from croncord.features.discovery.operations import AdoptionRequest
@@ -24,7 +26,6 @@ from croncord.features.imports.node_notes import node_notes
 from croncord.features.imports.node_plan import NodePlan
 from croncord.operations.job_plans import is_script_warning
 from croncord.service import Caller, Services
-from croncord.service.alert_routing import recipients
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.plans.service import Planned
@@ -33,6 +34,10 @@ from croncord.state.adoptions.table import ADOPTIONS, Adoption
 from croncord.state.plans.batch import JobBatch
 
 _SIBLINGS_MAX: Final = 200
+_EVERY_NODE: Final = (
+    "each node gets its own job; for one job on all of them, use `croncord job create --every-node` "
+    "instead, and remove the entries from the hosts"
+)
 _NEEDS_CLUSTER: Final = (
     "unlike the entry, the job starts only while its node is running and reaches a quorum "
     "(a majority of the cluster's voters) over the network"
@@ -107,10 +112,11 @@ class AdoptionPlan:
             (it for it in others if adopted_jobs.has_same_command(it, spec)), None
         )
         item.version, item.differences = draft.fingerprint, [*draft.differences]
-        item.notes, item.warnings = [_NEEDS_CLUSTER, *draft.notes], [*draft.warnings]
+        item.notes = [_NEEDS_CLUSTER, *draft.notes]
+        repeated = {it.text for it in draft.differences}
+        item.warnings = [it for it in draft.warnings if it not in repeated]
         if job is None:
-            name = adopted_jobs.free_name(state, spec.name, node, self._names)
-            spec = replace(spec, name=name, tags=self._request.tags, paused=True)
+            spec = replace(spec, tags=self._request.tags, paused=True)
             item.change = "create"
         else:
             if composed(job.name) in self._names:
@@ -154,8 +160,13 @@ class AdoptionPlan:
 
     async def check(self) -> None:
         """Check the jobs under the rules for saving them. Raises TooLarge."""
+        nodes = defaultdict(set)
+        for it in self._candidates:
+            nodes[it.owned.entry.command_digest].add(it.host.node)
         async for it in paced(self._candidates):
-            self._explain_alerts(it)
+            if it.job is None:
+                self._name_new_job(it, is_shared=len(nodes[it.owned.entry.command_digest]) > 1)
+            self._route_alerts(it)
             it.item.confirm(self._request.accept)
         if not self._request.dry_run:  # a preview also checks the entries that await a confirmation
             self._candidates = [it for it in self._candidates if it.item.result == "ready"]
@@ -176,29 +187,19 @@ class AdoptionPlan:
             it.item.warnings += filter(is_script_warning, warnings.get(it.spec.name, ()))
         self._candidates = [it for it in self._candidates if it.item.result == "ready"]
 
-    def _explain_alerts(self, it: _Candidate) -> None:
-        now = self._services.state_client.now()
-        job = it.job or Job(
-            id="",
-            version=0,
-            spec=it.spec,
-            created_at=now,
-            updated_at=now,
-            updated_by="",
-            anchor=now,
-            next_due=None,
+    def _name_new_job(self, it: _Candidate, *, is_shared: bool) -> None:
+        it.item.job = adopted_jobs.free_name(
+            self._state, it.spec.name, it.host.node, self._names, needs_node=is_shared
         )
-        channels, events = recipients(self._state, job)
-        mail = it.draft.mail_to and f"cron emails any output to {it.draft.mail_to}; from now on, "
-        if mail and channels and "output" in events:
-            it.item.notes.append(f"{mail}it is sent to {', '.join(channels)}")
-            mail = ""
-        if channels and "failure" in events:
-            it.item.notes.append(f"{mail}failures are reported to {', '.join(channels)}")
-        else:
-            it.item.warnings.append(
-                f"{mail}nobody is notified of failures until you set up a notification channel"
-            )
+        it.spec = replace(it.spec, name=it.item.job)
+        if is_shared:
+            it.item.notes.append(_EVERY_NODE)
+
+    def _route_alerts(self, it: _Candidate) -> None:
+        it.spec = with_cron_mail(self._state, it.spec, it.draft, it.host.node)
+        if it.job and it.spec.notify != it.job.spec.notify:
+            it.item.change = "update"
+        explain_alerts(self._state, it.spec, it.draft, it.host.node, it.item)
 
     async def start(self, request_id: str) -> bool:
         """Commit the jobs and the intent together. Return whether there was anything to start."""

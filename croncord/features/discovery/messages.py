@@ -25,6 +25,8 @@ Texts = Annotated[tuple[Text, ...], msgspec.Meta(max_length=100)]
 Digest = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{8,16}\Z")]
 JobId = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9_-]{1,64}\Z")]
 Kind = Literal["crontab", "timer", "script"]
+MailAbout = Literal["output", "failure", "shell_errors"]
+"""`failure`: cronie's `-n`. `shell_errors`: the line redirects all output of its commands."""
 Lapse = tuple[Instant, Instant]
 """The last run of a timer that a reboot stopped during its release, and its next start."""
 
@@ -108,7 +110,8 @@ class Draft(Message, frozen=True, kw_only=True):
     differences: Annotated[tuple[Difference, ...], msgspec.Meta(max_length=20)] = (_UNKNOWN,)
     """Only release 0.5.0 omits the field."""
     mail_to: Text = ""
-    """The recipients of cron's email."""
+    """The recipients of cron's email; empty if it sends none."""
+    mail_about: MailAbout = "output"
 
 
 class Inventory(Message, frozen=True, kw_only=True):

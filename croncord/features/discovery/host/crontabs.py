@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.features.discovery.host import files
 from croncord.features.discovery.host.cron_daemon import CronDaemon
-from croncord.features.discovery.host.line_jobs import LineJobs
+from croncord.features.discovery.host.line_jobs import LineJobs, managed_by
 from croncord.features.discovery.host.machine import Found, Machine, short_digest
 from croncord.features.discovery.host.marks import Marks
 from croncord.features.discovery.host.masking import masked, shown
@@ -20,6 +20,7 @@ from croncord.features.discovery.messages import ENTRIES_MAX, Entry
 from croncord.features.imports.crontab import Assignment, Refusal
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
+from croncord.features.imports.crontab.hazards import managers
 from croncord.features.imports.crontab.host_files import SPOOLS, is_read
 from croncord.features.imports.crontab.marker import Marker, unmark
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, digest_of
@@ -33,9 +34,6 @@ _USER_BYTES_MAX: Final = 256 * 1024
 _BYTES_MAX: Final = REPLY_BYTES_MAX * 3 // 4
 _LINES_MAX: Final = 20_000
 _PERIODS: Final = ("hourly", "daily", "weekly", "monthly", "yearly")
-_MANAGED: Final = re.compile(
-    r"^[ \t]*#.*?\b(ansible|puppet|chef|salt(?:stack)?|cfengine)\b", re.IGNORECASE | re.MULTILINE
-)
 _SCHEDULE: Final = re.compile(r"-?\s*+(@\S++|(?:\S++\s++){4}\S++)")
 _SETTING_NAME: Final = re.compile(r"[^\s=]*+\s*+=")
 _COPY: Final = (
@@ -190,23 +188,17 @@ class Crontabs:
             pam_of=None if machine.is_sample else self._pam.settings,
         )
         copies: Counter[str] = Counter()
-        mail_to: str | None = None
-        manager = _MANAGED.search(text)
+        managed = managers(text)
         for item in items:
             if isinstance(item.line, Assignment):
-                mail_to = item.line.value if item.line.name == "MAILTO" else mail_to
                 continue
             if syntax.is_setting(as_bytes(item.line.text)):
                 continue
             copies[item.text] += 1
             entry_id = short_digest(file.name, item.text, copies[item.text])
             found = self._entry(file, item, item.line, entry_id)
-            found.mail_to = found.entry.user if mail_to is None else shown(mail_to)
-            if manager:
-                found.warnings.append(
-                    f"the file mentions {manager[1].capitalize()}, which may restore the line; "
-                    "remove the entry from its configuration, or it will run twice"
-                )
+            if tool := managed.get(item.number):
+                found.differences.append(managed_by(tool))
             yield found
 
     def _entry(

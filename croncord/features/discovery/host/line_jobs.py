@@ -1,22 +1,43 @@
 """The job that adopts a crontab line. Unlike an imported job, it has to have the line's effects."""
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.line_environment import LineEnvironment
+from croncord.features.discovery.host.line_signals import LineSignals
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import has_credential, masked
 from croncord.features.discovery.host.missed_times import line_misfire
+from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.crontab.hazards import repairs_network
 from croncord.features.imports.crontab.names import name_for
 from croncord.text.credentials import looks_like_credential
+
+_NETWORK: Final = Difference(
+    kind="network",
+    text="the line seems to start or repair the network, a VPN or CronCord, but its job cannot "
+    "start while the node is down or cut off from the cluster; leave the line to cron",
+)
+
+
+def managed_by(tool: str) -> Difference:
+    return Difference(
+        kind="managed",
+        text=f"{tool} will write the line again, and it then runs twice; after the adoption, remove "
+        f"it from {tool}'s configuration. If that deletes the disabled line, there is nothing left "
+        f"to release: to go back, add it to {tool} again and pause the job",
+    )
 
 
 class LineJobs:
     def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
         self._machine, self._daemon = machine, daemon
         self._environment = LineEnvironment(machine, daemon)
+        self._signals = LineSignals(machine, daemon)
 
     def draft(self, found: Found, item: ImportedLine, line: CronEntry) -> None:
         """Give an entry its job, and the remarks for its preview."""
@@ -27,6 +48,7 @@ class LineJobs:
             spec = replace(spec, misfire=misfire)
         else:
             found.notes.append("the line can stop the host, so a missed time is not caught up")
+        spec = self._signals.apply(spec, found, line)
         found.spec = self._environment.apply(spec, found, item, line)  # last, for the digests
         if has_credential(line.text) or any(
             map(looks_like_credential, line.environment, line.environment.values())
@@ -35,5 +57,7 @@ class LineJobs:
                 "the entry seems to contain a credential, which every viewer of the job can "
                 "read; move it to a secret"
             )
+        if repairs_network(line.command):
+            found.differences.append(_NETWORK)
         if line.at_boot:
             found.notes.append("the job does not run until the next boot of the host")

@@ -13,7 +13,7 @@ from croncord.clock import SystemClock
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.host import OWN_DIRECTORY
-from croncord.features.discovery.messages import Difference, Entry
+from croncord.features.discovery.messages import Difference, Entry, MailAbout
 from croncord.features.imports.crontab.host_files import machine_zone
 from croncord.features.imports.crontab.marker import Marker
 from croncord.storage.file_modes import user_name
@@ -33,6 +33,7 @@ class Found:
     warnings: list[str] = field(default_factory=list)
     differences: list[Difference] = field(default_factory=list)
     mail_to: str = ""
+    mail_about: MailAbout = "output"
 
 
 class Process(NamedTuple):

@@ -59,14 +59,18 @@ def script(command: str, stdin: str, shell: str) -> str:
 
     The exception is that it exits with 0 if a leading test fails, because cron ignores that status.
     """
+    is_sh = shell.rsplit("/", 1)[-1] in HERE_SHELLS
+    return plain_script(without_failing_tests(command) if is_sh else command, stdin, shell)
+
+
+def plain_script(command: str, stdin: str, shell: str) -> str:
     lines = [f"#!{shell}"]
     if stdin:
         word = "CRONTAB_INPUT"
         while word in stdin.split("\n"):
             word += "_"
         lines.append(f"exec <<'{word}'\n{stdin}{word}")
-    is_sh = shell.rsplit("/", 1)[-1] in HERE_SHELLS
-    lines.append(without_failing_tests(command) if is_sh else command)
+    lines.append(command)
     return "\n".join(lines) + "\n"
 
 

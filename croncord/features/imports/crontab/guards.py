@@ -147,22 +147,18 @@ def _is_check(pipelines: Sequence[Pipeline]) -> bool:
     last = pipelines[-1].commands[-1]
     if last.parts:
         return _is_check(last.parts[-1])
-    return bool(re.fullmatch(r"false|exit [1-9]\d*", _text(last)))
+    return bool(re.fullmatch(r"false|exit [1-9]\d*", last.text))
 
 
 def _is_chain(pipelines: Sequence[Pipeline], operator: str) -> bool:
     return pipelines[-1].then == ";" and all(it.then == operator for it in pipelines[:-1])
 
 
-def _text(command: Command) -> str:
-    return " ".join([command.program, *command.words[1:]])
-
-
 def _plain(pipeline: Pipeline) -> str:
     """Return the text of a single command that has nothing but words."""
     first, *others = pipeline.commands
     has_more = others or pipeline.is_negated or first.redirections or first.assignments
-    return "" if has_more else _text(first)
+    return "" if has_more else first.text
 
 
 def _uses_files(pipeline: Pipeline) -> bool:
@@ -176,14 +172,14 @@ def false_codes(pipeline: Pipeline) -> tuple[int, ...]:
     # In bash, a failed redirection has the exit code 1 too.
     if _uses_files(pipeline) or any(it.program not in _QUERIES for it in feeding):
         return ()
-    codes = next((codes for pattern, codes in _GUARDS if pattern.fullmatch(_text(last))), ())
+    codes = next((codes for pattern, codes in _GUARDS if pattern.fullmatch(last.text)), ())
     return (1,) if codes and pipeline.is_negated else codes
 
 
 def is_setup(command: Command) -> bool:
     """Whether it only prepares for other commands, and prints nothing unless it fails."""
     has_work = any(map(_SUBSTITUTION.search, [*command.assignments, *command.words]))
-    return not has_work and bool(_SETUP.fullmatch(_text(command)))
+    return not has_work and bool(_SETUP.fullmatch(command.text))
 
 
 def _is_work(pipeline: Pipeline) -> bool:

@@ -49,6 +49,7 @@ class Entry:
     jitter_seconds: int = 0
     is_single: bool = False
     """Whether `-s` allows only one run at a time."""
+    mails_only_failures: bool = False
     notes: tuple[str, ...] = ()
 
 

@@ -270,6 +270,7 @@ def _entry(
         timezone=settings.timezone,
         jitter_seconds=settings.jitter_seconds,
         is_single="s" in options,
+        mails_only_failures="n" in options,
         notes=tuple(notes),
     )
 

@@ -36,6 +36,10 @@ class Command:
     def program(self) -> str:
         return program_name(self.words[0]) if self.words else ""
 
+    @property
+    def text(self) -> str:
+        return " ".join([self.program, *self.words[1:]])
+
 
 class Pipeline(NamedTuple):
     commands: list[Command]
@@ -151,7 +155,10 @@ class _Parser:
         elif self._is_bash and self.next.text == "[[":
             while command.words[-1:] != ["]]"]:
                 command.words.append(self._take())
-        while self.next.kind == "redirection" or (self.next.kind == "word" and not closing):
+        return self._with_arguments(command)
+
+    def _with_arguments(self, command: Command) -> Command:
+        while self.next.kind == "redirection" or (self.next.kind == "word" and not command.parts):
             kind, text = self.next.kind, self._take()
             if kind == "redirection":
                 if self.next.kind != "word" or text.lstrip("0123456789") == "<<":

@@ -1,0 +1,157 @@
+"""Cron signals by output, and CronCord by exit code. This gives an adopted line the same alerts."""
+
+import getopt
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.model import ExitCodes, JobSpec
+from croncord.features.discovery.host import files
+from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.machine import Found, Machine
+from croncord.features.discovery.host.masking import shown
+from croncord.features.discovery.messages import Difference
+from croncord.features.imports.crontab import Entry as CronEntry
+from croncord.features.imports.crontab import guards
+from croncord.features.imports.crontab.command import HERE_SHELLS, plain_script
+from croncord.features.imports.crontab.shell import Command, Pipeline, parse, program_name
+
+_QUIET: Final = re.compile(
+    r"(?:true|:|test|\[\[?|logger(?!.* -(?:\w*s|-stderr))|systemd-cat|mailx?)(?: .*)?"
+    r"|[ef]?grep -\w*q.*"
+)
+"""Commands that print nothing unless they fail."""
+_STREAMS: Final = frozenset({"1", "2"})
+_DEVICES: Final = {"/dev/stdout": "1", "/dev/stderr": "2", "/dev/fd/1": "1", "/dev/fd/2": "2"}
+_ALIAS: Final = re.compile(r"^([\w.-]+)[ \t]*:(.*(?:\n[ \t].*)*)", re.MULTILINE)
+_DETACHES: Final = re.compile(r"(?<![&<>])&(?![&>])|\b(?:screen|tmux|systemctl|service|mount)\s")
+_LATE_OUTPUT: Final = Difference(
+    kind="mail",
+    text="cron emails what a command prints in the background, but CronCord discards it once the "
+    "run has ended; remove the &, or redirect the command's output",
+)
+
+
+class LineSignals:
+    def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
+        self._machine, self._daemon = machine, daemon
+
+    def apply(self, spec: JobSpec, found: Found, line: CronEntry) -> JobSpec:
+        """Return the job with its script and exit codes, and record who gets cron's email."""
+        if line.at_boot and not _DETACHES.search(line.command):
+            found.warnings.append(
+                "if the command is a daemon, its run never ends, and `croncord node drain --wait` "
+                "waits for it; make it a systemd service, or end the line with &"
+            )
+        if line.shell.rpartition("/")[2] not in HERE_SHELLS:
+            self._add_mail(found, line, [])
+            return spec
+        is_bash = not os.path.realpath(line.shell).endswith("/dash")
+        self._add_mail(found, line, parse(line.command, is_bash=is_bash))
+        command = guards.with_nothing_to_do(
+            line.command, is_bash=is_bash, has_flock=self._has_flock
+        )
+        if command != line.command:
+            spec = replace(spec, exit_codes=ExitCodes(nothing=(guards.NOTHING_TO_DO,)))
+            found.notes.append(
+                "a run that the line's condition or lock stops has nothing to do, and sends no alert"
+            )
+        found.warnings += (
+            f"the run fails if `{it}` is false or finds its lock held, which cron ignores; "
+            "if that is normal, add its exit code to the job's exit_codes.nothing"
+            for it in guards.failing_conditions(command, is_bash=is_bash)
+        )
+        if line.stdin:
+            command = f"exec {shlex.join([line.shell, '-c', command])}"
+        return replace(spec, script=plain_script(command, line.stdin, line.shell))
+
+    @cached_property
+    def _has_flock(self) -> bool:
+        """False if it is a link to BusyBox."""
+        return program_name(os.path.realpath("/usr/bin/flock")) == "flock"
+
+    def _add_mail(self, found: Found, line: CronEntry, pipelines: Sequence[Pipeline]) -> None:
+        if not self._sends_mail:
+            return
+        found.mail_to = shown(self._resolved(line.assigned.get("MAILTO", found.entry.user)))
+        printers = [*_printers(pipelines, _STREAMS)]
+        if pipelines and not printers:
+            found.mail_about = "shell_errors"
+            if line.mails_only_failures:
+                found.mail_to = ""
+        elif line.mails_only_failures:
+            found.mail_about = "failure"
+        elif found.mail_to and any(printers):
+            found.differences.append(_LATE_OUTPUT)
+
+    @cached_property
+    def _sends_mail(self) -> bool:
+        options: dict[str, str] = {}
+        if self._daemon.process and not self._daemon.is_debian:
+            with suppress(getopt.GetoptError):  # an unknown cron probably uses sendmail
+                options = dict(getopt.gnu_getopt(self._daemon.process.arguments, "cfinpPsm:x:")[0])
+        if "-s" in options or options.get("-m", "").startswith("off"):
+            return False
+        return bool(options.get("-m")) or self._machine.path("/usr/sbin/sendmail").exists()
+
+    @cached_property
+    def _aliases(self) -> dict[str, str]:
+        with suppress(OSError):  # the recipients then keep their local names
+            text = files.read(self._machine.path("/etc/aliases")).data.decode(errors="replace")
+            return dict(reversed(_ALIAS.findall(re.sub(r"#.*", "", text))))
+        return {}
+
+    def _resolved(self, recipients: str) -> str:
+        """Follow the aliases, except those for programs and files."""
+        names, aliases, found = _names(recipients), set(), []
+        while names:
+            name = names.pop(0)
+            targets = self._aliases.get(name, "")
+            if not targets or re.search(r"[|/]", targets) or name in _names(targets):
+                found.append(name)
+            if name not in aliases and not re.search(r"[|/]", targets):
+                aliases.add(name)
+                names += _names(targets)
+        return ", ".join(dict.fromkeys(found or _names(recipients)))
+
+
+def _names(recipients: str) -> list[str]:
+    return re.findall(r"[^\s,\\]+", recipients)
+
+
+def _printers(pipelines: Sequence[Pipeline], mailed: frozenset[str]) -> Iterator[bool]:
+    """For each command that can print to a mailed descriptor, yield whether it may outlast the shell."""
+    for index, pipeline in enumerate(pipelines):
+        rest = pipelines[index:]
+        is_late = next((it.then for it in rest if it.then in (";", "&")), "") == "&"
+        is_late &= not any(it.commands[0].words == ["wait"] for it in rest)
+        for command in pipeline.commands:
+            own = _redirected(
+                command, mailed if command is pipeline.commands[-1] else mailed - {"1"}
+            )
+            if command.words == ["exec"] and index == 0 and not is_late:
+                mailed = own
+            elif command.parts:
+                yield from (is_late or it for part in command.parts for it in _printers(part, own))
+            elif guards.is_setup(command) or _QUIET.fullmatch(command.text):
+                continue
+            elif "1" in own or (own and not guards.false_codes(pipeline)):
+                yield is_late
+
+
+def _redirected(command: Command, mailed: frozenset[str]) -> frozenset[str]:
+    for operator, target in command.redirections:
+        if "<" in operator:
+            continue
+        changed = {operator[0] if operator[0].isdigit() else "1"}
+        if operator[0] == "&":
+            changed = {*_STREAMS}
+        source = target if operator.endswith("&") else _DEVICES.get(target)
+        mailed = mailed | changed if source in mailed else mailed - changed
+    return mailed
