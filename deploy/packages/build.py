@@ -105,8 +105,8 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
     )
     write(tree / "usr/lib/systemd/system/croncord.service", unit + "\n")
     write(tree / HOME / "set-up", (HERE / "set-up").read_text(), mode=0o755)
-    adopted = ROOT / "deploy/ansible/roles/croncord/files/adopted-entries"
-    write(tree / HOME / adopted.name, adopted.read_text(), mode=0o755)
+    release = ROOT / "deploy/ansible/roles/croncord/files/release-entries"
+    write(tree / HOME / release.name, release.read_text(), mode=0o755)
     write(tree / settings[1:], (HERE / "croncord.toml").read_text(), mode=0o640)
     (tree / "etc/croncord").chmod(0o750)
     documents = tree / "usr/share/doc/croncord"

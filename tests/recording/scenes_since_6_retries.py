@@ -20,3 +20,16 @@ def late_failures_are_retried() -> Scene:
     cluster.wait(600)
     cluster.finish(cluster.start(run))
     return cluster
+
+
+@scene
+def a_run_that_its_node_declines_is_skipped() -> Scene:
+    """It is not retried, and a declined retry leaves the result of the attempt before it."""
+    cluster = listened("chat")
+    job = cluster.job("load", retries=Retries(count=1))
+    declined = {"reason": Reason.PAUSED, "started_at": None}
+    cluster.finish(cluster.start(cluster.run(job)), RunState.KILLED, **declined)
+    run = cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
+    cluster.wait(600)
+    cluster.finish(cluster.start(run), RunState.KILLED, **declined)
+    return cluster

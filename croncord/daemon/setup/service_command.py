@@ -5,12 +5,13 @@ import os
 from pathlib import Path
 from typing import Any
 
-from croncord.cli.output import echo, note, print_json
+from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns
 from croncord.config.file import read_config_file
 from croncord.config.settings import Settings
-from croncord.daemon.setup import accounts, systemd_service, user_change
+from croncord.daemon.setup import accounts, systemd_service, user_change, user_effects
 from croncord.daemon.setup.file_transfer import NodeFiles
+from croncord.daemon.setup.ownership import unit_user
 from croncord.errors import ConfigError
 from croncord.node.host.systemd import update_unit
 
@@ -109,6 +110,10 @@ def _change(name: str, config_file: Path | None) -> bool:
     settings |= options
     files = NodeFiles.of(settings, _data_dir(settings), config_file and config_file.absolute())
     user_change.check_change(name, files)
+    if can_ask() and (previous := systemd_service.configured_user()):
+        warning = user_effects.about_adopted_entries(previous, unit_user(name))
+        if warning and not ask(f"{warning}\nChange the user anyway?"):
+            raise ConfigError("the service user was not changed")
     return user_change.change_user(name, files)
 
 

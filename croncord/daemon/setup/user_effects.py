@@ -32,11 +32,8 @@ def about_files(
             f"warning: container jobs need a runtime that {user.pw_name} can use. "
             "See /docs/operate/container-runtime in the manual."
         )
-    if previous.pw_uid == 0 and user.pw_uid != 0 and (adopted := _adopted_entries()):
-        yield (
-            f"warning: {user.pw_name} can neither run this host's adopted cron jobs and timers ({adopted}) "
-            "as other users nor release them. Run the node as root, or run `croncord discover release --local`."
-        )
+    if warning := about_adopted_entries(previous, user):
+        yield warning
     data_dir = files.data_dir
     before, after = _job_home(previous, data_dir), _job_home(user, data_dir)
     if before == after or not (data_dir / "runs").exists():
@@ -49,8 +46,17 @@ def about_files(
     )
 
 
-def _adopted_entries() -> int:
-    return sum(it.marker is not None for it in find_entries(Machine(""))[0])
+def about_adopted_entries(previous: pwd.struct_passwd, user: pwd.struct_passwd | None) -> str:
+    """`user` is None if its account has yet to be created."""
+    if previous.pw_uid != 0 or (user is not None and user.pw_uid == 0):
+        return ""
+    adopted = sum(it.marker is not None for it in find_entries(Machine(""))[0])
+    if not adopted:
+        return ""
+    return (
+        f"warning: only root can run this host's adopted cron jobs and timers ({adopted}) as their "
+        "users. Run the node as root, or run `croncord discover release --local`."
+    )
 
 
 def _job_home(user: pwd.struct_passwd, data_dir: Path) -> Path:

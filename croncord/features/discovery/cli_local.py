@@ -20,8 +20,9 @@ from croncord.features.discovery.cli_output import (
     print_remarks,
 )
 from croncord.features.discovery.host.files import Receipts
-from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.marks import retargeted_jobs
+from croncord.features.discovery.host.random_delay import WAIT_MAX, delayed_until
 from croncord.features.discovery.host.requests import find_entries, move
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
 from croncord.features.discovery.operations import MoveProgress, MoveStatus, PlannedMove
@@ -39,6 +40,7 @@ _UNREPORTED: Final = (
     "runs as root and connects to its cluster again. If it will not, pause them yourself."
 )
 _RETARGETED: Final = "the job can run on other nodes, and does so until the cluster has paused it"
+_DELAYED: Final = "the line is within its RANDOM_DELAY, so cronie may repeat the job's last run"
 _DUPLICATE: Final = "the same entry is also enabled, so it will run twice; remove one afterward"
 _STILL_MARKED: Final = "another copy of the entry was restored; this one still has its marker"
 
@@ -61,11 +63,8 @@ def release_here(args: argparse.Namespace) -> int:
     chosen = _chosen(args, [it.entry for it in found if it.entry.marker])
     retargeted = retargeted_jobs(machine)
     if args.keep_retargeted:
-        for entry in (it for it in chosen if it.marker in retargeted):
-            place = f"{entry.file}, line {entry.line}" if entry.line else entry.file
-            note(f"Not released, because its job can run on other nodes: {fmt.printable(place)}")
-        chosen = [it for it in chosen if it.marker not in retargeted]
-    items = [_previewed(machine, host, it, retargeted) for it in chosen]
+        chosen = _without(chosen, retargeted)
+    items = [_previewed(machine, host, it, retargeted) for it in found if it.entry in chosen]
     print_preview(args, items, "No adopted entries to release were found on this host.")
     if items and _has_node(machine):
         note(_NODE_RUNS)
@@ -104,10 +103,22 @@ def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
     return [it for it in marked if it.marker in jobs or not args.trailing]
 
 
+def _without(entries: list[Entry], retargeted: set[str]) -> list[Entry]:
+    for entry in entries:
+        if entry.marker in retargeted:
+            place = f"{entry.file}, line {entry.line}" if entry.line else entry.file
+            note(f"Not released, because its job can run on other nodes: {fmt.printable(place)}")
+    return [it for it in entries if it.marker not in retargeted]
+
+
 def _previewed(
-    machine: Machine, host: HostEntries, entry: Entry, retargeted: set[str]
+    machine: Machine, host: HostEntries, found: Found, retargeted: set[str]
 ) -> PlannedMove:
+    entry, now = found.entry, machine.now()
     warnings = [entry.obstacle] if entry.obstacle else []
+    until = delayed_until(found, now)
+    if until is None or until - now > WAIT_MAX:
+        warnings.append(_DELAYED)
     if entry.marker in retargeted:
         warnings.append(_RETARGETED)
     # Only the cluster knows whether such an entry came back, or has always been there.

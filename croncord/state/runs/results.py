@@ -96,9 +96,8 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
                 run = as_last_attempt(run)
             if run is None or run.node != self.node or run.attempt != result.attempt:
                 continue
-            if result.state not in _REPORTED_STATES:
-                continue
-            state_after = move(run.state, _END_EVENTS[result.state])
+            is_reported = result.state in _REPORTED_STATES
+            state_after = move(run.state, _END_EVENTS[result.state]) if is_reported else None
             if state_after is None:
                 continue
             if state.has(Rule.NODES_SKIP_RUNS) and _is_declined(run, result):

@@ -6,16 +6,21 @@ from datetime import timedelta
 
 import msgspec
 
-from croncord.domain.runs.lifecycle import RunState
+from croncord.config.settings import Settings
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Unreachable
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import move, scan
+from croncord.features.discovery.host_process import why_left_to_host
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.messages import Move, Scan
 from croncord.features.discovery.service import DiscoveryService
 from croncord.features.discovery.tasks import NodeHandover, UnfinishedAdoptions
-from croncord.state.adoptions.table import ADOPTIONS
+from croncord.node.agent.result_queue import unstarted
+from croncord.protocol.ports import LogKey
+from croncord.state.adoptions.table import ADOPTIONS, is_adopted_on
+from croncord.state.runs.results import FinishRuns
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 
@@ -109,8 +114,18 @@ class CronHost:
             if self.is_up:
                 await backend.schedule()
                 for run in backend.running():
-                    await backend.finish(run.id, node=run.node)
+                    await self._run(run)
                 await self.step()
+
+    async def _run(self, run):
+        settings = Settings(name=run.node, data_dir=self.root, discovery_samples=self.root)
+        is_adopted = is_adopted_on(self.backend.state, run.node, run.job_id)
+        if cause := why_left_to_host(settings, run, is_adopted=is_adopted):
+            key, now = LogKey(run.id, run.attempt), self.clock.now()
+            result = unstarted(key, RunState.KILLED, Reason.PAUSED, now, cause)
+            await self.backend.do(FinishRuns(at=now, node=run.node, results=(result,)))
+        else:
+            await self.backend.finish(run.id, node=run.node)
 
     async def wait_for_second(self, second):
         await self.wait((second - self.now().second) % 60)

@@ -115,6 +115,15 @@ def test_leaving_root_warns_of_adopted_entries(host, run_as, monkeypatch, tmp_pa
     assert ("adopted cron jobs and timers (1)" in run_as("nobody").err) == is_adopted
 
 
+def test_a_user_at_a_terminal_is_asked_before_adopted_entries_lose_root(host, run_as, monkeypatch):
+    monkeypatch.setattr(user_effects, "about_adopted_entries", lambda *_: "warning")
+    monkeypatch.setattr("croncord.daemon.setup.service_command.can_ask", lambda: True)
+    monkeypatch.setattr("croncord.daemon.setup.service_command.ask", lambda _: False)
+    before = host.state()
+    assert "was not changed" in run_as("nobody", 2).err
+    assert host.state() == before
+
+
 def test_a_failed_start_is_undone(host, run_as):
     (host.drop_ins / "override.conf").write_text("[Service]\nUser=root\n")
     before, host.failing_user = host.state(), "nobody"

@@ -11,7 +11,10 @@ import pytest
 from croncord.__main__ import main
 from croncord.features.discovery import cli_local
 from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.files import Receipts
 from croncord.features.discovery.host.machine import Machine, Process
+from croncord.features.discovery.host.requests import scan
+from croncord.features.discovery.messages import Scan
 from croncord.features.imports.crontab.marker import Marker, mark
 
 pytestmark = pytest.mark.heavy
@@ -132,3 +135,27 @@ def test_an_unreadable_file_is_no_success(host):
     status, _, err = host.release("--yes")
     assert (status, host.lines()) == (1, [BACKUP, REPORT])
     assert "may have more adopted entries: cannot read /etc/crontab" in err
+
+
+def test_a_removal_keeps_the_entry_of_a_job_that_can_run_elsewhere(host):
+    scan(cli_local.this_machine(), Scan(retargeted=("j1",)))
+    status, _, err = host.release("--keep-retargeted", "--yes")
+    assert (status, host.lines()) == (0, [FIRST, REPORT])
+    assert "other nodes: /etc/cron.d/app, line 1" in err
+    assert "can run on other nodes" in host.release("--yes")[1]
+    assert host.lines() == [BACKUP, REPORT]
+
+
+@pytest.mark.parametrize(("reported_after", "waited"), [(30, 31), (999, 75)])
+def test_a_running_node_gets_time_to_report_the_release(host, monkeypatch, reported_after, waited):
+    def sleep(seconds):
+        sleeps.append(seconds)
+        if sum(sleeps) == reported_after:
+            Receipts(cli_local.this_machine()).set_reported("j1")
+
+    sleeps, host.now = [], host.now.replace(second=20)
+    monkeypatch.setattr(cli_local, "_has_node", lambda _: True)
+    monkeypatch.setattr(cli_local.time, "sleep", sleep)
+    status, _, err = host.release("--job", "j1", "--yes")
+    assert (status, sum(sleeps)) == (0, waited)
+    assert ("does not know" in err) == (reported_after > waited)

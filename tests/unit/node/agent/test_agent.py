@@ -337,3 +337,14 @@ async def test_a_run_does_not_start_without_the_files_of_the_run_before_it(world
     row = world.run(run)
     assert (row.state, row.reason) == (RunState.FAILED, Reason.START_FAILED)
     assert row.detail.startswith("could not fetch the upstream artifacts from job: ")
+
+
+@pytest.mark.parametrize(("level", "state"), [(5, RunState.KILLED), (6, RunState.SKIPPED)])
+async def test_a_run_that_belongs_to_the_host_is_not_started(world, level, state):
+    await world.crash()
+    world.replica.state.level = level
+    world.boot(skip_cause=lambda _: "cron runs it")
+    run_id = await world.trigger()
+    await world.pass_time(2)
+    run = world.run(run_id)
+    assert (run.state, run.started_at, run.detail) == (state, None, "cron runs it")

@@ -8,6 +8,9 @@
       {{ croncord_name }}` later.
     quiet: true
 
+- name: Release the adopted entries, which nothing would run during the drain
+  ansible.builtin.import_tasks: release.yml
+
 - name: Remove the node through a ready member
   when:
     - croncord_staying | length > 0 and not ansible_check_mode

@@ -8,7 +8,11 @@
   ansible.builtin.include_tasks: leave.yml
   vars:
     croncord_staying: "{{ croncord_cluster.ready | rejectattr('host', 'in', ansible_play_hosts_all) | list }}"
-  when: croncord_outside.results | default([]) | rejectattr('item', 'in', ansible_play_hosts_all) | list | length > 0
+  when: croncord_cluster_remains
+
+- name: Release the adopted entries
+  ansible.builtin.include_tasks: release.yml
+  when: not croncord_cluster_remains
 
 - name: Stop the service
   ansible.builtin.systemd_service:
@@ -88,16 +92,3 @@
   ansible.builtin.debug:
     msg: Automatic backups, which contain password hashes and every script, remain in {{ croncord_data_left.backups | join(', ') }}.
   when: croncord_data_left.backups | default([]) | length > 0
-
-- name: Find the cron jobs and timers that the node had adopted
-  ansible.builtin.script:
-    cmd: adopted-entries
-    executable: /bin/sh
-  register: croncord_adopted
-  check_mode: false
-  changed_when: false
-
-- name: Show how to restore the adopted cron jobs and timers
-  ansible.builtin.debug:
-    msg: "{{ croncord_adopted.stdout_lines }}"
-  when: croncord_adopted.stdout | trim | length > 0

@@ -119,3 +119,5 @@ croncord_wanted:
 # `cluster init` and `join` would save these variables of Ansible's session for the service.
 croncord_without_proxies: "{{ dict(croncord_network_variables | product([''])) }}"
 croncord_network_variables: [HTTPS_PROXY, https_proxy, HTTP_PROXY, http_proxy, NO_PROXY, no_proxy, SSL_CERT_FILE, SSL_CERT_DIR]
+
+croncord_cluster_remains: "{{ croncord_outside.results | default([]) | rejectattr('item', 'in', ansible_play_hosts_all) | list | length > 0 }}"

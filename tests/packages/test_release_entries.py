@@ -1,5 +1,6 @@
-"""The notice about adopted entries that the packages and the Ansible role print on removal."""
+"""The script with which the packages and the Ansible role release entries on removal."""
 
+import os
 import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,9 +16,38 @@ DEPLOY = Path(__file__).parents[2] / "deploy"
 MARKER = Marker("60e7e20d3aae0a37", datetime(2026, 3, 2, tzinfo=UTC))
 
 
-def notice(root):
-    script = DEPLOY / "ansible/roles/croncord/files/adopted-entries"
-    return subprocess.check_output(["/bin/sh", script, root], text=True, stderr=subprocess.STDOUT)
+def notice(root, which="pinned", program=("false",)):
+    script = DEPLOY / "ansible/roles/croncord/files/release-entries"
+    env = os.environ | {"CRONCORD_DISCOVERY_SAMPLES": str(root)}
+    command = ["/bin/sh", script, which, *program]
+    return subprocess.check_output(command, text=True, stderr=subprocess.STDOUT, env=env)
+
+
+@pytest.fixture
+def crontab(tmp_path):
+    file = tmp_path / "etc/crontab"
+    file.parent.mkdir()
+    file.write_text(mark("0 3 * * * root backup", MARKER) + "\n")
+    return file
+
+
+@pytest.mark.parametrize(
+    ("which", "offered", "option"),
+    [
+        ("pinned", "--keep-retargeted", " --keep-retargeted"),
+        ("all", "--keep-retargeted", ""),
+        ("pinned", "--yes", ""),
+    ],
+)
+def test_a_successful_release_leaves_no_warning(tmp_path, crontab, which, offered, option):
+    program = f'case "$*" in *--help) echo {offered};; *) echo "$*"; : >{crontab};; esac'
+    lines = notice(tmp_path, which, ("sh", "-c", program, "croncord")).splitlines()
+    assert lines[1:] == [f"discover release --local --yes{option}"]
+
+
+@pytest.mark.parametrize("program", [(), ("/missing/croncord",)])
+def test_entries_are_listed_without_the_program(tmp_path, crontab, program):
+    assert f"{crontab}, line 1" in notice(tmp_path, program=program)
 
 
 def test_a_host_without_adopted_entries_gets_no_notice(tmp_path):
@@ -61,7 +91,7 @@ def test_an_adopted_timer_gets_its_commands(tmp_path):
     ("package", "action", "expected"),
     [("deb", "remove", True), ("deb", "upgrade", False), ("rpm", "0", True), ("rpm", "1", False)],
 )
-def test_only_a_removal_prints_the_notice_and_never_fails_for_it(
+def test_only_a_removal_releases_entries_and_never_fails_for_it(
     tmp_path, package, action, expected
 ):
     script = (DEPLOY / "packages/deb/prerm").read_text()
@@ -69,7 +99,7 @@ def test_only_a_removal_prints_the_notice_and_never_fails_for_it(
         spec = (DEPLOY / "packages/croncord.spec").read_text()
         script = spec.partition("%preun\n")[2].partition("%postun")[0]
     script = script.replace("/usr/lib/croncord", str(tmp_path)).replace("/run/", f"{tmp_path}/run/")
-    (tmp_path / "adopted-entries").write_text("#!/bin/sh\necho NOTICE\nexit 1\n")
-    (tmp_path / "adopted-entries").chmod(0o700)
+    (tmp_path / "release-entries").write_text("#!/bin/sh\necho NOTICE\nexit 1\n")
+    (tmp_path / "release-entries").chmod(0o700)
     output = subprocess.check_output(["/bin/sh", "-ec", script, "prerm", action], text=True)
     assert ("NOTICE" in output) == expected
