@@ -14,6 +14,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.host import OWN_DIRECTORY
 from croncord.features.discovery.messages import Difference, Entry, MailAbout
+from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.host_files import machine_zone
 from croncord.features.imports.crontab.marker import Marker
 from croncord.storage.file_modes import user_name
@@ -33,6 +34,8 @@ class Found:
     warnings: list[str] = field(default_factory=list)
     differences: list[Difference] = field(default_factory=list)
     mail_to: str = ""
+    item: ImportedLine | None = None
+    """Of a crontab line."""
     mail_about: MailAbout = "output"
 
 
