@@ -56,6 +56,14 @@ class CronDaemon:
         arguments = self.process.arguments if self.process else ()
         return any(re.fullmatch(rf"-[A-Za-z]*{letter}[A-Za-z]*", it) for it in arguments)
 
+    @cached_property
+    def logs_starts(self) -> bool:
+        """In Debian's option `-L`, 1 logs them, and 8 changes their format."""
+        level = re.search(
+            r" -\w*L ?(\d+)", " ".join(self._process.arguments if self._process else ())
+        )
+        return self.is_supported and (level is None or int(level[1]) & 9 == 1)
+
     def reads_system_file(self, name: str) -> bool:
         """Whether it reads a file of this name in /etc/cron.d."""
         if self.is_debian and self.has_option("l"):
