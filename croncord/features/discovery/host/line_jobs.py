@@ -14,7 +14,7 @@ from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.hazards import repairs_network
-from croncord.features.imports.crontab.names import name_for
+from croncord.features.imports.crontab.names import name_for, task_of
 from croncord.text.credentials import looks_like_credential
 
 _NETWORK: Final = Difference(
@@ -42,7 +42,9 @@ class LineJobs:
     def draft(self, found: Found, item: ImportedLine, line: CronEntry) -> None:
         """Give an entry its job, and the remarks for its preview."""
         assert item.spec is not None
-        spec = replace(item.spec, name=name_for(masked(line.command), found.entry.file, {}))
+        spec = replace(
+            item.spec, name=name_for(task_of(masked(line.command)), found.entry.file, {})
+        )
         found.notes += item.remarks
         if misfire := line_misfire(self._machine.level, line):
             spec = replace(spec, misfire=misfire)
