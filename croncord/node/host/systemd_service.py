@@ -286,8 +286,10 @@ def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_sto
     is_complete = after["Type"] == "oneshot" and not start_error
     if not is_complete and (has_stop or start_error.endswith(" canceled.")):
         return Outcome(_STOPPED, "was stopped on the host before it finished")
-    if after["Result"] == "success":
-        return Outcome(0)
+    return Outcome(0) if after["Result"] == "success" else _failure(before, after)
+
+
+def _failure(before: UnitState, after: UnitState) -> Outcome:
     failed = f"failed with the result {after['Result']}"
     main_start = "ExecMainStartTimestampMonotonic"
     status = int(after["ExecMainStatus"]) if after[main_start] != before[main_start] else 0
@@ -303,7 +305,7 @@ class _Run:
         self._is_killed = False
 
     def carry_out(self) -> Outcome:
-        """Raises OSError."""
+        """Start the service unless it is active. Raises OSError."""
         state = _state_of(self._unit)
         if not state.is_loaded:
             return Outcome(1, f"cannot start, because its unit is {state['LoadState']}")

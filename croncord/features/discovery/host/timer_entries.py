@@ -20,6 +20,7 @@ from croncord.features.imports.systemd.host import Directories
 from croncord.features.imports.systemd.listing import is_unit_name
 from croncord.features.imports.systemd.sync import source_of
 from croncord.features.imports.systemd.units import Unit, load
+from croncord.node.host.systemd_service import UnitState
 from croncord.text.os_errors import os_error_text
 
 _USER_UNITS: Final = ".config/systemd/user"
@@ -77,6 +78,30 @@ class TimerUnits(NamedTuple):
             line_digest=digest_of(self.name),
             command_digest=digest,
         )
+
+
+def with_last_run(entry: Entry, timer: UnitState, service: UnitState) -> Entry:
+    """Add what systemd knows of the service's last run. It forgets the result at a reboot."""
+    started, triggered = service.time("InactiveExitTimestamp"), timer.time("LastTriggerUSec")
+    tried = max(filter(None, (started, service.time("ConditionTimestamp"))), default=None)
+    entry = replace(entry, last_start=max(filter(None, (tried, triggered)), default=None))
+    if entry.is_active and timer.was_skipped:
+        return replace(entry, idle="a condition of the timer is not met")
+    if service.stays_active:
+        entry = replace(entry, idle=shown(f"{service['Id']} stays active, so nothing is started"))
+        return replace(entry, last_result="running" if service.never_ends else "succeeded")
+    if service.is_loaded and not service.is_down:
+        return replace(entry, last_result="running")
+    ended = service.time("InactiveEnterTimestamp")
+    if tried is None or (triggered and triggered > max(tried, ended or tried)):
+        # If the timer has elapsed in this boot, a dependency of the service has failed.
+        has_triggered = timer["LastTriggerUSecMonotonic"] not in ("", "0")
+        return replace(entry, last_result="failed" if has_triggered else "")
+    if service.was_skipped:
+        idle = shown(f"a condition of {service['Id']} was not met at its last start")
+        return replace(entry, last_result="nothing", idle="" if started else idle)
+    has_succeeded = service["Result"] == "success" and service["AssertResult"] != "no"
+    return replace(entry, last_result="succeeded" if has_succeeded else "failed")
 
 
 def is_timer_name(name: str) -> bool:

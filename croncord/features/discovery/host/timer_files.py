@@ -12,13 +12,13 @@ from croncord.features.discovery.host import files
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.imports.crontab.marker import Marker, mark, unmark
 from croncord.features.imports.systemd.host import STAMPS
-from croncord.features.imports.systemd.units import HANDOVER_DROP_IN
+from croncord.features.imports.systemd.units import HANDOVER_DROP_IN, MARKER_FILE
 
 UNITS: Final = "/etc/systemd/system"
-MARKER_FILE: Final = "croncord.conf"
 _STAGING: Final = f"{UNITS}/.croncord"
 """A drop-in directory has this name while it is filled or emptied. systemd ignores it."""
 _OWNS_FOLDER: Final = "# CronCord created this directory"
+_BLOCKS: Final = "# Its service starts this timer only if it is enabled"
 _PERSISTENT: Final = b"# CronCord is moving this timer.\n[Timer]\nPersistent=true\n"
 
 Links = dict[str, str]
@@ -26,7 +26,7 @@ Links = dict[str, str]
 
 
 class TimerMarker(NamedTuple):
-    """The drop-in of an adopted timer, which has only comments."""
+    """The drop-in of an adopted timer."""
 
     marker: Marker
     is_final: bool
@@ -34,6 +34,8 @@ class TimerMarker(NamedTuple):
     links: Links
     """Those that enabled it."""
     owns_folder: bool
+    blocks_start: bool = False
+    """The service wants its timer, so conditions keep the job's runs from starting that."""
 
     @property
     def heading(self) -> str:
@@ -77,11 +79,15 @@ class TimerFiles:
         stage, marker = unmark(first)
         matches = (re.fullmatch(r"# enabled by (.+?) -> (.+)", it) for it in others)
         links = {it[1]: it[2] for it in matches if it}
-        return marker and TimerMarker(marker, stage == "disabled", links, _OWNS_FOLDER in others)
+        is_final, owns_folder = stage == "disabled", _OWNS_FOLDER in others
+        return marker and TimerMarker(marker, is_final, links, owns_folder, _BLOCKS in others)
 
     def write_marker(self, marker: TimerMarker) -> None:
         lines = [marker.heading, *(f"# enabled by {it} -> {to}" for it, to in marker.links.items())]
         lines += [_OWNS_FOLDER] if marker.owns_folder else []
+        if marker.blocks_start:
+            paths = (*marker.links, f"{UNITS}/{self.folder.name}/{HANDOVER_DROP_IN}")
+            lines += [_BLOCKS, "[Unit]", *(f"ConditionPathExists=|{it}" for it in paths)]
         data = os.fsencode("".join(f"{it}\n" for it in lines))
         if self.folder.exists():
             if self._marker.exists() and self.read_marker() is None:

@@ -13,11 +13,11 @@ from pathlib import Path
 from croncord.features.discovery.host import files, systemd
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.orders import GONE, refused, waiting, why_not_adoptable
-from croncord.features.discovery.host.systemd import UnitState
 from croncord.features.discovery.host.timer_files import TimerFiles, TimerMarker, discard_staging
 from croncord.features.discovery.host.timers import ALL_TIMERS, Timers
 from croncord.features.discovery.messages import Order, Result
 from croncord.features.imports.crontab.marker import Marker
+from croncord.node.host.systemd_service import UnitState
 from croncord.text.os_errors import os_error_text
 
 Steps = Generator[None, None, Result]
@@ -137,6 +137,7 @@ class _Move:
             is_final=False,
             links=(old.links if old else {}) | self._timers.links_of(self._name),
             owns_folder=old.owns_folder if old else not self._files.folder.exists(),
+            blocks_start=self._timers.is_wanted_by_service(self._name),
         )
         self._receipts.delete(self._order.job_id)
         if not self._before.is_persistent:  # an old stamp would start a run at the next boot

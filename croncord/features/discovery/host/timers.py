@@ -9,12 +9,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.model import Origin
 from croncord.features.discovery.host import systemd
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.masking import has_credential, masked
-from croncord.features.discovery.host.systemd import UnitState
-from croncord.features.discovery.host.timer_entries import TimerUnits, UserTimers, is_timer_name
+from croncord.features.discovery.host.masking import masked
+from croncord.features.discovery.host.timer_entries import (
+    TimerUnits,
+    UserTimers,
+    is_timer_name,
+    with_last_run,
+)
 from croncord.features.discovery.host.timer_files import (
     UNITS,
     Links,
@@ -22,13 +25,11 @@ from croncord.features.discovery.host.timer_files import (
     enabling_links,
     marked_timers,
 )
-from croncord.features.imports.crontab.origin import field_digests
-from croncord.features.imports.imported_jobs import read_found
+from croncord.features.discovery.host.timer_jobs import TimerHost, TimerJob
 from croncord.features.imports.source_job import Refused
-from croncord.features.imports.systemd.conversion import Options, Timer, convert
-from croncord.features.imports.systemd.host import SEARCH_PATH, Directories, host_specifiers
-from croncord.features.imports.systemd.schedule import COUNTS_FROM_IMPORT
+from croncord.features.imports.systemd.host import SEARCH_PATH, Directories
 from croncord.features.imports.systemd.units import BOOT_TRIGGERS
+from croncord.node.host.systemd_service import UnitState
 from croncord.text.os_errors import os_error_text
 
 ALL_TIMERS: Final = "the systemd timers"
@@ -55,6 +56,7 @@ class Timers:
         except OSError as error:
             self.unreadable[ALL_TIMERS] = os_error_text(error)
             return
+        self._host = TimerHost(machine, self._units, self.states)
         for name in sorted(names):
             try:
                 if self._state(name).is_running or self._units.has(name):
@@ -74,6 +76,9 @@ class Timers:
 
     def service_of(self, name: str) -> UnitState:
         return self._state(self._state(name)["Unit"])
+
+    def is_wanted_by_service(self, name: str) -> bool:
+        return name in self.service_of(name).items("Wants", "Requires")
 
     def _state(self, name: str) -> UnitState:
         return self.states.get(name, UnitState())
@@ -102,14 +107,15 @@ class Timers:
 
     def _timer(self, name: str) -> Found:
         machine, state = self._machine, self._state(name)
-        options = Options(timezone=machine.zone, node=machine.node, specifiers=host_specifiers(""))
-        converted = convert(Timer(name, self._units), options)
-        [job] = read_found([converted], prefix="", paused=False, now=machine.now(), count=0)
         units = TimerUnits.read(name, self._units)
         marked = TimerFiles(machine, name).read_marker()
         marker = marked.marker if marked else None
         is_active = self._is_active(name)
-        obstacle = self._obstacle(units, job.refusal, is_marked=bool(marker)) if is_active else ""
+        is_unblocked = marked is not None and not marked.blocks_start and not is_active
+        job = TimerJob(
+            self._host, units, would_start_timer=is_unblocked and self.is_wanted_by_service(name)
+        )
+        obstacle = self._obstacle(units, job, is_marked=bool(marker)) if is_active else ""
         next_run = state.time("NextElapseUSecRealtime")
         entry = replace(
             units.entry(machine, UNITS),
@@ -118,15 +124,12 @@ class Timers:
             obstacle=masked(obstacle),
             marker=marker.job_id if marker else None,
         )
-        found = Found(entry, marker, notes=[it for it in job.remarks if it != COUNTS_FROM_IMPORT])
-        if job.spec is not None and (state.is_running or not obstacle or machine.is_sample):
-            fields = [it for it in job.said if it not in ("name", "paused", "origin")]
-            origin = Origin(line=name, imported=field_digests(job.spec, fields))
-            found.spec = replace(job.spec, origin=origin)
-            found.warnings += self._warnings(units)
+        found = Found(with_last_run(entry, state, self.service_of(name)), marker)
+        if state.is_running or not obstacle or machine.is_sample:
+            job.draft(found)
         return found
 
-    def _obstacle(self, units: TimerUnits, refusal: str, *, is_marked: bool) -> str:
+    def _obstacle(self, units: TimerUnits, job: TimerJob, *, is_marked: bool) -> str:
         name = units.name
         state, service = self._state(name), self.service_of(name)
         command = _import_command(name)
@@ -134,14 +137,14 @@ class Timers:
             return "its unit files have changed; run `systemctl daemon-reload` first"
         if service["LoadState"] == "not-found":
             return f"its service {service['Id']} does not exist; restore it, or disable the timer"
-        if refusal:
+        if refusal := job.converted.refusal:
             refusal = re.sub(r"--without \S+", lambda it: f"`{command} {it[0]}`", refusal)
             return refusal.replace("the import", "CronCord")
         if not self._is_booted:
             return "no systemd runs this sample timer, so it cannot be adopted"
         if cause := _unsupported_triggers(units) or self._unsupported_relations(units):
             return f"{cause}; use `{command}` instead"
-        return self._unsupported_state(units, is_marked=is_marked)
+        return job.obstacle() or self._unsupported_state(units, is_marked=is_marked)
 
     def _unsupported_state(self, units: TimerUnits, *, is_marked: bool) -> str:
         name = units.name
@@ -173,10 +176,6 @@ class Timers:
             starters.discard(service["Id"])
         if starters:
             return f"{', '.join(sorted(starters))} would start the timer again"
-        for unit, known in ((units.timer, state), (units.service, service)):
-            for path in sorted(known.items("DropInPaths")):
-                if unit is not None and PurePosixPath(path).name not in unit.drop_ins:
-                    return f"CronCord does not read {path}, which belongs to an alias"
         return ""
 
     def _linked_from(self, links: Links) -> Iterator[str]:
@@ -186,27 +185,6 @@ class Timers:
             with suppress(Refused):  # a masked unit starts nothing
                 if path := self._units.path_of(name):
                     yield path.name
-
-    def _warnings(self, units: TimerUnits) -> Iterator[str]:
-        state, service = self._state(units.name), self.service_of(units.name)
-        if any(
-            map(has_credential, units.of_service("ExecStart") + units.of_service("Environment"))
-        ):
-            yield (
-                "the entry seems to contain a credential, which every viewer of the job can read; "
-                "move it to a secret"
-            )
-        if service.is_running:
-            yield f"{service['Id']} is running now and is left alone; the job does not wait for it"
-        if service["Id"] in state.items("Wants", "Requires"):
-            yield f"the timer also starts {service['Id']} at each boot, and the job does not"
-        if service["Id"] in state.items(*_STARTED_BY):
-            yield f"starting {service['Id']} manually starts the timer again, which is a conflict"
-        if "OnUnitActiveSec" in units.triggers:
-            yield (
-                "the job continues the timer's interval, but systemd cannot continue the job's: "
-                "after a release the timer starts over as after a boot, usually with a run at once"
-            )
 
 
 def _import_command(name: str) -> str:

@@ -18,6 +18,7 @@ from croncord.features.imports.systemd.directives import (
 from croncord.features.imports.systemd.execution import execution_fields
 from croncord.features.imports.systemd.listing import is_unit_name
 from croncord.features.imports.systemd.schedule import schedule_fields
+from croncord.features.imports.systemd.service_job import starting_fields
 from croncord.features.imports.systemd.units import Unit, UnitFiles, load
 
 _SYSTEM_SPECIFIERS: Final = {
@@ -60,6 +61,8 @@ class Options:
     without: Collection[str] = ()
     specifiers: Mapping[str, str] = field(default_factory=dict)
     """Those that describe the timers' host, if the import runs there."""
+    starts_service: bool = False
+    """The job has systemd run the service, instead of running a translation of it."""
 
 
 def convert(timer: Timer, options: Options) -> Found:
@@ -83,8 +86,11 @@ def _convert(source: Timer, options: Options) -> Found:
         "timezone": options.timezone,
         "paused": source.is_stopped,
         **schedule_fields(timer, options.node, notes),
-        **execution_fields(service, conditions, options.user, notes),
     }
+    if options.starts_service:
+        notes.append(f"the job starts {service.name}, which systemd runs with all its settings")
+        return Found(timer.name, fields | starting_fields(service.name), notes)
+    fields |= execution_fields(service, conditions, options.user, notes)
     left_out += [
         it for unit in (timer, service) for it in leave_out_conditions(unit, options.without)
     ]

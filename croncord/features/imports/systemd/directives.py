@@ -45,6 +45,23 @@ _BOOT_TARGET: Final = re.compile(
     r"(network(-online)?|(local|remote)-fs|time-(set|sync)|nss(-user)?-lookup|sysinit|basic"
     r"|multi-user|timers|shutdown|initrd-switch-root)\.target"
 )
+_HARMLESS_IN_TIMER: Final = re.compile(
+    r"(On(Calendar|\w+Sec)|Unit|Persistent|RandomizedDelaySec|DeferReactivation|FixedRandomDelay"
+    r"|After|Before|StartLimit\w+|Condition(Virtualization|Architecture|Capability))=.*"
+    r"|ConditionPathExists=!/etc/initrd-release"
+)
+"""Its schedule, its place in the boot, and conditions that stay true on a host."""
+
+
+def lost_with_timer(timer: Unit, service: str) -> list[str]:
+    """Return the settings of a running timer that a job with its schedule does not replace."""
+    settings = (
+        f"{name}={value}"
+        for key, values in timer.directives.items()
+        if _has_effect(name := key.removeprefix("Unit."), values, [service, "%N.service"])
+        for value in values
+    )
+    return [it for it in settings if not _HARMLESS_IN_TIMER.fullmatch(it)]
 
 
 def waived_names(without: Collection[str]) -> set[str]:

@@ -23,6 +23,7 @@ from croncord.features.imports.crontab.origin import (
 from croncord.features.imports.crontab.sync import Jobs, planned_update
 from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob, next_runs
 from croncord.features.imports.systemd.conversion import Timer
+from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS, starts_service
 
 _STOPPED: Final = (
     "the timer is disabled, masked or stopped, so the job is paused until you resume it"
@@ -87,11 +88,17 @@ def _update(
 ) -> None:
     """Update a job. Only a pause that --paused caused is lifted, whatever the timer's state."""
     now = ExistingJob(job, None).definition()
+    adopted = {}
+    if starts_service(now):
+        names = (*EXECUTION_FIELDS, "misfire")
+        adopted = {name: it for name, it in now.origin.imported.items() if name in names}
+        fields = [name for name in fields if name not in adopted]
     spec, item.kept = updated(wanted, now, fields)
     if now.container.image:
         item.drop_container_note()
     waited = now.paused and "paused" in now.origin.imported
     digests = field_digests(wanted, fields) | (PAUSED_BY_IMPORT if waited and paused else {})
+    digests |= adopted
     item.spec = replace(
         spec, paused=paused if waited else now.paused, origin=replace(spec.origin, imported=digests)
     )

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from croncord.features.imports.crontab.marker import unmark
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.values import unquote
 
@@ -15,6 +16,8 @@ NAME_PATTERN: Final = r"[A-Za-z0-9:_.\\@-]{1,247}\.(?:timer|service)"
 BOOT_TRIGGERS: Final = ("OnBootSec", "OnStartupSec", "OnActiveSec")
 HANDOVER_DROP_IN: Final = "zz-croncord.conf"
 """Exists only during a timer's adoption or release, and is no part of its definition."""
+MARKER_FILE: Final = "croncord.conf"
+"""The drop-in of an adopted timer, which is no part of its definition either."""
 _TRIGGERS: Final = ("OnCalendar", "OnUnitActiveSec", "OnUnitInactiveSec", *BOOT_TRIGGERS)
 _SHORTHANDS: Final = {"TimeoutSec": ("TimeoutStartSec", "TimeoutStopSec")}
 _ASSIGNMENT: Final = re.compile(r"([\w.-]{1,64})[ \t]*=[ \t]*(.*)", re.ASCII)
@@ -87,7 +90,7 @@ def load(name: str, files: UnitFiles, specifiers: Mapping[str, str]) -> Unit | N
     for names in (_drop_in_names(name), _drop_in_names(main.path.name), [kind]):
         for file in files.drop_ins(names):
             drop_ins.setdefault(file.path.name, file)
-    parts = [main, *(drop_ins[it] for it in sorted(drop_ins) if it != HANDOVER_DROP_IN)]
+    parts = [main, *(drop_ins[it] for it in sorted(drop_ins) if not _is_of_adoption(drop_ins[it]))]
     if sum(len(file.text) for file in parts) > UNIT_CHARACTERS_MAX:
         raise Refused(f"{name} is longer than the limit of {UNIT_CHARACTERS_MAX:,} characters")
     unit = Unit(name, main.path, {**specifiers, **_own_specifiers(name, main.path)})
@@ -99,6 +102,11 @@ def load(name: str, files: UnitFiles, specifiers: Mapping[str, str]) -> Unit | N
             elif not section.startswith("X-") and not key.startswith("X-"):
                 _assign(unit, key if section == kind.title() else f"{section}.{key}", value)
     return unit
+
+
+def _is_of_adoption(file: UnitFile) -> bool:
+    is_marker = file.path.name == MARKER_FILE and unmark(file.text.partition("\n")[0])[1]
+    return bool(is_marker) or file.path.name == HANDOVER_DROP_IN
 
 
 def template_of(name: str) -> str:
