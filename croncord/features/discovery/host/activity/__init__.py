@@ -1,0 +1,1 @@
+"""What the entries of cron and anacron really do: when they last started, and which do nothing."""
