@@ -1,6 +1,6 @@
 """Finding the cron jobs and timers of all nodes, and moving them to CronCord and back."""
 
-from croncord.protocol.cli_noun import Noun
+from croncord.protocol.cli_noun import Extension, Noun
 
 NOUNS = {
     "discover": Noun(
@@ -8,3 +8,4 @@ NOUNS = {
         "find the cron jobs and timers of all nodes, and adopt them",
     )
 }
+VERBS = {"doctor": Extension("croncord.features.discovery.doctor")}

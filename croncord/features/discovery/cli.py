@@ -29,6 +29,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     _add_list(verbs)
     _add_adopt(verbs)
     _add_release(verbs)
+    _add_responses(verbs)
 
 
 def _add_list(verbs: Verbs[Any]) -> None:
@@ -87,6 +88,11 @@ def _add_adopt(verbs: Verbs[Any]) -> None:
         default=[],
         help="tag for the new jobs; can be repeated",
     )
+    _add_accept(verb)
+    _add_move_options(verb)
+
+
+def _add_accept(verb: argparse.ArgumentParser) -> None:
     verb.add_argument(
         "--accept",
         action="extend",
@@ -95,7 +101,32 @@ def _add_adopt(verbs: Verbs[Any]) -> None:
         metavar="KIND",
         help="accept the preview's differences of this kind, which --yes does not; can be repeated",
     )
-    _add_move_options(verb)
+
+
+def _add_responses(verbs: Verbs[Any]) -> None:
+    def add(name: str, summary: str, *examples: str) -> argparse.ArgumentParser:
+        example = "\n".join(f"croncord discover {name} {it}" for it in ("backup", *examples))
+        verb = add_verb(verbs, name, _respond, summary, example=example)
+        add_trailing_arguments(verb, "JOB", "name of an adopted job")
+        _add_move_options(verb)
+        verb.set_defaults(node=None, all=False)
+        return verb
+
+    add("keep", "keep adopted jobs as they are, although their entries have changed")
+    update = add("update", "make adopted jobs follow their changed entries", "--all --dry-run")
+    update.add_argument(
+        "--all",
+        action="store_true",
+        help="all jobs with a reported change, and those that an earlier release adopted",
+    )
+    update.add_argument(
+        "--entry",
+        action=SingleValue,
+        metavar="ID",
+        help="the line that the job takes over; default: the most similar new line, if there is one",
+    )
+    _add_accept(update)
+    add("pause", "pause adopted jobs whose entries have changed")
 
 
 def _add_release(verbs: Verbs[Any]) -> None:
@@ -143,6 +174,15 @@ def _adopt(args: argparse.Namespace) -> int:
     if bool(args.trailing) == bool(args.node):
         raise ConfigError("give either IDs or --node", hint=_FIND_IDS)
     return connected(cli_moves.adopt)(args)
+
+
+def _respond(args: argparse.Namespace) -> int:
+    if bool(args.trailing) == args.all:
+        raise ConfigError(
+            "give either job names or --all" if args.verb == "update" else "give a job name",
+            hint="List the changed entries with `croncord discover list --state conflict`.",
+        )
+    return connected(cli_moves.update if args.verb == "update" else cli_moves.keep_or_pause)(args)
 
 
 def _release(args: argparse.Namespace) -> int:

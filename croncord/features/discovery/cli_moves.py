@@ -1,4 +1,4 @@
-"""`croncord discover adopt` and `release`: the preview, the confirmation and the progress."""
+"""The `discover` commands that change something: the preview, the confirmation and the progress."""
 
 import argparse
 import asyncio
@@ -22,6 +22,7 @@ from croncord.features.discovery.cli_output import (
     PATIENCE_SECONDS,
     accepted_kinds,
     count_entries,
+    count_objects,
     is_confirmed,
     print_preview,
     print_remarks,
@@ -29,7 +30,20 @@ from croncord.features.discovery.cli_output import (
 
 _POLL_SECONDS: Final = 0.5
 _CONTINUES: Final = "continues in the cluster. To check on it: croncord discover list"
-_MOVES: Final = {"adopt": "adoption", "release": "release"}
+_MOVES: Final = {
+    "adopt": "adoption",
+    "release": "release",
+    "update": "update",
+    "keep": "change",
+    "pause": "change",
+}
+_DONE: Final = {
+    "adopt": "Adopted",
+    "release": "Released",
+    "update": "Updated",
+    "keep": "Kept",
+    "pause": "Paused",
+}
 _MOVING: Final = ("adopting", "releasing")
 
 Start = Callable[[Sequence[ops.PlannedMove]], Awaitable[ops.PlannedMoves]]
@@ -62,6 +76,44 @@ async def release(client: Transport, args: argparse.Namespace) -> int:
     ids = await _entry_ids(client, args.trailing)
     body = ops.ReleaseRequest(ids=ids, job=args.job or "", node=args.node or "", dry_run=True)
     return await _move(client, args, await call(body), start)
+
+
+async def update(client: Transport, args: argparse.Namespace) -> int:
+    async def call(body: ops.UpdateRequest) -> ops.PlannedMoves:
+        given = ops.JobsUpdate(
+            body=replace(body, entry=args.entry or "", accept=tuple(args.accept))
+        )
+        return (await client.call(ops.UPDATE_ADOPTED_JOBS, given, is_idempotent=body.dry_run)).value
+
+    async def start(ready: Sequence[ops.PlannedMove]) -> ops.PlannedMoves:
+        jobs, versions = (
+            tuple(it.job for it in ready if it.job),
+            {it.id: it.version for it in ready},
+        )
+        return await call(ops.UpdateRequest(jobs=jobs, versions=versions))
+
+    preview = await call(ops.UpdateRequest(jobs=tuple(args.trailing), all=args.all, dry_run=True))
+    if args.all and len(preview.items) == ops.IDS_MAX:
+        note(f"These are the first {ops.IDS_MAX:,} jobs. Repeat the command for the others.")
+    return await _move(client, args, preview, start)
+
+
+async def keep_or_pause(client: Transport, args: argparse.Namespace) -> int:
+    operation = ops.KEEP_ADOPTED_JOBS if args.verb == "keep" else ops.PAUSE_ADOPTED_JOBS
+
+    async def call(body: ops.ChangedJobs) -> ops.PlannedMoves:
+        given = ops.ChangeResponse(body=body)
+        return (await client.call(operation, given, is_idempotent=body.dry_run)).value
+
+    async def start(ready: Sequence[ops.PlannedMove]) -> ops.PlannedMoves:
+        jobs, versions = (
+            tuple(it.job for it in ready if it.job),
+            {it.id: it.version for it in ready},
+        )
+        return await call(ops.ChangedJobs(jobs=jobs, versions=versions))
+
+    preview = await call(ops.ChangedJobs(jobs=tuple(args.trailing), dry_run=True))
+    return await _move(client, args, preview, start)
 
 
 async def _entry_ids(client: Transport, given: Sequence[str]) -> tuple[str, ...]:
@@ -127,7 +179,8 @@ async def _move(
 
 async def _follow(client: Transport, request: str, move: str) -> ops.MoveProgress:
     """Return the progress once it is finished, or once no entry has finished for a long time."""
-    note(f"Waiting for the {move}, which usually takes less than a minute.")
+    if move != "change":
+        note(f"Waiting for the {move}, which usually takes less than a minute.")
     left, changed_at = 0, time.monotonic()
     with Progress(move.capitalize()) as bar:
         while True:
@@ -189,8 +242,7 @@ def _print_outcome(
         ]
     )
     done = [it for it in progress.items if it.status in ("adopted", "released")]
-    past = "Adopted" if args.verb == "adopt" else "Released"
-    echo(f"{past} {count_entries(len(done))}.{rest}")
+    echo(f"{_DONE[args.verb]} {count_objects(args, len(done))}.{rest}")
     sys.stdout.flush()
     if waiting:
         note(f"The {_MOVES[args.verb]} of {count_entries(len(waiting))} {_CONTINUES}")

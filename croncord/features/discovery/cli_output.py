@@ -21,6 +21,10 @@ def count_entries(number: int) -> str:
     return count(number, "entry", "entries")
 
 
+def count_objects(args: argparse.Namespace, number: int) -> str:
+    return count_entries(number) if args.verb in ("adopt", "release") else count(number, "job")
+
+
 def print_remarks(remarks: Iterable[tuple[str, str]], *, total: int = 0) -> None:
     """Print each distinct text once, with the entries that have it. `total` of them are "all"."""
     by_text: dict[str, dict[str, None]] = defaultdict(dict)
@@ -61,6 +65,7 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
         for one in it.differences
     ]
     sections = [
+        [(name, f"changed on the host: {text}") for name, it in named for text in it.host_changes],
         sorted(differences, key=lambda it: it[1]),
         [
             (name, f"{it.result}: {it.reason}")
@@ -103,7 +108,7 @@ def accepted_kinds(args: argparse.Namespace, items: Sequence[PlannedMove]) -> se
 
 def is_confirmed(args: argparse.Namespace, number: int) -> bool:
     """Ask whether to move that many entries, unless `--yes` was given."""
-    action = f"{args.verb} {count_entries(number)}"
+    action = f"{args.verb} {count_objects(args, number)}"
     if args.yes or (can_ask() and ask(f"{action.capitalize()}?")):
         return True
     note(f"Nothing was changed. To {action} without confirmation, add --yes.")

@@ -1,14 +1,78 @@
-"""What the pages of jobs say about adopted and released entries. No node is asked for it."""
+"""What the pages of jobs say about adopted entries, and the page of a changed entry."""
 
 from collections.abc import Callable, Sequence
 
 from aiohttp import web
 
+from croncord.domain.feature_level import Rule
+from croncord.errors import FieldError, Invalid
+from croncord.features.discovery import operations as ops
+from croncord.features.discovery.changes import is_outdated
 from croncord.features.discovery.pages_inventory import PATH, ROWS
+from croncord.features.discovery.service import DiscoveryService
 from croncord.operations.jobs import JobAnswer
+from croncord.service.lookup import find_job
 from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
-from croncord.web.pages.frame import Frame, Part
+from croncord.web import auth
+from croncord.web.forms import form_of
+from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.query import address
+
+
+class ChangePage:
+    """Shows how a job's entry has changed, and offers to keep, update or pause the job."""
+
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+        self._service = frame.services.get(DiscoveryService)
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(f"{PATH}/changes", self.show), web.post(f"{PATH}/changes", self.choose)]
+
+    async def show(self, request: web.Request, refusal: str = "") -> web.Response:
+        caller, jobs = auth.caller(request), (request.query.get("job", ""),)
+        caller.require("admin")
+        job = find_job(self._frame.services.replica.state, caller, jobs[0])
+        update = ops.JobsUpdate(body=ops.UpdateRequest(jobs=jobs, dry_run=True))
+        keep = ops.ChangeResponse(body=ops.ChangedJobs(jobs=jobs, dry_run=True))
+        context = {
+            "job": job,
+            "update": (await self._service.update(caller, update)).items[0],
+            "keep": (await self._service.keep(caller, keep)).items[0],
+            "refusal": refusal,
+        }
+        status = 409 if refusal else 200
+        return await self._frame.page(request, "discover_changes.html", context, status=status)
+
+    async def choose(self, request: web.Request) -> web.Response:
+        caller, post = auth.caller(request), await form_of(request)
+        caller.require("admin")
+        state = self._frame.services.replica.state
+        job = find_job(state, caller, request.query.get("job", ""))
+        jobs, versions = (job.name,), {str(post.get("id", "")): str(post.get("version", ""))}
+        given = ops.ChangeResponse(body=ops.ChangedJobs(jobs=jobs, versions=versions))
+        match post.get("choice"):
+            case "keep":
+                done, moves = "Kept", await self._service.keep(caller, given)
+            case "pause":
+                done, moves = "Paused", await self._service.pause(caller, given)
+            case "update":
+                accept = tuple(map(str, post.getall("accept", ())))
+                body = ops.UpdateRequest(jobs=jobs, versions=versions, accept=accept)
+                done, moves = (
+                    "Updated",
+                    await self._service.update(caller, ops.JobsUpdate(body=body)),
+                )
+            case _:
+                raise Invalid([FieldError("choice", "must be keep, update or pause")])
+        adoption = ADOPTIONS.of(state).get(job.id)
+        if adoption is not None and adoption.is_moving:
+            return see_other(f"{PATH}/requests/{adoption.request}")
+        [item] = moves.items
+        if item.result == "refused":
+            reason = "accept each difference first" if item.is_unconfirmed else item.reason
+            return await self.show(request, reason)
+        return see_other(f"/jobs/{job.id}", f"{done} {job.name}.")
 
 
 async def adoption_note(frame: Frame, _request: web.Request, job: JobAnswer) -> Part | None:
@@ -19,6 +83,8 @@ async def adoption_note(frame: Frame, _request: web.Request, job: JobAnswer) -> 
         "job": job,
         "adoption": adoption,
         "scheduler": scheduler_of(adoption.entry.kind),
+        "can_respond": frame.services.replica.state.has(Rule.HOST_CHANGES),
+        "is_outdated": is_outdated(adoption),
         "entry_id": _entry_id(adoption),
     }
 
@@ -27,7 +93,7 @@ async def deletion_warning(
     frame: Frame, _request: web.Request, jobs: Sequence[JobAnswer]
 ) -> Part | None:
     def is_only_owner(it: Adoption) -> bool:
-        return it.phase in ("adopting", "adopted") and not (it.is_canceled or it.has_conflict)
+        return it.phase in ("adopting", "adopted") and not (it.is_canceled or it.has_returned)
 
     return _warning(frame, "release", jobs, is_only_owner)
 

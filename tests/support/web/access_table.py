@@ -210,6 +210,10 @@ ROWS = (
         GET /api/v1/discovered
         POST /api/v1/discovered:adopt
         POST /api/v1/discovered:release
+        POST /api/v1/discovered:update
+        POST /api/v1/discovered:keep
+        POST /api/v1/discovered:pause
+        GET /api/v1/discovered/outdated
         GET /api/v1/discovered/requests/{request}
         """,
     ),
