@@ -145,6 +145,7 @@ class Rule(Enum):
     LASTING_ACKNOWLEDGMENTS = 6, "An acknowledgment lasts while the same work fails in the same way"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
     SHARED_ZONE_RULES = 6, "All members use the newest time zone rules that one of them has"
+    IDLE_ADOPTED_JOBS = 6, "An adopted job that has nothing to do stays failed if its script failed"
     HOST_CHANGES = 6, "An adoption records its host's state, and any change of it is a problem"
     NODES_SKIP_RUNS = 6, "A run that its node leaves to cron or systemd is skipped, not killed"
     RETENTION_EXEMPTIONS = 6, "Every member retains a job's last runs and those of open failures"

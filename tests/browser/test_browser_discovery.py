@@ -50,3 +50,19 @@ async def test_selected_entries_are_adopted_and_released(browser):
         assert host.read() == CRONTAB
         await page.get_by_role("link", name="app-sweep").click()
         await expect(page.get_by_text("the command runs twice")).to_be_visible()
+
+
+async def test_a_difference_is_accepted_with_its_own_checkbox(browser):
+    async with player(browser) as person:
+        backend, page = person.backend, person.page
+        host = CronHost(backend, backend.path / "host")
+        host.write(f"#Ansible: sweep\n{LINES[1]}\n19 3 1 1 * root ifup eth0\n")
+        await person.play("/discover/adopt?host=n1 | see leave the line to cron")
+        adopt = page.get_by_role("button", name="Adopt up to 2 entries")
+        await adopt.click()
+        await expect(page.locator("#error")).to_contain_text("Nothing was adopted")
+
+        await page.get_by_label("Accept: managed").check()
+        await adopt.click()
+        await expect(page.get_by_text("differences were accepted: network")).to_be_visible()
+        assert [it.name for it in backend.replica.state.jobs.values()] == ["app-sweep"]

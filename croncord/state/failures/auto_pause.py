@@ -7,6 +7,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.state import ClusterState, FeatureTable
 
 _TRIGGERS_KEPT: Final = 10
@@ -15,8 +16,17 @@ COUNTED_TRIGGERS = FeatureTable("counted_triggers", tuple[str, ...])
 """By ID of an every-node job, the workflow runs whose failure is already counted."""
 
 
+def is_stopped_by_guard(state: ClusterState, run: Run) -> bool:
+    """Whether an adopted entry's command did not start, so that it may still be broken."""
+    return (
+        run.had_no_work and state.has(Rule.IDLE_ADOPTED_JOBS) and run.job_id in ADOPTIONS.of(state)
+    )
+
+
 def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: bool) -> int:
     """Return `Job.failures` after a run. The runs of one trigger on all nodes count once."""
+    if is_stopped_by_guard(state, run):
+        return job.failures
     is_per_node = state.has(Rule.FAILURES_PER_TRIGGER) and job.spec.target.every_node
     counted = COUNTED_TRIGGERS.of(state)
     if status(run).job == "success":

@@ -26,6 +26,7 @@ from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.domain.runs.superseding import slots_overlap
+from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
 from croncord.state.failures.reading import (
     backfill_of,
@@ -191,8 +192,9 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         # They stayed only so that the acknowledgment could be undone.
         for node in cleared_scopes(job.spec, run.target):
             for failure in table.acknowledged(job.id, node):
-                closed[failure.key] = failure
-                _remove(state, failure)
+                if not _is_untested(state, run, failure):
+                    closed[failure.key] = failure
+                    _remove(state, failure)
     return bool(closed)
 
 
@@ -205,8 +207,15 @@ def _before_every_node(state: ClusterState, run: Run, done: OpenFailure) -> Open
     return found if found and found.run.target == run.target and not is_for_group else None
 
 
+def _is_untested(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
+    has_run = status(failure.run).broke != "no" and failure.run.reason != Reason.START_FAILED
+    return has_run and is_stopped_by_guard(state, run)
+
+
 def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
-    """Whether a group's success hides that it found no input for a failed item."""
+    """Whether a success hides that it did not try the failed command or item."""
+    if _is_untested(state, result, failure):
+        return True
     # A group with tolerated failures is a warning too, and does not say what its members found.
     may_be_idle = result.variant == "empty_list" or result.reason is Reason.WARNING
     is_for_item = bool(failure.work.item) and not result.item

@@ -65,7 +65,9 @@ def test_the_id_of_a_group_moves_the_entry_on_all_nodes(croncord, hosts):
     assert (status, out.splitlines()[-1]) == (0, "Adopted 2 entries.")
     assert out.count("nobody is notified") == 1
     assert states(croncord) == ["adopted", "unmanaged", "adopted"]
-    assert json.loads(croncord("job", "show", "app-backup", "--json")[1])["tags"] == ["a", "b"]
+    assert (out.count("quorum"), out.count("--every-node")) == (1, 1)
+    for name in ("app-backup-n1", "app-backup-n2"):
+        assert json.loads(croncord("job", "show", name, "--json")[1])["tags"] == ["a", "b"]
     assert croncord("discover", "release", "--node", "n2", "--yes")[0] == 0
     assert "1 adopted, 1 unmanaged" in croncord("discover", "list")[1]
     status, out, _ = croncord("discover", "release", group, "--yes")
@@ -115,6 +117,27 @@ def test_an_adoption_needs_a_confirmation(croncord, monkeypatch, options, typed,
     assert (result[0], states(croncord)[-1]) == (status, state)
     assert "app-backup (new)" in result[1]
     assert result[2].count("Adopt 1 entry? [y/N]") == (typed is not None)
+
+
+@pytest.mark.parametrize(
+    ("options", "typed", "adopted"),
+    [
+        ("--yes", "", {"app-report"}),
+        ("--yes --accept network", "", {"app-report", "app-ifup-n1"}),
+        ("", "nyy", {"app-report", "app-ifup-n1"}),
+        ("", "yyy", {"app-report", "app-ifup", "app-ifup-n1"}),
+    ],
+)
+def test_each_kind_of_difference_is_confirmed_once(
+    croncord, node, hosts, monkeypatch, options, typed, adopted
+):
+    hosts.write("n1", f"{OWN}#Ansible: up\n0 5 29 2 * root ifup\n0 6 29 2 * root ifup\n")
+    monkeypatch.setattr(sys, "stdin", io.StringIO("\n".join(typed)))
+    monkeypatch.setattr(cli_output, "can_ask", lambda: True)
+    status, out, err = croncord("discover", "adopt", "--node", "n1", *options.split())
+    assert {it.name for it in node.state.jobs.values()} == adopted
+    assert (status, err.count("[y/N]")) == (0 if len(adopted) == 3 else 6, len(typed))
+    assert out.index("for app-ifup, app-ifup-n1") < out.index("warning:") < out.index("note:")
 
 
 def test_only_what_was_previewed_is_adopted(croncord, hosts, monkeypatch):
@@ -278,7 +301,8 @@ def test_the_samples_of_the_demo_can_be_adopted_and_succeed(croncord, hosts, nod
     assert "unsupported: run-parts" in out
     assert "1 entry of a package is hidden" in err
     assert "sysstat" in croncord("discover", "list", "--system")[1]
-    assert "Adopted 8 entries." in croncord("discover", "adopt", "--node", "n1", "--yes")[1]
+    out = croncord("discover", "adopt", "--node", "n1", "--accept", "managed", "--yes")[1]
+    assert "Adopted 8 entries." in out
     for job in node.state.jobs.values():
         command = ["/bin/sh", "-c", job.spec.script]
         assert subprocess.check_output(command, cwd=job.spec.working_directory)

@@ -33,6 +33,7 @@ def test_entries_of_all_places_are_listed(host):
         "/etc/cron.daily/not-executable",
     ):
         host.write(ignored, LINE)
+    host.write("/usr/sbin/sendmail", "")
     inventory = host.scan(drafts="all")
     assert [(it.file, it.line, it.user, it.schedule, it.command) for it in inventory.entries] == [
         ("/etc/crontab", 3, "root", "*/5 * * * *", "/opt/sync --all"),
@@ -88,7 +89,7 @@ def test_marked_setting_is_only_a_comment(host):
 
 def test_preview_warns_of_configuration_management(host):
     host.write(APP, f"#Ansible: sync\n{LINE}")
-    assert "mentions Ansible" in host.scan(drafts="all").drafts[0].warnings[0]
+    assert "Ansible will write" in host.scan(drafts="all").drafts[0].warnings[0]
 
 
 @pytest.mark.parametrize(
