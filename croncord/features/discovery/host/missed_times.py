@@ -1,6 +1,7 @@
 """The misfire policy of an adopted line, and of a timer that is not persistent."""
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from croncord.domain.feature_level import needed_level
@@ -33,3 +34,10 @@ def line_misfire(level: int, line: CronEntry) -> Misfire | None:
     if _STOPS_HOST.search(line.command):
         return None
     return adopted_misfire(level, may_pile_up=not _AT_MOST_HOURLY.match(line.schedule))
+
+
+def timer_misfire(level: int, commands: Iterable[str]) -> Misfire | None:
+    """None for a service that stops the host. `commands` are its ExecStart lines."""
+    if any(_STOPS_HOST.search(it.lstrip("-+!:@")) for it in commands):
+        return None
+    return adopted_misfire(level)

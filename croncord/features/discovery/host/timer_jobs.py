@@ -10,9 +10,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.model import Misfire, Origin
+from croncord.domain.model import Origin
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import has_credential
+from croncord.features.discovery.host.missed_times import timer_misfire
 from croncord.features.discovery.host.timer_entries import TimerUnits
 from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab.origin import field_digests
@@ -100,8 +101,9 @@ class TimerJob:
         job = self.converted
         if (spec := job.spec) is None:
             return
-        if self._starts_service and spec.misfire.policy == "skip":
-            spec = replace(spec, misfire=Misfire(if_host_was_up=True))
+        misfire = timer_misfire(self._host.machine.level, self._units.of_service("ExecStart"))
+        if misfire and spec.misfire.policy == "skip":
+            spec = replace(spec, misfire=misfire)
         fields = {*job.said, *EXECUTION_FIELDS} - {"name", "paused", "origin"}
         origin = Origin(line=job.label, imported=field_digests(spec, sorted(fields)))
         found.spec = replace(spec, origin=origin)
