@@ -8,4 +8,4 @@ NOUNS = {
         "find the cron jobs and timers of all nodes, and adopt them",
     )
 }
-VERBS = {"doctor": Extension("croncord.features.discovery.doctor")}
+VERBS = {"doctor": Extension("croncord.features.discovery.changes.doctor")}

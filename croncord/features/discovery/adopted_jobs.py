@@ -1,17 +1,25 @@
 """The job that adopts an entry: a new one, or the one that was imported from it. Pure."""
 
+from collections.abc import Iterable
 from itertools import chain, count
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from croncord.domain.jobs.validation import composed
-from croncord.domain.model import Job, JobSpec, Origin, Target, script_sha256
+from croncord.domain.model import Job, JobSpec, Origin, Target
 from croncord.errors import Conflict
-from croncord.features.discovery.messages import Draft, Entry
-from croncord.features.imports.crontab.origin import field_digests, updated
+from croncord.features.discovery.changes.comparison import (
+    NOT_COPIED,
+    has_same_variables,
+    is_translated,
+)
+from croncord.features.discovery.messages import TRANSLATED, Draft, Entry
+from croncord.features.imports.crontab.origin import digest_of, field_digests
+from croncord.features.imports.crontab.pam.settings import copied_variables, with_limits
 from croncord.features.imports.source_job import NAME_MAX, plain_name
-from croncord.state.adoptions.table import ADOPTIONS
+from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
+from croncord.state.adoptions.table import ADOPTIONS, Baseline
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
@@ -21,6 +29,13 @@ _FROM_HOST: Final[tuple[str, ...]] = (
     *("kill_grace_seconds", "limits", "umask", "nice", "ionice", "exit_codes", "run_like"),
 )
 """All that a host may decide. The other fields could reach secrets, other nodes or other jobs."""
+_OF_ENTRY: Final = ("schedule", "timezone", "script", "user", "environment", "working_directory")
+_EXECUTION: Final = (*EXECUTION_FIELDS, "run_like")
+_HARMLESS: Final = frozenset(
+    {"description", "misfire", "run_like", "nice", "limits", "environment"}
+)
+"""What may change in a job that has secrets or can run on other nodes."""
+_DEFAULTS: Final = JobSpec(name="", script="")
 
 
 class ExistingJob(NamedTuple):
@@ -29,6 +44,8 @@ class ExistingJob(NamedTuple):
     """The fields in which the entry has changed since its import."""
     kept: list[str]
     """The fields that were edited in CronCord and differ from the entry."""
+    held: list[str]
+    """The other fields that differ, because edits, secrets or other nodes depend on them."""
 
 
 def trusted_spec(draft: Draft, entry: Entry, node: str) -> JobSpec:
@@ -40,7 +57,7 @@ def trusted_spec(draft: Draft, entry: Entry, node: str) -> JobSpec:
         origin=Origin(
             crontab=f"{entry.place} on {node}",
             line=given.origin.line,
-            imported=given.origin.imported,
+            imported=given.origin.imported | field_digests(given, _differing(given, _DEFAULTS)),
         ),
         **{name: getattr(given, name) for name in _FROM_HOST},
     )
@@ -68,29 +85,111 @@ def has_same_command(job: Job, wanted: JobSpec) -> bool:
     return digests.items() <= job.spec.origin.imported.items()
 
 
-def for_existing(state: ClusterState, job: Job, wanted: JobSpec) -> ExistingJob:
-    """Apply the entry's changes to the job, as a repeated import would. Raises Conflict."""
+def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -> ExistingJob:
+    """Make the job follow the entry, except where it was edited. Raises Conflict."""
     if managed := MANAGED_JOBS.of(state).get(job.id):
         raise Conflict(f"the source {managed.source} manages its job {job.name}")
-    if job.spec.has_groups or job.spec.target.every_node:
+    now, imported = job.spec, job.spec.origin.imported
+    if now.has_groups or now.target.every_node:
         raise Conflict(f"its job {job.name} now starts several runs for each scheduled time")
-    imported = job.spec.origin.imported
-    fields = [name for name in _FROM_HOST if name in imported]
-    listed = replace(job.spec, script=script_sha256(job.spec.script))
-    spec, kept = updated(wanted, listed, fields) if fields else (listed, [])
-    if spec.script == listed.script:
-        spec = replace(spec, script=job.spec.script)
-    changed = [name for name in fields if getattr(spec, name) != getattr(job.spec, name)]
-    if set(changed) <= {"description"}:  # it also names the options of the import
-        return ExistingJob(job.spec, [], kept)
-    if job.spec.secrets or job.spec.target.nodes != wanted.target.nodes:
+    if not imported:  # its edits cannot be told from the entry's changes
+        return ExistingJob(now, [], _differing(now, wanted, _OF_ENTRY), [])
+    held = _held_fields(now, wanted, entry)
+    fields = [name for name in _FROM_HOST if name not in held]
+    spec = _followed(state, job, wanted, entry, fields)
+    changed = _differing(now, spec)
+    kept = _differing(spec, wanted, (it for it in _FROM_HOST if _is_edited(now, it)))
+    not_taken = [it for it in _differing(spec, wanted, held) if it not in kept]
+    is_same = now.origin.line == wanted.origin.line and has_same_variables(now, entry)
+    if set(changed) <= {"description"} and is_same:  # it also names the options of an import
+        return ExistingJob(now, [], kept, not_taken)
+    if _is_guarded(now, wanted) and not (is_same and set(changed) <= _HARMLESS):
         raise Conflict(
-            f"the entry has changed since its job {job.name} was imported, and that job has secrets "
-            "or can run on other nodes; import the entry again on its host first"
+            f"the entry has changed, and a host may not change its job {job.name}, which has secrets "
+            "or can run on other nodes; edit the job, or import the entry again on its host first"
         )
-    digests = imported | field_digests(wanted, fields)
-    origin = replace(job.spec.origin, line=wanted.origin.line, imported=digests)
-    return ExistingJob(replace(spec, origin=origin), changed, kept)
+    recorded = [it for it in fields if it in imported or it in wanted.origin.imported]
+    digests = imported | field_digests(wanted, recorded)
+    if "environment" not in held:
+        digests = {name: it for name, it in digests.items() if not name.startswith("pam.")}
+        digests = wanted.origin.imported | digests
+    place = now.origin.crontab if now.origin.crontab.startswith(entry.place) else None
+    origin = Origin(
+        crontab=place or wanted.origin.crontab, line=wanted.origin.line, imported=digests
+    )
+    return ExistingJob(replace(spec, origin=origin), changed, kept, not_taken)
+
+
+def _followed(
+    state: ClusterState, job: Job, wanted: JobSpec, entry: Entry, fields: list[str]
+) -> JobSpec:
+    now = job.spec
+    edited = [name for name in fields if _is_edited(now, name)]
+    spec = replace(now, **{name: getattr(wanted, name) for name in fields if name not in edited})
+    if "environment" in edited:
+        adoption = ADOPTIONS.of(state).get(job.id)
+        baseline = (adoption and adoption.entry.baseline) or Baseline()
+        settings = dict(baseline.settings or entry.source.settings)
+        spec = replace(spec, environment=_merged_variables(now, wanted, settings))
+    if now.secrets:  # the host may only take variables away
+        variables = {name: it for name, it in now.environment.items() if name in spec.environment}
+        spec = replace(spec, environment=variables)
+    if entry.kind == "crontab" and "limits" in fields:
+        spec, _ = with_limits(spec, wanted, now)
+    if spec.schedule != now.schedule:
+        spec = replace(spec, target=replace(now.target, on_boot=wanted.target.on_boot))
+    return spec
+
+
+def overridden_edits(before: JobSpec, after: JobSpec, wanted: JobSpec) -> list[str]:
+    """Return the fields that have changed on the host, but in which an edit prevails."""
+    digests = field_digests(wanted, _differing(after, wanted, _OF_ENTRY))
+    if wanted.environment.items() <= after.environment.items():
+        digests.pop("environment", None)
+    return [name for name, it in digests.items() if before.origin.imported.get(name) != it]
+
+
+def _differing(one: JobSpec, other: JobSpec, fields: Iterable[str] = _FROM_HOST) -> list[str]:
+    return [name for name in fields if getattr(one, name) != getattr(other, name)]
+
+
+def _is_edited(spec: JobSpec, name: str) -> bool:
+    if name not in spec.origin.imported:
+        return bool(_differing(spec, _DEFAULTS, [name]))
+    return field_digests(spec, [name])[name] != spec.origin.imported[name]
+
+
+def _is_guarded(now: JobSpec, wanted: JobSpec) -> bool:
+    return bool(now.secrets) or now.target.nodes != wanted.target.nodes
+
+
+def _held_fields(now: JobSpec, wanted: JobSpec, entry: Entry) -> tuple[str, ...]:
+    """Return the fields that only work together, if the job has to keep one of them."""
+    if now.target.nodes != wanted.target.nodes or now.container.image:
+        return _EXECUTION
+    if entry.kind == "timer":
+        # The service would get neither the secrets nor the edits.
+        is_own = now.secrets or now.parameters or any(_is_edited(now, it) for it in TRANSLATED)
+        return _EXECUTION if is_own and is_translated(now) else ()
+    if now.secrets:
+        return "script", "exit_codes", "working_directory"
+    return ("script", "exit_codes") if _is_edited(now, "script") else ()
+
+
+def _merged_variables(now: JobSpec, wanted: JobSpec, settings: dict[str, str]) -> dict[str, str]:
+    """Apply the host's changes to edited variables. `settings` are those at the adoption."""
+    merged, copied = dict(now.environment), copied_variables(now)
+    own = {name: it for name, it in merged.items() if name in {*settings, "SHELL", "PATH"}}
+    # Only one digest of all values is stored. It shows that no copied one was edited.
+    on_host = {name: it for name, it in wanted.environment.items() if name in own}
+    originals = (own | copied, own | on_host | copied)
+    if now.origin.imported.get("environment") in map(digest_of, originals):
+        merged = {name: it for name, it in merged.items() if name not in copied}
+        merged |= {name: it for name, it in wanted.environment.items() if name in copied}
+    merged = {name: it for name, it in merged.items() if settings.get(name) != digest_of(it)}
+    removed = settings.keys() - now.environment.keys() - NOT_COPIED
+    provided = {*removed, *now.secrets, *(it.name for it in now.parameters)}
+    return {name: it for name, it in wanted.environment.items() if name not in provided} | merged
 
 
 def without_imported_pause(spec: JobSpec) -> JobSpec:

@@ -4,11 +4,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, join_names
@@ -58,6 +59,8 @@ class _Candidate:
 
 class AdoptionPlan:
     """One request. `add` and `check` record their results in the selected items."""
+
+    action: Literal["adopt", "update"] = "adopt"
 
     def __init__(
         self, services: Services, caller: Caller, request: AdoptionRequest, imported: ImportedJobs
@@ -121,15 +124,20 @@ class AdoptionPlan:
         else:
             if composed(job.name) in self._names:
                 raise Conflict(f"its job {job.name} is adopting another entry of this request")
-            spec, changed, kept = adopted_jobs.for_existing(state, job, spec)
+            spec, changed, kept, held = adopted_jobs.for_existing(state, job, spec, owned.entry)
             spec = adopted_jobs.without_imported_pause(spec)
             taken.add(job.id)
             self._names.add(composed(job.name))
             item.change = "update" if changed else "unchanged"
-            item.notes.insert(0, _reuse_note(job, changed, self._request.tags))
+            item.notes.insert(0, _reuse_note(job, owned, changed, self._request.tags))
             if "schedule" in changed:
                 old, new = (", ".join(it.schedule) for it in (job.spec, spec))
                 item.warnings.append(f"the job's schedule changes from {old} to {new}")
+            if held:
+                item.warnings.append(
+                    f"the job keeps its {', '.join(held)}, because it was edited, has secrets "
+                    "or can run on other nodes"
+                )
             if kept:
                 item.warnings.append(
                     f"the job keeps what was edited in CronCord: {', '.join(kept)}"
@@ -211,7 +219,9 @@ class AdoptionPlan:
 
         def build(at: datetime, batch: JobBatch) -> StartAdoptions:
             changes = tuple(self._changes(request_id, at, job_ids))
-            return StartAdoptions(at=at, by=self._caller.name, batch=batch, changes=changes)
+            return StartAdoptions(
+                at=at, by=self._caller.name, batch=batch, changes=changes, action=self.action
+            )
 
         await self._services.plans.commit(self._caller, steps, build=build)
         for it in self._candidates:
@@ -230,6 +240,9 @@ class AdoptionPlan:
                     f"nothing was adopted, because the job {it.job.name} was just deleted"
                 )
             entry = it.host.host.as_adopted(it.owned.entry, job_id)
+            if state.has(Rule.HOST_CHANGES):
+                baseline = it.host.host.changes.baseline(it.owned.entry, job_id)
+                entry = replace(entry, baseline=baseline)
             is_repeated = known is not None and known.phase == "adopted"
             adoption = Adoption(
                 node=it.host.node,
@@ -245,6 +258,7 @@ class AdoptionPlan:
                 is_stopped=job is None or job.spec.paused,
                 handed_over_at=known.handed_over_at if known else None,
                 has_conflict=known is not None and known.has_conflict,
+                is_changed=known is not None and known.is_changed,
                 alert=known.alert if known else "",
             )
             yield AdoptionChange(adoption=adoption)
@@ -253,8 +267,8 @@ class AdoptionPlan:
                 yield AdoptionChange(adoption=as_released(former))  # its job was deleted
 
 
-def _reuse_note(job: Job, changed: list[str], tags: tuple[str, ...]) -> str:
-    resumed = " and resumed" if job.spec.paused else ""
+def _reuse_note(job: Job, owned: Owned, changed: list[str], tags: tuple[str, ...]) -> str:
+    resumed = " and resumed" if job.spec.paused and owned.entry.is_active else ""
     updates = f", with the entry's current {', '.join(changed)}" if changed else ""
     untagged = "; its tags do not change" if set(tags) - set(job.spec.tags) else ""
     return f"the existing job {job.name} is used{resumed}{updates}{untagged}"

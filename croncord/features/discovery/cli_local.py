@@ -138,6 +138,7 @@ def _previewed(
         notes=[],
         warnings=warnings,
         differences=[],
+        host_changes=[],
     )
 
 

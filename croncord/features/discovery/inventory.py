@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.node_model import Node
+from croncord.features.discovery.changes.comparison import alert_text
 from croncord.features.discovery.hosts import Hosts, NoReply
 from croncord.features.discovery.messages import Inventory, Scan
 from croncord.features.discovery.operations import DiscoveredEntry, DiscoveredNode, EntryState
@@ -51,7 +52,7 @@ class NodeEntries:
         adoptions: list[Adoption],
         imported: ImportedJobs,
     ) -> None:
-        self.node, self.reading = node, reading
+        self.node, self.reading, self._level = node, reading, state.level
         reply = reading.reply
         self.inventory = reply if isinstance(reply, Inventory) else Inventory()
         self.host = HostEntries(self.inventory)
@@ -149,6 +150,10 @@ class NodeEntries:
 
     def _conflict(self, adoption: Adoption, owned: Owned) -> str:
         found = self.host.conflict(adoption, owned.job) if self._is_current(adoption) else ""
+        job, has_reply = owned.job, isinstance(self.reading.reply, Inventory)
+        is_watched = adoption.phase == "adopted" and has_reply and self._is_current(adoption)
+        if job and is_watched and (compared := self.host.changes.compare(adoption, job)):
+            return found or alert_text(adoption, job, compared, self._level)
         is_known = self.is_complete and self._is_current(adoption)
         return found or (adoption.alert if adoption.has_conflict and not is_known else "")
 

@@ -40,8 +40,6 @@ class Source(Message, frozen=True, kw_only=True):
 
     settings: dict[Text, Digest] = {}
     """The variables above a line, or the directives of a timer."""
-    for_cron: tuple[Text, ...] = ()
-    """The variables that the command does not get."""
     halt: Text = ""
     """Why it would not run even without a marker, other than that cron is stopped."""
     translation: dict[Text, Digest] = {}

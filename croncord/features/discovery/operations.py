@@ -119,6 +119,33 @@ class ReleaseRequest(Value, frozen=True, kw_only=True):
     dry_run: bool = False
 
 
+class ChangedJobs(Value, frozen=True, kw_only=True):
+    """Adopted jobs whose entries have changed on their hosts."""
+
+    jobs: Ids = ()
+    """Their names."""
+    versions: dict[str, str] = msgspec.field(default_factory=dict)
+    """The `version` of each entry in a preview, by ID. An entry that differs now is refused."""
+    dry_run: bool = False
+
+
+class UpdateRequest(ChangedJobs, frozen=True, kw_only=True):
+    """The adopted jobs to update. Give either `jobs` or `all`."""
+
+    all: bool = False
+    """The jobs with a reported change, and those that were adopted before feature level 6."""
+    entry: Annotated[str, msgspec.Meta(max_length=160)] = ""
+    """For a single job, the ID of the line that it takes over. The default is the most similar."""
+    accept: Annotated[tuple[Label, ...], msgspec.Meta(max_length=100)] = ()
+    """The kinds of differences to accept, as in an adoption."""
+
+
+class OutdatedJobs(View, frozen=True, kw_only=True):
+    """The jobs that were adopted before feature level 6, and not updated since."""
+
+    items: list[str]
+
+
 class PlannedDifference(View, frozen=True, kw_only=True):
     """A way in which a job would differ from its entry, and which can break it."""
 
@@ -149,6 +176,8 @@ class PlannedMove(View, frozen=True, kw_only=True):
     """Risks to consider before confirming."""
     differences: list[PlannedDifference] = msgspec.field(default_factory=list)
     """If a refused entry has any, accepting them makes it ready."""
+    host_changes: list[str] = msgspec.field(default_factory=list)
+    """How the entry has changed since its job was adopted or updated."""
 
     @property
     def kinds(self) -> set[str]:
@@ -197,6 +226,14 @@ class EntryRelease(Input, frozen=True, kw_only=True):
     body: ReleaseRequest
 
 
+class JobsUpdate(Input, frozen=True, kw_only=True):
+    body: UpdateRequest
+
+
+class ChangeResponse(Input, frozen=True, kw_only=True):
+    body: ChangedJobs
+
+
 class MoveRef(ReadInput, frozen=True, kw_only=True):
     request: Annotated[str, msgspec.Meta(description="the `request` of an adoption or a release")]
 
@@ -224,6 +261,37 @@ RELEASE_ENTRIES = Operation(
     "Start moving adopted entries back to cron or systemd. Set `dry_run` for a preview",
     role="admin",
     work_seconds=30,
+)
+UPDATE_ADOPTED_JOBS = Operation(
+    "POST /api/v1/discovered:update",
+    JobsUpdate,
+    PlannedMoves,
+    "Make adopted jobs follow their entries. Set `dry_run` for a preview",
+    role="admin",
+    work_seconds=120,
+)
+KEEP_ADOPTED_JOBS = Operation(
+    "POST /api/v1/discovered:keep",
+    ChangeResponse,
+    PlannedMoves,
+    "Keep adopted jobs as they are, although their entries have changed",
+    role="admin",
+    work_seconds=30,
+)
+PAUSE_ADOPTED_JOBS = Operation(
+    "POST /api/v1/discovered:pause",
+    ChangeResponse,
+    PlannedMoves,
+    "Pause adopted jobs whose entries have changed",
+    role="admin",
+    work_seconds=30,
+)
+LIST_OUTDATED_JOBS = Operation(
+    "GET /api/v1/discovered/outdated",
+    ReadInput,
+    OutdatedJobs,
+    "List the adopted jobs that need an update after an upgrade",
+    role="admin",
 )
 GET_MOVE_PROGRESS = Operation(
     "GET /api/v1/discovered/requests/{request}",

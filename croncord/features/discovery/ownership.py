@@ -1,11 +1,12 @@
 """Pairs a host's entries with adoptions and imported jobs, and finds conflicts. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import cached_property
 from typing import NamedTuple
 
 from croncord.domain.model import Job
+from croncord.features.discovery.changes.comparison import HostChanges
 from croncord.features.discovery.messages import Entry, Inventory, returned_entries
 from croncord.features.imports.crontab.origin import digest_of, imported_from
 from croncord.state.adoptions.table import ADOPTIONS, AdoptedEntry, Adoption, scheduler_of
@@ -43,21 +44,13 @@ class HostEntries:
         return returned_entries(adoption.entry, adoption.job_id, related)
 
     @cached_property
-    def _by_word(self) -> dict[tuple[str, str, str], list[Entry]]:
-        found = defaultdict(list)
-        for entry in self.by_id.values():
-            for word in set(entry.command.split()):
-                found[entry.file, entry.user, digest_of(word)].append(entry)
-        return found
+    def changes(self) -> HostChanges:
+        return HostChanges(self.inventory)
 
     def as_adopted(self, entry: Entry, job_id: str) -> AdoptedEntry:
         """Describe an entry so that it is recognized if it comes back."""
-
-        def others(entries: Iterable[Entry]) -> list[Entry]:
-            return [it for it in entries if it.id != entry.id and it.marker != job_id]
-
-        siblings = others(self.by_command.get(entry.command_digest, ()))
-        program = digest_of(_program(entry.command))
+        related = self.by_command.get(entry.command_digest, ())
+        siblings = [it for it in related if it.id != entry.id and it.marker != job_id]
         return AdoptedEntry(
             id=entry.id,
             kind="timer" if entry.kind == "timer" else "crontab",
@@ -68,8 +61,6 @@ class HostEntries:
             command_digest=entry.command_digest,
             siblings=tuple(it.id for it in siblings),
             twins=sum(it.line_digest == entry.line_digest for it in siblings),
-            program_digest=program,
-            relatives=len(others(self._by_word.get((entry.file, entry.user, program), ()))),
         )
 
     def is_gone(self, adoption: Adoption) -> bool:
@@ -80,14 +71,6 @@ class HostEntries:
         """Whether `discover release --local` has restored the entry."""
         has_receipt = adoption.job_id in self.inventory.released
         return adoption.phase == "adopted" and has_receipt and bool(self.returned(adoption))
-
-    def seems_replaced(self, adoption: Adoption) -> bool:
-        """Whether a line with other options may have taken the place of an adopted one."""
-        entry = adoption.entry
-        if adoption.phase != "adopted" or not self.is_gone(adoption):
-            return False
-        relatives = self._by_word.get((entry.file, entry.user, entry.program_digest), ())
-        return len(relatives) > entry.relatives and any(it.is_active for it in relatives)
 
     def conflict(self, adoption: Adoption, job: Job | None) -> str:
         """Return why a finished adoption or release does not leave exactly one owner."""
@@ -100,12 +83,6 @@ class HostEntries:
                 f"{scheduler} runs the entry in {returned[0].file} on {adoption.node} again, "
                 "although the job has adopted it. Stop whatever restored the entry and adopt it "
                 "again, or release it"
-            )
-        if not job.spec.paused and self.seems_replaced(adoption):
-            return (
-                f"the adopted entry is gone from {where}, and a new line there runs the same "
-                "program, so it may run twice. Remove that line, or release the adopted entry, "
-                "which pauses the job"
             )
         is_released = adoption.phase == "released"
         if is_released and not job.spec.paused and self.returned(adoption):
@@ -120,12 +97,6 @@ class HostEntries:
                 "Release it again"
             )
         return ""
-
-
-def _program(command: str) -> str:
-    """Return the first path in a command, or else its first word."""
-    words = command.partition(">")[0].split() or [""]
-    return next((it for it in words if "/" in it and "=" not in it), words[0])
 
 
 class ImportedJobs:
@@ -195,7 +166,7 @@ def _entry_of(adoption: Adoption, host: HostEntries) -> Entry | None:
         return returned[0]
     if same is not None and same.marker == adoption.job_id:
         return same
-    if marked := host.by_marker.get(adoption.job_id):
+    if marked := host.changes.marked(adoption):
         return marked
     if same is None or same.marker is not None:
         return None

@@ -7,7 +7,7 @@ from aiohttp import web
 from croncord.domain.feature_level import Rule
 from croncord.errors import FieldError, Invalid
 from croncord.features.discovery import operations as ops
-from croncord.features.discovery.changes import is_outdated
+from croncord.features.discovery.changes.comparison import is_outdated
 from croncord.features.discovery.pages_inventory import PATH, ROWS
 from croncord.features.discovery.service import DiscoveryService
 from croncord.operations.jobs import JobAnswer

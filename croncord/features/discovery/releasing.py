@@ -5,6 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from croncord.domain.jobs.after_end import after_end_delay
+from croncord.features.discovery.host.masking import masked
 from croncord.features.discovery.hosts import NoReply
 from croncord.features.discovery.inventory import NodeEntries
 from croncord.features.discovery.ownership import Owned
@@ -32,13 +33,12 @@ def preview_release(host: NodeEntries, item: Selected) -> None:
         item.result = "ready"
         paused = ", but the job is paused" if job else ""
         item.warnings.append(f"the entry is no longer on the host, so nothing is restored{paused}")
+        if job is not None and entry.kind == "crontab" and job.spec.origin.line:
+            line = masked(job.spec.origin.line)
+            item.notes.append(f"for cron to run it again, add this line to {entry.file}: {line}")
     elif host.inventory.read_only and item.view.state != "adopting":
         item.refuse(
             f"{host.inventory.read_only}; or run `croncord discover release --local` as root on the host"
-        )
-    elif item.view.state == "adopted" and host.is_complete and entry.marker is None:
-        item.refuse(
-            "the entry is no longer on the host, so there is nothing to restore; pause or delete the job instead"
         )
     elif job is not None and after_end_delay(job.spec):
         item.refuse("the job now has an @after-end schedule; give it a fixed schedule first")
@@ -48,10 +48,10 @@ def preview_release(host: NodeEntries, item: Selected) -> None:
 
 
 def _only_ends_record(host: NodeEntries, owned: Owned) -> bool:
-    _, adoption, job = owned
-    if adoption is None or adoption.phase != "adopted" or not host.is_complete:
+    adoption = owned.adoption
+    if adoption is None or adoption.phase != "adopted" or isinstance(host.reading.reply, NoReply):
         return False
-    return host.host.seems_replaced(adoption) if job else host.host.is_gone(adoption)
+    return host.host.changes.was_read(adoption.entry) and host.host.is_gone(adoption)
 
 
 def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
@@ -77,6 +77,8 @@ def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
     if job is None:
         return
     item.notes.append("the job is paused, and keeps its history")
+    if adoption and (found := host.host.changes.compare(adoption, job)) and not entry.is_active:
+        item.warnings += (f"cron also runs the similar line `{it.command}`" for it in found.gained)
     imported = job.spec.origin.imported
     digests = field_digests(job.spec, _BEHAVIOR)
     if edited := [name for name, it in digests.items() if imported.get(name, it) != it]:

@@ -28,6 +28,7 @@ class Selected:
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     differences: list[Difference] = field(default_factory=list)
+    host_changes: list[str] = field(default_factory=list)
 
     @classmethod
     def of(cls, host: NodeEntries, owned: Owned, now: datetime) -> "Selected":

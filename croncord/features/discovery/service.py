@@ -3,20 +3,25 @@
 import asyncio
 import secrets
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import Literal
 
 from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, TooLarge
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.adopting import AdoptionPlan
+from croncord.features.discovery.changes.comparison import is_outdated
 from croncord.features.discovery.hosts import NoReply
 from croncord.features.discovery.inventory import Fleet, NodeEntries, Reading
 from croncord.features.discovery.messages import Scan
 from croncord.features.discovery.releasing import preview_release, released
 from croncord.features.discovery.selection import Selected, ids_by_node, select
+from croncord.features.discovery.changes.responses import Changed, UpdatePlan
+from croncord.operations import ReadInput
 from croncord.service import Caller, Services
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
@@ -116,6 +121,87 @@ class DiscoveryService:
                 )
         return _planned(request if changes else None, items)
 
+    @implements(ops.UPDATE_ADOPTED_JOBS)
+    async def update(self, caller: Caller, given: ops.JobsUpdate) -> ops.PlannedMoves:
+        caller.require("admin")
+        body, state = given.body, await self._read_for_move("keep")
+        _require_one(jobs=body.jobs, all=body.all)
+        if body.entry and len(body.jobs) != 1:
+            raise Invalid([FieldError("entry", "needs exactly one job")])
+        adoptions = _to_update(state) if body.all else _adoptions_of(state, caller, body.jobs)
+        wanted: dict[str, list[str]] = {it.node: [] for it in adoptions}
+        async for host, item in paced(await self._items(state, adoptions)):
+            with suppress(Conflict):  # the plan reports it
+                wanted[host.node].append(Changed(host, item).successor(body.entry).id)
+        scans = {node: Scan(drafts=tuple(ids)) for node, ids in wanted.items()}
+        readings = await self._read(state, scans)
+        async with self._planning:
+            hosts, imported = await self._fleet.combined(readings)
+            options = ops.AdoptionRequest(
+                versions=body.versions, accept=body.accept, dry_run=body.dry_run
+            )
+            plan = UpdatePlan(self._services, caller, options, imported)
+            items = [
+                plan.follow(host, item, body.entry)
+                async for host, item in paced(_items_of(hosts, adoptions, self._client.now()))
+            ]
+            await plan.check()
+            request = secrets.token_hex(8)
+            with handling_repetition():
+                has_started = not body.dry_run and await plan.start(request)
+        return _planned(request if has_started else None, items)
+
+    @implements(ops.KEEP_ADOPTED_JOBS)
+    async def keep(self, caller: Caller, given: ops.ChangeResponse) -> ops.PlannedMoves:
+        return await self._settle(caller, "keep", given.body)
+
+    @implements(ops.PAUSE_ADOPTED_JOBS)
+    async def pause(self, caller: Caller, given: ops.ChangeResponse) -> ops.PlannedMoves:
+        return await self._settle(caller, "pause", given.body)
+
+    async def _settle(
+        self, caller: Caller, choice: Literal["keep", "pause"], body: ops.ChangedJobs
+    ) -> ops.PlannedMoves:
+        caller.require("admin")
+        state = await self._read_for_move(choice)
+        found = await self._items(state, _adoptions_of(state, caller, body.jobs))
+        now, request, changes = self._client.now(), secrets.token_hex(8), []
+        async for host, item in paced(found):
+            try:
+                changed = Changed(host, item)
+            except Conflict as error:
+                item.refuse(error.message)
+                continue
+            changed.preview(choice, body.versions.get(item.id, "") if body.versions else None)
+            if item.result == "ready" and not body.dry_run:
+                item.result = "started"
+                changes.append(
+                    changed.settled(state, choice, request=request, at=now, by=caller.name)
+                )
+        if changes:
+            with handling_repetition():
+                await self._client.propose(
+                    lambda at: ChangeAdoptions(
+                        at=at, by=caller.name, changes=tuple(changes), action=choice
+                    )
+                )
+        return _planned(request if changes else None, (item for _, item in found))
+
+    async def _items(
+        self, state: ClusterState, adoptions: Sequence[Adoption]
+    ) -> list[tuple[NodeEntries, Selected]]:
+        scans = {it.node: Scan(is_brief=True) for it in adoptions}
+        _require_members(state, scans)
+        hosts, _ = await self._fleet.combined(await self._read(state, scans))
+        return [it async for it in paced(_items_of(hosts, adoptions, self._client.now()))]
+
+    @implements(ops.LIST_OUTDATED_JOBS)
+    async def outdated(self, caller: Caller, given: ReadInput) -> ops.OutdatedJobs:
+        caller.require("admin")
+        state = await self._client.read(stale=bool(given.stale))
+        found = filter(is_outdated, _with_jobs(state)) if state.has(Rule.HOST_CHANGES) else ()
+        return ops.OutdatedJobs(items=sorted(state.jobs[it.key].name for it in found))
+
     @implements(ops.GET_MOVE_PROGRESS)
     async def progress(self, caller: Caller, given: ops.MoveRef) -> ops.MoveProgress:
         caller.require("admin")
@@ -132,9 +218,11 @@ class DiscoveryService:
             items=[_status(state, it) async for it in paced(found)],
         )
 
-    async def _read_for_move(self) -> ClusterState:
+    async def _read_for_move(
+        self, action: Literal["release", "keep", "pause"] = "release"
+    ) -> ClusterState:
         state = await self._client.read()
-        check_level(state, ChangeAdoptions(at=self._client.now(), changes=()))
+        check_level(state, ChangeAdoptions(at=self._client.now(), changes=(), action=action))
         return state
 
     async def _read(self, state: ClusterState, scans: dict[str, Scan]) -> dict[str, Reading]:
@@ -161,7 +249,7 @@ def _matches(view: ops.DiscoveredEntry, query: ops.DiscoveryQuery, words: list[s
 
 def _require_one(**fields: object) -> None:
     if sum(map(bool, fields.values())) != 1:
-        raise Invalid([FieldError("ids", f"give exactly one of {', '.join(fields)}")])
+        raise Invalid([FieldError(next(iter(fields)), f"give exactly one of {', '.join(fields)}")])
 
 
 def _whole_host(host: NodeEntries, action: Literal["adopt", "release"]) -> list[str]:
@@ -213,6 +301,30 @@ def _adoption_of_job(state: ClusterState, caller: Caller, name: str) -> Adoption
     raise NotFound(
         problem, hint="List the adopted entries with `croncord discover list --state adopted`."
     )
+
+
+def _adoptions_of(state: ClusterState, caller: Caller, names: Iterable[str]) -> list[Adoption]:
+    found = (_adoption_of_job(state, caller, name) for name in names)
+    return list({it.key: it for it in found}.values())
+
+
+def _with_jobs(state: ClusterState) -> Iterator[Adoption]:
+    for key, it in ADOPTIONS.of(state).items():
+        if it.phase == "adopted" and key in state.jobs and it.node in state.nodes:
+            yield it
+
+
+def _to_update(state: ClusterState) -> list[Adoption]:
+    found = [it for it in _with_jobs(state) if it.has_conflict or is_outdated(it)]
+    return sorted(found, key=lambda it: (it.node, state.jobs[it.key].name))[: ops.IDS_MAX]
+
+
+def _items_of(
+    hosts: Iterable[NodeEntries], adoptions: Iterable[Adoption], now: datetime
+) -> Iterator[tuple[NodeEntries, Selected]]:
+    by_node = {it.node: it for it in hosts}
+    for it in adoptions:
+        yield by_node[it.node], _item_of(by_node[it.node], it, now)
 
 
 def _item_of(host: NodeEntries, adoption: Adoption, now: datetime) -> Selected:

@@ -36,7 +36,7 @@ _RESTORED: Final = "this run was due before the restore; the old cluster may hav
 
 def order_for(state: ClusterState, adoption: Adoption) -> Order:
     """Return what the node has to do for an adoption that is moving."""
-    job_id, entry = adoption.job_id, adoption.entry
+    job_id, entry = adoption.job_id, replace(adoption.entry, baseline=None)
     if adoption.phase == "adopting":
         after = adoption.handed_over_at
         return Order(
@@ -240,15 +240,13 @@ def as_released(adoption: Adoption) -> Adoption:
     return replace(_settled(adoption, None), phase="released")
 
 
+def without_alert(adoption: Adoption) -> Adoption:
+    return replace(adoption, has_conflict=False, is_changed=False, problem="", alert="")
+
+
 def _settled(adoption: Adoption, at: datetime | None) -> Adoption:
     return replace(
-        adoption,
-        handed_over_at=at,
-        is_repeated=False,
-        is_unconfirmed=False,
-        has_conflict=False,
-        problem="",
-        alert="",
+        without_alert(adoption), handed_over_at=at, is_repeated=False, is_unconfirmed=False
     )
 
 

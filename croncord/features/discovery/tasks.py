@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from croncord.clock.changes import next_change
 from croncord.clock.pacing import paced
 from croncord.config.settings import Settings
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.errors import CronCordError, VersionChanged
+from croncord.features.discovery.changes.comparison import alert_text
 from croncord.features.discovery.host_process import HostProcess
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.inventory import Fleet
@@ -47,9 +49,11 @@ def tasks(services: Services, settings: Settings) -> Tasks:
 async def _commit(services: Services, changes: Iterable[AdoptionChange]) -> None:
     table = ADOPTIONS.of(services.replica.state)
     needed = tuple(it for it in changes if it.forgets or it.adoption != table.get(it.adoption.key))
-    if needed:
+    for start in range(0, len(needed), _ORDERS_MAX):
         command = ChangeAdoptions(
-            at=services.state_client.now(), by=f"node:{services.name}", changes=needed
+            at=services.state_client.now(),
+            by=f"node:{services.name}",
+            changes=needed[start : start + _ORDERS_MAX],
         )
         if refusal := (await services.replica.propose(command)).refusal:
             raise error_of(refusal)
@@ -180,11 +184,28 @@ class NodeHandover:
             now, by = self._services.state_client.now(), f"node:{self._node}"
             adoption = replace(as_released(adoption), requested_at=now, requested_by=by)
             return AdoptionChange(adoption=adoption, paused=True)
+        elif is_adopted and job is not None and not conflict:
+            adoption = self._compared(host, adoption, job)
         elif conflict or not host.inventory.gaps:
             adoption = replace(
-                adoption, is_unconfirmed=False, has_conflict=bool(conflict), alert=conflict
+                adoption,
+                is_unconfirmed=False,
+                has_conflict=bool(conflict),
+                is_changed=False,
+                alert=conflict,
             )
         return AdoptionChange(adoption=adoption)
+
+    def _compared(self, host: HostEntries, adoption: Adoption, job: Job) -> Adoption:
+        state = self._services.replica.state
+        found = host.changes.compare(adoption, job)
+        if found is None:
+            return adoption
+        alert = alert_text(adoption, job, found, state.level)
+        if state.has(Rule.HOST_CHANGES):
+            entry = replace(adoption.entry, baseline=found.baseline)
+            adoption = replace(adoption, entry=entry, is_changed=bool(alert))
+        return replace(adoption, has_conflict=bool(alert), alert=alert)
 
 
 class Handovers:
@@ -238,8 +259,7 @@ class UnfinishedAdoptions(LeaderTask):
             if it.is_moving or it.node not in state.nodes or key not in state.jobs
         ]
         changes = [change async for it in paced(unsettled) if (change := self._change(it))]
-        for start in range(0, len(changes), _ORDERS_MAX):
-            await _commit(self._services, changes[start : start + _ORDERS_MAX])
+        await _commit(self._services, changes)
 
     def _change(self, adoption: Adoption) -> AdoptionChange | None:
         state, now = self._replica.state, self._services.state_client.now()
@@ -251,7 +271,9 @@ class UnfinishedAdoptions(LeaderTask):
                 "the node was removed from the cluster", is_unconfirmed=True
             )
         if node is None and adoption.alert:
-            return AdoptionChange(adoption=replace(adoption, has_conflict=False, alert=""))
+            return AdoptionChange(
+                adoption=replace(adoption, has_conflict=False, is_changed=False, alert="")
+            )
         if (
             node is not None
             and adoption.is_moving

@@ -15,7 +15,7 @@ Phase = Literal["adopting", "failed", "adopted", "releasing", "returning", "drai
 class Baseline(Value, frozen=True, kw_only=True):
     """The state of the host from which a job was made. None stands for unknown."""
 
-    settings: dict[str, str] | None = None
+    settings: tuple[tuple[str, str], ...] | None = None
     """The digest of each variable above the line, or directive of the timer, and of the zone."""
     similar: tuple[str, ...] | None = None
     """The IDs of the similar lines in its file."""

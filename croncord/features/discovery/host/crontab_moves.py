@@ -27,6 +27,7 @@ LAST_SECOND: Final = 50
 _PREPARED_SECONDS: Final = 5
 """A release needs this long between its preparation and the change."""
 _WRITING_SECONDS: Final = 3
+_REPLACED: Final = "# replaced by another line: "
 _NOT_MID_MINUTE: Final = "waiting for the middle of the minute"
 
 
@@ -126,6 +127,9 @@ class CrontabMoves:
         change.lines[number] = indent + mark(file.lines[number - 1], marker)
         change.orders.append(order)
         change.adopted.append(marker)
+        for _, old in self._marked(order):  # a release must not restore the line that this replaces
+            if old.file == file.name and old.command_digest != found.entry.command_digest:
+                change.lines[old.line] = _REPLACED + unmark(file.lines[old.line - 1])[0]
         return None
 
     def _plan_release(self, order: Order, marked: list[_Marked]) -> Result | None:

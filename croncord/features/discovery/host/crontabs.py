@@ -16,6 +16,7 @@ from croncord.features.discovery.host.line_jobs import LineJobs, managed_by
 from croncord.features.discovery.host.machine import Found, Machine, short_digest
 from croncord.features.discovery.host.marks import Marks
 from croncord.features.discovery.host.masking import masked, shown
+from croncord.features.discovery.host.sources import line_source
 from croncord.features.discovery.messages import ENTRIES_MAX, Entry
 from croncord.features.imports.crontab import Assignment, Refusal
 from croncord.features.imports.crontab import Entry as CronEntry
@@ -188,15 +189,22 @@ class Crontabs:
             pam_of=None if machine.is_sample else self._pam.settings,
         )
         copies: Counter[str] = Counter()
+        assigned: dict[str, str] = {}
         managed = managers(text)
         for item in items:
             if isinstance(item.line, Assignment):
+                assigned[item.line.name] = item.line.value
                 continue
             if syntax.is_setting(as_bytes(item.line.text)):
                 continue
             copies[item.text] += 1
             entry_id = short_digest(file.name, item.text, copies[item.text])
             found = self._entry(file, item, item.line, entry_id)
+            halt = file.idle[item.number]
+            if not self.daemon.is_running:
+                halt = self._why_not_run(file, item, item.line)
+            source = line_source(item.line, assigned, halt)
+            found.entry = msgspec.structs.replace(found.entry, source=source)
             if tool := managed.get(item.number):
                 found.differences.append(managed_by(tool))
             yield found

@@ -28,7 +28,10 @@ def why_not_adoptable(machine: Machine, order: Order, found: Found | None) -> st
     if not found.entry.is_active or found.spec is None:
         return "another job has adopted the entry"
     if fingerprint(found) != order.entry.fingerprint:
-        return "the entry's settings were changed after the preview, so nothing was written"
+        return (
+            "the entry's settings were changed after the preview, or CronCord was upgraded, "
+            "so nothing was written"
+        )
     return ""
 
 

@@ -60,7 +60,7 @@ def scan(machine: Machine, request: Scan) -> Inventory:
         for it in found:
             it.entry = _with_next_runs(machine, it, packages.get(it.entry.file, ""))
     if request.drafts == "all":
-        wanted = {it.entry.id for it in found if not it.entry.package}
+        wanted = {it.entry.id for it in found if it.entry.is_active and not it.entry.package}
     else:
         wanted = set(request.drafts)
     if request.retargeted is not None and not machine.read_only:
@@ -96,7 +96,8 @@ def _with_next_runs(machine: Machine, found: Found, package: str) -> Entry:
 
 def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
     for it in found:
-        if it.spec is not None and it.entry.is_active and not it.entry.obstacle:
+        is_usable = not it.entry.obstacle if it.entry.is_active else it.marker is not None
+        if it.spec is not None and is_usable:
             yield Draft(
                 id=it.entry.id,
                 spec=it.spec,

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from croncord.features.discovery.host import systemd
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import masked
+from croncord.features.discovery.host.sources import timer_source
 from croncord.features.discovery.host.timer_entries import (
     TimerUnits,
     UserTimers,
@@ -123,6 +124,7 @@ class Timers:
             is_active=is_active,
             obstacle=masked(obstacle),
             marker=marker.job_id if marker else None,
+            source=timer_source(machine, units, self._units, is_marked=bool(marker)),
         )
         found = Found(with_last_run(entry, state, self.service_of(name)), marker)
         if state.is_running or not obstacle or machine.is_sample:

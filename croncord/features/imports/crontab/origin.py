@@ -26,8 +26,6 @@ from croncord.features.imports.crontab.names import quoted_words, says_nothing, 
 
 UNNAMED: Final = "crontab"
 """Name of a crontab read from a pipe; also its `place` if no user is given."""
-ADOPTED: Final = "adopted"
-"""In `origin.imported` of a job that an adoption has converted by its own rules."""
 _LINE_MAX: Final = 4000
 _IMPORTED_FIELDS: Final = (
     *("description", "schedule", "timezone", "script", "user", "environment", "overlap", "misfire"),

@@ -1,0 +1,1 @@
+"""Changes on a host after an adoption, and the updates of adopted jobs."""
