@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from croncord.features.discovery.host import files
+from croncord.features.discovery.host.activity.anacron import ANACRONTAB, anacron_entries
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.line_jobs import LineJobs, managed_by
 from croncord.features.discovery.host.machine import Found, Machine, short_digest
@@ -33,6 +34,8 @@ USER_ENTRIES_MAX: Final = 500
 """In the crontab of a user other than root, who must not crowd out the others."""
 _USER_BYTES_MAX: Final = 256 * 1024
 _BYTES_MAX: Final = REPLY_BYTES_MAX * 3 // 4
+_ACTIVITY_BYTES: Final = 200
+"""Reserved for what a full scan adds to each entry."""
 _LINES_MAX: Final = 20_000
 _PERIODS: Final = ("hourly", "daily", "weekly", "monthly", "yearly")
 _SCHEDULE: Final = re.compile(r"-?\s*+(@\S++|(?:\S++\s++){4}\S++)")
@@ -83,7 +86,7 @@ class Crontabs:
         """The cause, by file or directory."""
         self.files: dict[str, CronFile] = {}
         self.found: list[Found] = []
-        scripts = list(self._scripts())
+        scripts = [*self._anacron_entries(), *self._scripts()]
         self._entries_max -= len(scripts)
         for name, owner in sorted(self._names(), key=self._rank):
             try:
@@ -150,7 +153,7 @@ class Crontabs:
                 _omit(file, found.entry.line)
                 break
             bytes_left -= size
-            self._bytes_left -= size
+            self._bytes_left -= size + _ACTIVITY_BYTES
             self.found.append(found)
 
     def _restored(self, file: CronFile, entries_left: int, bytes_left: int) -> str:
@@ -234,7 +237,7 @@ class Crontabs:
             line_digest=digest_of(item.spec.origin.line if item.spec else shown(item.text)),
             command_digest=short_digest(user, command),
         )
-        found = Found(entry, marker)
+        found = Found(entry, marker, item=item)
         if item.spec is not None and isinstance(line, CronEntry):
             self._jobs.draft(found, item, line)
         return found
@@ -258,6 +261,14 @@ class Crontabs:
         if snapshot.status.st_nlink > 1:
             return "the file has several hard links"
         return self.daemon.why_not_edited(owner)
+
+    def _anacron_entries(self) -> Iterator[Found]:
+        try:
+            yield from anacron_entries(self._machine)
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        except OSError as error:
+            self.unreadable[ANACRONTAB] = os_error_text(error)
 
     def _scripts(self) -> Iterator[Found]:
         for period in _PERIODS:
