@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from croncord.domain.jobs.timetable import Timetable
 from croncord.errors import ConfigError
 from croncord.features.discovery.host import files
+from croncord.features.discovery.host.activity.report import add_last_starts, mark_idle
 from croncord.features.discovery.host.crontab_moves import CrontabMoves
 from croncord.features.discovery.host.crontabs import Crontabs
 from croncord.features.discovery.host.machine import Found, Machine
@@ -59,6 +60,9 @@ def scan(machine: Machine, request: Scan) -> Inventory:
         packages = packages_of(machine, {it.entry.file for it in found})
         for it in found:
             it.entry = _with_next_runs(machine, it, packages.get(it.entry.file, ""))
+        mark_idle(machine, found)
+        if not request.drafts:
+            add_last_starts(machine, found)
     if request.drafts == "all":
         wanted = {it.entry.id for it in found if it.entry.is_active and not it.entry.package}
     else:
