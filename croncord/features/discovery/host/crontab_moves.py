@@ -14,9 +14,10 @@ from typing import Final, Literal, NamedTuple
 
 from croncord.features.discovery.host import files
 from croncord.features.discovery.host.crontabs import CronFile, Crontabs, as_bytes
-from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import shown
 from croncord.features.discovery.host.orders import GONE, refused, waiting, why_not_adoptable
+from croncord.features.discovery.host.random_delay import WAIT_MAX, delayed_until, why_delayed
 from croncord.features.discovery.messages import Entry, Order, Result, returned_entries
 from croncord.features.imports.crontab.host_files import BYTES_MAX
 from croncord.features.imports.crontab.marker import Marker, mark, marked_lines, unmark
@@ -34,6 +35,7 @@ _NOT_MID_MINUTE: Final = "waiting for the middle of the minute"
 class _Marked(NamedTuple):
     marker: Marker
     entry: Entry
+    found: Found
 
 
 @dataclass
@@ -95,7 +97,7 @@ class CrontabMoves:
         entry = order.entry
         system_files = {name for name, it in self._crontabs.files.items() if not it.owner}
         marked = [
-            _Marked(it.marker, it.entry)
+            _Marked(it.marker, it.entry, it)
             for it in self._crontabs.found
             if it.marker and it.marker.job_id == order.job_id
         ]
@@ -117,6 +119,8 @@ class CrontabMoves:
         if reason := why_not_adoptable(self._machine, order, found):
             return refused(reason)
         assert found is not None
+        if reason := self._wait_for_delay(found):
+            return refused(reason)
         file, number = self._crontabs.files[found.entry.file], found.entry.line
         self._require_quiet(file, order.after)
         change = self._changes[file.name]
@@ -127,7 +131,7 @@ class CrontabMoves:
         change.lines[number] = indent + mark(file.lines[number - 1], marker)
         change.orders.append(order)
         change.adopted.append(marker)
-        for _, old in self._marked(order):  # a release must not restore the line that this replaces
+        for _, old, _ in self._marked(order):  # a release must not restore a replaced line
             if old.file == file.name and old.command_digest != found.entry.command_digest:
                 change.lines[old.line] = _REPLACED + unmark(file.lines[old.line - 1])[0]
         return None
@@ -143,7 +147,11 @@ class CrontabMoves:
         if receipt and has_returned and last.file != order.entry.file:
             return Result(outcome="done", at=receipt)
         file = self._crontabs.files[last.file]
-        if reason := self._why_not_restored(file, last.line, has_returned=has_returned):
+        if receipt and not has_returned and not self._machine.read_only:
+            self._receipts.delete(
+                order.job_id
+            )  # of an interrupted release; the node would skip runs
+        if reason := self._why_not_restored(file, marked[-1].found, has_returned=has_returned):
             return refused(reason)
         if order.action == "prepare_release":
             self._require_quiet(file, order.after, _PREPARED_SECONDS)
@@ -159,14 +167,26 @@ class CrontabMoves:
             change.restored.append(order.job_id)
         return None
 
-    def _why_not_restored(self, file: CronFile, number: int, *, has_returned: bool) -> str:
+    def _why_not_restored(self, file: CronFile, found: Found, *, has_returned: bool) -> str:
         if reason := self._machine.read_only:
             return reason
         if file.fixed:
             return f"cannot change {file.name}; delete the marker manually ({file.fixed})"
-        if file.idle[number] and not has_returned and not self._machine.is_local:
-            return f"nothing would run the entry: {file.idle[number]}"
-        return ""
+        if has_returned:
+            return ""
+        if (idle := file.idle[found.entry.line]) and not self._machine.is_local:
+            return f"nothing would run the entry: {idle}"
+        return self._wait_for_delay(found)
+
+    def _wait_for_delay(self, found: Found) -> str:
+        """Raise NotNow while cronie may be delaying a run. Return a refusal if that lasts too long."""
+        until = delayed_until(found, self._at)
+        if until is None or until <= self._at:
+            return ""
+        if until - self._at <= WAIT_MAX:
+            raise files.NotNow(why_delayed(until), (FIRST_SECOND - self._at.second) % 60 or 60)
+        # A local release may be the last chance to give the line an owner. Its preview warns.
+        return "" if self._machine.is_local else f"{why_delayed(until)}; try again then"
 
     def _require_quiet(self, file: CronFile, after: datetime | None, margin: int = 0) -> None:
         """Raise NotNow unless neither cron nor an editor is about to read the file."""
@@ -206,7 +226,7 @@ class CrontabMoves:
                 for it in change.orders
             }
         for job_id in change.restored:
-            with suppress(OSError):  # beside its marker, a receipt has no effect
+            with suppress(OSError):  # the cluster finishes a release that leaves its receipt
                 self._receipts.delete(job_id)
         return results
 

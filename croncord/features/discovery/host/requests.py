@@ -18,7 +18,8 @@ from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.marks import store_retargeted_jobs
 from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.host.orders import fingerprint, waiting
-from croncord.features.discovery.host.packages import packages_of
+from croncord.features.discovery.host.packages import packages_of, review_package
+from croncord.features.discovery.host.random_delay import review_delay
 from croncord.features.discovery.host.timer_moves import TimerMoves
 from croncord.features.discovery.host.timers import Timers
 from croncord.features.discovery.messages import (
@@ -59,7 +60,11 @@ def scan(machine: Machine, request: Scan) -> Inventory:
     if not request.is_brief:
         packages = packages_of(machine, {it.entry.file for it in found})
         for it in found:
-            it.entry = _with_next_runs(machine, it, packages.get(it.entry.file, ""))
+            package = packages.get(it.entry.file)
+            it.entry = _with_next_runs(machine, it, package.name if package else "")
+            if request.drafts and it.entry.is_active:
+                review_package(it, package)
+                review_delay(it, machine.now())
         mark_idle(machine, found)
         if not request.drafts:
             add_last_starts(machine, found)
