@@ -37,7 +37,8 @@ _NODE_RUNS: Final = (
 )
 _UNREPORTED: Final = (
     "warning: the cluster does not know of this release. It pauses the jobs when this host's node "
-    "runs as root and connects to its cluster again. If it will not, pause them yourself."
+    "runs as root and connects to its cluster again. If it will not, pause them yourself, "
+    "and run any entry that was due while the node was down."
 )
 _RETARGETED: Final = "the job can run on other nodes, and does so until the cluster has paused it"
 _DELAYED: Final = "the line is within its RANDOM_DELAY, so cronie may repeat the job's last run"

@@ -22,6 +22,8 @@ from croncord.scheduler.due_ticks import TICKS_PER_JOB
 from croncord.scheduler.ticks import skip_cause
 from croncord.state.adoptions.commands import AdoptionChange
 from croncord.state.adoptions.table import Adoption
+from croncord.state.failures.acknowledgments import AcknowledgeFailure
+from croncord.state.runs.missed_times import MISSED_TIMES
 from croncord.state.runs.scheduling import Decision
 from croncord.state.state import ClusterState
 
@@ -98,6 +100,19 @@ class Steps:
         asked = replace(old, requested_at=self._now, requested_by=f"node:{old.node}")
         return self._change(replace(asked, phase="returning", is_stopped=True))
 
+    def false_misses(self) -> list[AcknowledgeFailure]:
+        """Acknowledge the times that the host ran between a local release and the node's return."""
+        adoption, at = self._adoption, self._adoption.handed_over_at
+        if adoption.is_owned or at is None or adoption.requested_by != f"node:{adoption.node}":
+            return []
+        return [
+            AcknowledgeFailure(
+                at=self._now, by=adoption.requested_by, job_id=it.job_id, run_id=it.run.id
+            )
+            for it in self._state.failures.of_job(adoption.key)
+            if it.run.state is RunState.MISSED and min(it.since, it.last_due or at) > at
+        ]
+
     def is_retargeted(self) -> bool:
         """Whether the job would still run without the node of its entry."""
         own = self._adoption.node
@@ -161,6 +176,9 @@ class Steps:
         """Whether a pause would hold a run that the node has yet to start, or to skip."""
         if self._job is None or self._job.spec.paused or until is None:
             return False
+        node = self._state.nodes.get(self._adoption.node)
+        if self._job.id in MISSED_TIMES.of(self._state) and node and not node.draining:
+            return True  # the scheduler is about to catch up
         for run in self._state.runs_of_job(self._job.id):
             is_pending = run.state is RunState.PENDING
             if run.nominal_time <= until:

@@ -151,6 +151,9 @@ class NodeHandover:
                     services.clock.monotonic() + seconds
                 )
         await _commit(services, changes)
+        for change in changes:
+            for command in self._steps(change.adoption).false_misses():
+                await services.replica.propose(command)
 
     async def _check(self, adoptions: Sequence[Adoption]) -> None:
         services = self._services

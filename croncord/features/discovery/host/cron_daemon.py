@@ -60,7 +60,7 @@ class CronDaemon:
     def logs_starts(self) -> bool:
         """In Debian's option `-L`, 1 logs them, and 8 changes their format."""
         level = re.search(
-            r" -\w*L ?(\d+)", " ".join(self._process.arguments if self._process else ())
+            r" -\w*L ?(\d+)", " ".join(self.process.arguments if self.process else ())
         )
         return self.is_supported and (level is None or int(level[1]) & 9 == 1)
 

@@ -72,6 +72,17 @@ async def test_runs_that_waited_for_the_node_do_not_start_after_a_new_adoption(h
     assert host.owners("report", JOB) == ["cron", "job"]
 
 
+async def test_times_that_cron_ran_during_an_outage_leave_no_failure_to_repair(host):
+    host.is_up = False
+    release(host)
+    await host.wait(180)
+    host.is_up = True
+    await host.wait(10)
+    assert "job" not in "".join(host.owners("report", JOB))
+    assert [it.is_waived for it in host.backend.state.failures.of_job(job(host).id)] == [True]
+    assert job(host).spec.paused
+
+
 async def test_a_job_that_is_resumed_after_its_release_runs(host):
     release(host)
     await host.wait(65)
