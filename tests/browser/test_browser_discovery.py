@@ -61,6 +61,7 @@ async def test_a_difference_is_accepted_with_its_own_checkbox(browser):
         adopt = page.get_by_role("button", name="Adopt up to 2 entries")
         await adopt.click()
         await expect(page.locator("#error")).to_contain_text("Nothing was adopted")
+        person.watched.forgive("status of 409")
 
         await page.get_by_label("Accept: managed").check()
         await adopt.click()

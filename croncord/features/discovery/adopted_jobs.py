@@ -14,7 +14,7 @@ from croncord.features.discovery.changes.comparison import (
     has_same_variables,
     is_translated,
 )
-from croncord.features.discovery.messages import TRANSLATED, Draft, Entry
+from croncord.features.discovery.messages import SCRIPT_OF_IMPORT, TRANSLATED, Draft, Entry
 from croncord.features.imports.crontab.origin import digest_of, field_digests
 from croncord.features.imports.crontab.pam.settings import copied_variables, with_limits
 from croncord.features.imports.source_job import NAME_MAX, plain_name
@@ -82,7 +82,8 @@ def free_name(
 def has_same_command(job: Job, wanted: JobSpec) -> bool:
     """Whether an imported job came from this entry before the entry's schedule was changed."""
     digests = field_digests(wanted, ("script", "user"))
-    return digests.items() <= job.spec.origin.imported.items()
+    of_import = digests | {"script": wanted.origin.imported.get(SCRIPT_OF_IMPORT, "")}
+    return any(it.items() <= job.spec.origin.imported.items() for it in (digests, of_import))
 
 
 def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -> ExistingJob:

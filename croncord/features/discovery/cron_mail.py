@@ -5,14 +5,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import needed_level
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.notifications.model import CHANNELS_LISTED_MAX, INCIDENT_TOOLS, Channel
+from croncord.domain.notifications.model import CHANNELS_LISTED_MAX, INCIDENT_TOOLS, Channel, Notify
 from croncord.features.discovery.messages import Difference, Draft
 from croncord.features.discovery.selection import Selected
 from croncord.service.alert_routing import Recipients, recipients
 from croncord.state.state import ClusterState
 
-_OUTPUT_LEVEL: Final = 6
+_OUTPUT_LEVEL: Final = needed_level(Notify(on=("output",)))
 
 
 def with_cron_mail(state: ClusterState, spec: JobSpec, draft: Draft, node: str) -> JobSpec:

@@ -14,6 +14,8 @@ from croncord.state.adoptions.table import AdoptedEntry
 ENTRIES_MAX: Final = 2000
 TEXT_MAX: Final = 1000
 LAPSES_MAX: Final = 5
+SCRIPT_OF_IMPORT: Final = "script_of_import"
+"""In a draft's `origin.imported`: the digest of the script that an import gives the same line."""
 TRANSLATED: Final[tuple[str, ...]] = (
     *("script", "user", "environment", "working_directory"),
     *("limits", "umask", "nice", "ionice", "exit_codes"),

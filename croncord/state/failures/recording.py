@@ -190,11 +190,11 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         count_in_backfill(state, backfill_of(run), succeeded=1)
     if job.id in table.acknowledged_counts and not run.item:
         # They stayed only so that the acknowledgment could be undone.
-        for node in cleared_scopes(job.spec, run.target):
-            for failure in table.acknowledged(job.id, node):
-                if not _is_untested(state, run, failure):
-                    closed[failure.key] = failure
-                    _remove(state, failure)
+        nodes = cleared_scopes(job.spec, run.target)
+        for failure in (it for node in nodes for it in table.acknowledged(job.id, node)):
+            if not _is_untested(state, run, failure):
+                closed[failure.key] = failure
+                _remove(state, failure)
     return bool(closed)
 
 

@@ -10,11 +10,12 @@ from croncord.features.discovery.host.line_signals import LineSignals
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import has_credential, masked
 from croncord.features.discovery.host.missed_times import line_misfire
-from croncord.features.discovery.messages import Difference
+from croncord.features.discovery.messages import SCRIPT_OF_IMPORT, Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.hazards import repairs_network
 from croncord.features.imports.crontab.names import name_for, task_of
+from croncord.features.imports.crontab.origin import field_digests
 from croncord.text.credentials import looks_like_credential
 
 _NETWORK: Final = Difference(
@@ -51,7 +52,10 @@ class LineJobs:
         else:
             found.notes.append("the line can stop the host, so a missed time is not caught up")
         spec = self._signals.apply(spec, found, line)
-        found.spec = self._environment.apply(spec, found, item, line)  # last, for the digests
+        spec = self._environment.apply(spec, found, item, line)  # last, for the digests
+        digests = spec.origin.imported | field_digests(spec, ["exit_codes"])
+        digests[SCRIPT_OF_IMPORT] = item.spec.origin.imported["script"]
+        found.spec = replace(spec, origin=replace(spec.origin, imported=digests))
         if has_credential(line.text) or any(
             map(looks_like_credential, line.environment, line.environment.values())
         ):

@@ -20,7 +20,13 @@ from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab import guards
 from croncord.features.imports.crontab.command import HERE_SHELLS, plain_script
-from croncord.features.imports.crontab.shell import Command, Pipeline, parse, program_name
+from croncord.features.imports.crontab.shell import (
+    Command,
+    Pipeline,
+    inner_code,
+    parse,
+    program_name,
+)
 
 _QUIET: Final = re.compile(
     r"(?:true|:|test|\[\[?|logger(?!.* -(?:\w*s|-stderr))|systemd-cat|mailx?)(?: .*)?"
@@ -137,8 +143,8 @@ def _printers(pipelines: Sequence[Pipeline], mailed: frozenset[str]) -> Iterator
             )
             if command.words == ["exec"] and index == 0 and not is_late:
                 mailed = own
-            elif command.parts:
-                yield from (is_late or it for part in command.parts for it in _printers(part, own))
+            elif any(parts := command.parts or [inner_code(command)]):
+                yield from (is_late or it for part in parts for it in _printers(part, own))
             elif guards.is_setup(command) or _QUIET.fullmatch(command.text):
                 continue
             elif "1" in own or (own and not guards.false_codes(pipeline)):

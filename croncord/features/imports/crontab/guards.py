@@ -9,7 +9,13 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from croncord.features.imports.crontab.shell import Command, Pipeline, parse, program_name
+from croncord.features.imports.crontab.shell import (
+    Command,
+    Pipeline,
+    inner_code,
+    parse,
+    program_name,
+)
 
 NOTHING_TO_DO: Final = 199
 """Above the codes of signals, and below those of systemd."""
@@ -69,12 +75,17 @@ def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool) -> str:
 
 def failing_conditions(line: str, *, is_bash: bool) -> Iterator[str]:
     """Yield the guards and locks of a rewritten line that still fail it if they are false or held."""
-    pipelines = parse(line, is_bash=is_bash)
+    return _failing_conditions(line, parse(line, is_bash=is_bash))
+
+
+def _failing_conditions(line: str, pipelines: Sequence[Pipeline]) -> Iterator[str]:
     for index, it in enumerate(pipelines):
         last = it.commands[-1]
         is_condition = false_codes(it) or _lock_position(last) or last.program == "run-one"
         if is_condition and _is_chain(pipelines[index:], "&&"):
             yield line[it.start : it.end]
+        elif _is_chain(pipelines[index:], "&&"):
+            yield from _failing_conditions(line, inner_code(last))
 
 
 def _exit(guard: Guard) -> str:
@@ -112,7 +123,9 @@ def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterat
 
 
 def _block_gates(block: Command, *, is_ignored: bool) -> Iterator[Guard | int]:
-    if block.program in ("(", "{"):
+    if code := inner_code(block):  # an `exit` would make a login shell run ~/.bash_logout
+        yield from (it for it in _gates(code, is_ignored=is_ignored) if isinstance(it, int))
+    elif block.program in ("(", "{"):
         yield from _gates(block.parts[0], is_ignored=is_ignored)
     elif block.program == "if" and len(block.parts) == 2:
         condition, body = block.parts

@@ -78,6 +78,14 @@ def parse(line: str, *, is_bash: bool) -> list[Pipeline]:
     return [] if parser.next.text else found
 
 
+def inner_code(command: Command) -> list[Pipeline]:
+    """Parse the code in `sh -c 'CODE'` or `flock … -c 'CODE'`, with its positions in the line."""
+    found = re.fullmatch(r"(?:(?:ba|da)?sh(?: -\w+)*|flock [^']*) -\w*c '([^']*)'", command.text)
+    if not found:
+        return []
+    return parse(found[1].rjust(command.word_ends[-1] - 1), is_bash=command.program == "bash")
+
+
 def _tokens(line: str, *, is_bash: bool) -> Iterator[_Token]:
     at = 0
     while at < len(line) and line[at] != "#":
