@@ -16,17 +16,27 @@ from croncord.features.imports.crontab.origin import (
     ExistingJob,
     ImportOrigin,
     JobsOfCrontabs,
+    digest_of,
     free_name,
     name_conflict,
     pairs,
     updated,
 )
-from croncord.features.imports.crontab.pam.settings import adds_only_records, with_limits, with_pam
+from croncord.features.imports.crontab.pam.settings import (
+    PamSettings,
+    adds_only_records,
+    with_limits,
+    with_pam,
+)
 from croncord.jobfiles.plan import JobChange, plan
 
 _ALL_GONE: Final = (
     "the crontab that the job was imported from is empty or missing, as is usual after a migration; "
     "delete the job if you no longer need it"
+)
+_NOT_REVERTED: Final = (
+    "the job has adopted this line, so an import leaves it unchanged; "
+    "use `croncord discover update`, or `discover adopt` after a release"
 )
 _ADOPTED: Final = (
     "the job's line was adopted, and is now a comment; "
@@ -105,6 +115,10 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     assert item.spec is not None
     assert isinstance(item.line, Entry)
     now = known.definition()
+    if _has_adoption_settings(now):
+        item.spec, item.pam, item.doubts = now, PamSettings(), (*item.doubts, _NOT_REVERTED)
+        item.change = planned_update(now, known.job, ["script"])
+        return
     item.pam = item.pam.for_job(item.line, now)
     wanted = with_pam(item.spec, item.line, item.pam, now)
     spec, kept = updated(wanted, now)
@@ -113,6 +127,12 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     item.kept = [*kept, *kept_limits]
     item.pam = item.pam.after_edits(spec)
     item.change = planned_update(item.spec, known.job, item.kept)
+
+
+def _has_adoption_settings(spec: JobSpec) -> bool:
+    imported = spec.origin.imported
+    catches_up = spec.misfire.if_host_was_up and imported.get("misfire") == digest_of(spec.misfire)
+    return catches_up or "run_like" in imported
 
 
 def planned_update(spec: JobSpec, job: Mapping[str, Any], kept: Collection[str]) -> JobChange:

@@ -168,7 +168,8 @@ async def test_an_imported_job_is_used(host, paused, state, prefix):
     [item] = (await host.adopt()).items
     await host.wait(100)
 
-    assert (item.job, item.change) == (job.name, "unchanged")
+    assert (item.job, item.change) == (job.name, "update")
+    assert host.backend.state.jobs[job.id].spec.misfire.if_host_was_up
     assert (list(host.backend.state.jobs), host.owners("report", job.name)) == ([job.id], ["job"])
 
 

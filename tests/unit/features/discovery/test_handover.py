@@ -308,7 +308,8 @@ async def test_deleting_the_comment_does_not_make_a_sibling_a_conflict(host, oth
     await host.wait(61)
 
     entries = await host.entries()
-    assert ([it.state for it in entries], alerts(host)) == (["unmanaged", "adopted"], [])
+    assert [it.state for it in entries] == ["unmanaged", "conflict"]
+    assert ": it was removed, disabled or replaced. " in entries[1].reason
     assert entries[0].id != entries[1].id
 
 

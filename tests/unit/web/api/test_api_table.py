@@ -100,6 +100,9 @@ WORKS = {
     ("POST", "/api/v1/calendars/{calendar}/import"): ({"json": {"text": ICALENDAR}}, 200),
     ("PUT", "/api/v1/sources/{source}"): ({"json": {"repository": "file:///srv/shop"}}, 200),
     ("POST", "/api/v1/discovered:adopt"): ({"json": {"ids": [f"n1:{ENTRY.id}"]}}, 200),
+    ("POST", "/api/v1/discovered:keep"): ({"json": {"jobs": ["backup"]}}, 200),
+    ("POST", "/api/v1/discovered:update"): ({"json": {"jobs": ["backup"]}}, 200),
+    ("POST", "/api/v1/discovered:pause"): ({"json": {"jobs": ["backup"]}}, 200),
     ("POST", "/api/v1/discovered:release"): ({"json": {"ids": [f"n1:{ENTRY.id}"]}}, 200),
 }
 CREATES = {

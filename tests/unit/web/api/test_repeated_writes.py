@@ -20,6 +20,7 @@ NEW_CREDENTIAL = {"tokens", "tokens/{id}/rotate", "setup-link", "signin-link", "
 """These ignore the key, because they never return the same credential twice."""
 CURRENT_REPORT = {"jobs:edit", "jobs:import", "sources/{source}/sync"}
 CURRENT_REPORT |= {"discovered:adopt", "discovered:release"}
+CURRENT_REPORT |= {"discovered:keep", "discovered:update", "discovered:pause"}
 """These compare the request with the current state."""
 
 

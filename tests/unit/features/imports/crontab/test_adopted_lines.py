@@ -55,6 +55,16 @@ async def test_api_does_not_give_an_adopted_job_the_schedule_of_a_similar_line(h
     assert host.backend.state.job_named(job.name).spec == job.spec
 
 
+async def test_importing_the_original_file_does_not_revert_an_adopted_job(host):
+    original = host.read()
+    await host.adopt()
+    await host.settle()
+    [job] = host.backend.state.jobs.values()
+
+    assert await imported(host, original, jobs=(job.name,)) == {job.name: "unchanged"}
+    assert host.backend.state.jobs[job.id].spec == job.spec
+
+
 @pytest.mark.parametrize("earlier", [None, {}, {"paused": True}], ids=str)
 async def test_import_does_not_resume_a_released_job(host, earlier):
     if earlier is not None:
