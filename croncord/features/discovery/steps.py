@@ -179,6 +179,10 @@ class Steps:
         node = self._state.nodes.get(self._adoption.node)
         if self._job.id in MISSED_TIMES.of(self._state) and node and not node.draining:
             return True  # the scheduler is about to catch up
+        missed = MISSED_TIMES.of(self._state).get(self._job.id)
+        node = self._state.nodes.get(missed.node) if missed and missed.first <= until else None
+        if node is not None and not node.draining:  # its next report creates the catch-up run
+            return True
         for run in self._state.runs_of_job(self._job.id):
             is_pending = run.state is RunState.PENDING
             if run.nominal_time <= until:

@@ -23,6 +23,7 @@ from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span, when
 from croncord.domain.runs.lifecycle import PAUSES, RunState
+from croncord.domain.runs.start_window import catch_up_host
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission
@@ -111,6 +112,7 @@ class JobWarnings:
             found += removal_warnings(old.spec, spec)
         found += _code_parameters(spec)
         found += endless_wait_warnings(spec)
+        found += _unused_catch_up(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
         found += self._dependencies(spec, old, invalid_fields)
@@ -298,6 +300,16 @@ class JobWarnings:
     def _upstream(self, name: str) -> list[str]:
         job = self._graph.job_named(name)
         return [entry.job for entry in job.spec.after] if job is not None else []
+
+
+def _unused_catch_up(spec: JobSpec) -> list[str]:
+    if not spec.misfire.if_host_was_up or catch_up_host(spec):
+        return []
+    text = (
+        "misfire.if_host_was_up has no effect. It needs the policy run_once and one named node, "
+        "without every_node, for_each, rollout, wait_for or @after-end."
+    )
+    return [text]
 
 
 def _code_parameters(spec: JobSpec) -> Iterator[str]:

@@ -13,9 +13,10 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, timing
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
 from croncord.domain.runs.gates import QUEUE_MAX
-from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.outcome import member_order, state_words
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.start_window import is_missed_time
 from croncord.domain.runs.superseding import current_runs
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
@@ -349,10 +350,14 @@ def _business_steps(timetable: Timetable, asked: datetime, tick: datetime | None
 
 def _explained(runs: Sequence[Run]) -> list[Run]:
     members = sorted((run for run in runs if run.group), key=member_order)
-    return [*(run for run in runs if not run.group), *members[:_MEMBERS_EXPLAINED]]
+    single = sorted((run for run in runs if not run.group), key=lambda run: run.decided_at)
+    return [*single, *members[:_MEMBERS_EXPLAINED]]
 
 
 def _summary(explanation: list[Step], runs: Sequence[Run]) -> str:
+    others = [run for run in runs if not is_missed_time(run)]
+    if len(runs) > 1 and [(it.trigger, it.group) for it in others] == [(Trigger.CATCH_UP, "")]:
+        return f"The time was missed at first. {explanation[-1].text}"
     if len(runs) > 1:
         states: dict[str, int] = {}
         for run in runs:

@@ -8,6 +8,7 @@ from croncord.state.cluster.nodes import DrainNode, PutNode
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.missed_times import MISSED_TIMES
+from tests.support.backend.planner import planner_backend
 from tests.support.builders import Cluster, at, attention, node
 
 HOUR, DAY = 3600, 86400
@@ -189,3 +190,17 @@ def test_the_field_needs_run_once_and_one_node(fields):
     cluster = cluster_with(**fields)
     lose_quorum(cluster, 2 * HOUR)
     assert starts(cluster) == []
+
+
+async def test_a_long_outage_sends_an_alert_and_a_recovery():
+    async with planner_backend() as backend:
+        misfire = {"window_seconds": 600, "if_host_was_up": True}
+        await backend.job("sync", schedule=DAILY, target={"nodes": ["n2"]}, misfire=misfire)
+        backend.down = frozenset({"n2"})
+        for seconds in (60, HOUR):
+            await backend.wait(seconds)
+        assert [it.kind for it in backend.notifications("sync")] == ["missed"]
+        backend.down = frozenset()
+        await backend.wait(HOUR)
+        await backend.end_all()
+        assert [it.kind for it in backend.notifications("sync")] == ["missed", "recovery"]

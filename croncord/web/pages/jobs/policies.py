@@ -35,7 +35,13 @@ def policies(job: JobAnswer) -> list[Policy]:
 
 def _texts(job: JobAnswer | JobSpec) -> dict[str, str]:
     misfire = _MISFIRES[job.misfire.policy]
-    if job.misfire.policy != "skip":
+    if (
+        job.misfire.if_host_was_up
+        and job.misfire.policy == "run_once"
+        and len(job.target.nodes) == 1
+    ):
+        misfire += ", unless the host was off"
+    elif job.misfire.policy != "skip":
         misfire += f", within {duration(job.misfire.window_seconds)}"
     retries = "none"
     if job.retries.count:
