@@ -116,6 +116,7 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     assert isinstance(item.line, Entry)
     now = known.definition()
     if _has_adoption_settings(now):
+        _, item.kept = updated(item.spec, now)
         item.spec, item.pam, item.doubts = now, PamSettings(), (*item.doubts, _NOT_REVERTED)
         item.change = planned_update(now, known.job, ["script"])
         return
