@@ -72,7 +72,7 @@ def _next_step(state: ClusterState, draft: Draft, missing: set[str], *, has_even
     if not all("@" in it for it in missing):
         steps.append("set MAILTO to full email addresses")
     if not state.notify_rule.smtp.host:
-        steps.append("run `croncord notification settings --smtp-host HOST`")
+        steps.append("run `croncord notification settings --smtp-host HOST --smtp-sender ADDRESS`")
     return (
         f"to reach {', '.join(sorted(missing))}, first {''.join(f'{it}, then ' for it in steps)}"
         "create a channel with `croncord notification set-channel NAME email --to ADDRESS`"

@@ -13,6 +13,9 @@ _SYMBOL: Final = {
     False: re.compile(rf"(?P<redirection>{_REDIRECTION})|(?P<operator>{_OPERATOR})"),
     True: re.compile(rf"(?P<redirection>&>>?|<<<|{_REDIRECTION})|(?P<operator>{_OPERATOR})"),
 }
+_SHELL_CALL: Final = re.compile(
+    r"(?:(?:ba|da)?sh(?: -\w+)*|flock(?: [-\d]\S*)* \S+) -\w*c '([^']*)'"
+)
 _ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=")
 _BLOCKS: Final = {"(": ")", "{": "}", "if": "fi", "for": "done", "while": "done", "until": "done"}
 _DIVIDERS: Final = frozenset({"then", "elif", "else", "do"})
@@ -80,7 +83,7 @@ def parse(line: str, *, is_bash: bool) -> list[Pipeline]:
 
 def inner_code(command: Command) -> list[Pipeline]:
     """Parse the code in `sh -c 'CODE'` or `flock … -c 'CODE'`, with its positions in the line."""
-    found = re.fullmatch(r"(?:(?:ba|da)?sh(?: -\w+)*|flock [^']*) -\w*c '([^']*)'", command.text)
+    found = _SHELL_CALL.fullmatch(command.text)
     if not found:
         return []
     return parse(found[1].rjust(command.word_ends[-1] - 1), is_bash=command.program == "bash")

@@ -1,0 +1,191 @@
+"""Who is notified about an adopted line, and which differences need a confirmation."""
+
+import asyncio
+import subprocess
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from croncord.domain.notifications.model import DEFAULT_KINDS, Notify, Smtp
+from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.machine import Process
+from croncord.features.imports.crontab.dialects import CRONIE
+from croncord.features.imports.crontab.guards import NOTHING_TO_DO
+from croncord.features.imports.operations import ImportWish
+from croncord.state.notifications.channels import SetNotifySettings
+from tests.support.backend.cron_host import FILE, cron_host
+from tests.support.backend.services import ADMIN
+
+LINE = "0 3 29 2 * root "
+DBA = "dba@example.com"
+
+
+@pytest.fixture
+async def host():
+    async with cron_host() as opened:
+        yield opened
+
+
+@pytest.fixture
+async def mailing(host):
+    host.write("", "/usr/sbin/sendmail")
+    state = host.backend.state
+    await set_smtp_host(host, "mail.example.com")
+    for name, to in {"all": (DBA, "boss@example.com"), "dba": (DBA,)}.items():
+        state.channels[name] = replace(state.channels["ops"], name=name, kind="email", to=to)
+    return host
+
+
+async def set_smtp_host(host, name):
+    settings = replace(host.backend.state.notify_rule, smtp=Smtp(host=name))
+    await host.backend.do(SetNotifySettings(at=host.now(), settings=settings))
+
+
+async def adopt(host, command, above="", **body):
+    host.write(f"{above}\n{LINE}{command}\n")
+    [item] = (await host.adopt(**body)).items
+    job = host.backend.state.job_named(item.job)
+    return item, job and job.spec
+
+
+async def test_each_kind_of_difference_needs_its_confirmation(host):
+    item, spec = await adopt(host, "ifup eth0", "#Ansible: up", accept=("managed",))
+    assert (item.result, item.kinds, spec) == ("refused", {"managed", "network"}, None)
+    assert item.reason.endswith("add --accept network")
+    assert not item.warnings
+    assert (await host.adopt(accept=("managed", "network"))).items[0].result == "started"
+
+
+async def test_a_draft_of_release_0_5_needs_a_confirmation(host):
+    def as_old(reply):
+        plain = msgspec.msgpack.decode(msgspec.msgpack.encode(reply))
+        del plain["drafts"][0]["differences"]
+        return plain
+
+    host.falsify = as_old
+    assert (await adopt(host, "report"))[0].kinds == {"old-node"}
+
+
+@pytest.mark.parametrize("above", [f"MAILTO={DBA.upper()}", ""])
+async def test_output_also_goes_to_the_channel_of_the_recipient(mailing, above):
+    mailing.write(f"root: admin # a comment\nadmin:\n  {DBA}\n", "/etc/aliases")
+    item, spec = await adopt(mailing, "report", above)
+    assert spec.notify == Notify(on=(*DEFAULT_KINDS, "output"), channels=("ops", "dba"))
+    assert any(it.endswith("sends that to ops, dba") for it in item.notes)
+
+
+async def test_without_sendmail_no_output_is_sent(host):
+    assert (await adopt(host, "report &", f"MAILTO={DBA}"))[1].notify == Notify()
+
+
+async def test_with_an_empty_mailto_no_output_is_sent(mailing):
+    assert (await adopt(mailing, "report &", 'MAILTO=""'))[1].notify == Notify()
+
+
+async def test_a_channel_without_an_smtp_server_is_no_replacement(mailing):
+    await set_smtp_host(mailing, "")
+    assert "--smtp-host" in (await adopt(mailing, "report", f"MAILTO={DBA}"))[0].reason
+
+
+async def test_output_needs_feature_level_6(mailing):
+    mailing.backend.state.level = 5
+    assert "upgrade all nodes" in (await adopt(mailing, "report", f"MAILTO={DBA}"))[0].reason
+
+
+@pytest.mark.parametrize(
+    ("command", "differences"),
+    [
+        ("report >/dev/null 2>&1", 0),
+        ("cd /srv && [ -f a ] && { one; two; } >>log 2>>errors", 0),
+        ("pgrep a >/dev/null || report 2>&1 | logger -t report", 0),
+        ("exec >log 2>&1; report &", 0),
+        ("/bin/bash -l -c 'cd /srv && rake &>>log'", 0),
+        ("report >/dev/null", 1),
+        ("report 2>&1 >/dev/null", 1),
+        ("one; two >/dev/null 2>&1", 1),
+        ("dump | gzip >a 2>/dev/null", 1),
+        ("one & two & wait", 1),
+        ("report &", 2),
+        ("(sleep 5; report) &", 2),
+    ],
+)
+async def test_only_output_that_is_lost_needs_a_confirmation(mailing, command, differences):
+    item, _ = await adopt(mailing, command, "MAILTO=other@example.com")
+    assert [it.kind for it in item.differences] == ["mail"] * differences
+
+
+@pytest.mark.parametrize(
+    ("options", "command", "has_output", "has_channel"),
+    [
+        ("-n", "report", True, True),
+        ("-n", "-n report", False, True),
+        ("-ns", "report", False, False),
+        ("-m off", "report", False, False),
+        ("-mmsmtp", "report", True, True),
+    ],
+)
+async def test_the_options_of_cronie_are_followed(
+    mailing, monkeypatch, options, command, has_output, has_channel
+):
+    def as_cronie(daemon, machine):
+        initialize(daemon, machine)
+        daemon.cron, daemon.is_debian = CRONIE, False
+        daemon.process = Process(["crond", *options.split(), ""], 0, Path("absent"))
+
+    initialize = CronDaemon.__init__
+    monkeypatch.setattr(CronDaemon, "__init__", as_cronie)
+    notify = (await adopt(mailing, command, f"MAILTO={DBA}"))[1].notify
+    assert ("output" in notify.on, "dba" in notify.channels) == (has_output, has_channel)
+
+
+@pytest.mark.parametrize(
+    ("command", "result"),
+    [("[ -d / ] && cat%it's%$A", (0, b"it's\n$A\n")), ("[ -f / ] && cat%a", (NOTHING_TO_DO, b""))],
+)
+async def test_a_guarded_line_gets_its_input(host, command, result):
+    _, spec = await adopt(host, command)
+    done = await asyncio.to_thread(
+        subprocess.run, ["/bin/sh", "-c", spec.script], capture_output=True, check=False
+    )
+    assert (done.returncode, done.stdout) == result
+
+
+async def test_an_imported_job_gets_the_exit_code_with_its_script(host):
+    text = "@daily root flock -n lock report\n"
+    wish = ImportWish(text=text, kind="system-crontab", file=FILE, node="n1", paused=True)
+    await host.backend.imports.run(ADMIN, wish)
+    item, spec = await adopt(host, "flock -n lock report")
+    assert (item.change, spec.exit_codes.nothing) == ("update", (NOTHING_TO_DO,))
+
+
+@pytest.mark.parametrize(
+    ("line", "warning"),
+    [
+        ("@reboot root daemon 2>&1", "drain"),
+        ("@reboot root daemon 2>&1 &", None),
+        ("@daily root sh -c 'test -f a && work'", "`test -f a`"),
+        ("@daily root run-one report", "`run-one report`"),
+        ("@daily root work && test -s out && ping", "`test -s out`"),
+        ("@daily root pgrep a && flock -n lock work", None),
+    ],
+)
+async def test_a_lesser_risk_is_a_warning(host, line, warning):
+    host.write(f"{line}\n")
+    [item] = (await host.adopt(dry_run=True)).items
+    assert item.result == "ready"
+    assert [warning in it for it in item.warnings] == ([True] if warning else [])
+
+
+async def test_only_work_repairs_the_failure_of_an_adopted_job(host):
+    item, _ = await adopt(host, "test -f input && report")
+    await host.settle()
+    backend, seen = host.backend, []
+    for code in (1, NOTHING_TO_DO, 1, NOTHING_TO_DO, 0):
+        await backend.start(item.job)
+        await backend.end(item.job, "failed" if code else "succeeded", exit_code=code)
+        seen.append((len(backend.state.failures), backend.state.job_named(item.job).failures))
+
+    assert seen == [(1, 1), (1, 1), (1, 2), (1, 2), (0, 0)]
+    assert [it.kind for it in backend.notifications(item.job)] == ["failure", "failure", "recovery"]
