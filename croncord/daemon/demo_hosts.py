@@ -5,9 +5,12 @@ Every entry belongs to the user who runs the demo, and its command only reads or
 
 import hashlib
 import os
+import re
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 
+from croncord.clock import SystemClock
 from croncord.storage.file_modes import user_name
 
 _PACKAGED: Final = "/etc/cron.d/sysstat"
@@ -70,6 +73,7 @@ def write_samples(root: Path, index: int, count: int) -> None:
     for files in (_ALL_HOSTS, *_HOSTS[index % len(_HOSTS) :: count]):
         for name, text in files.items():
             _append(root, name.format(user=user), text.format(user=user, home=root / "home"))
+            _log_last_starts(root, text, user)
     for name, script in _SCRIPTS.items():
         _append(root, f"/home/bin/{name}.sh", f"{script}\n")
     if (root / f".{_UNITS}/{_TIMER}").exists():
@@ -78,6 +82,14 @@ def write_samples(root: Path, index: int, count: int) -> None:
         (wants / _TIMER).symlink_to(f"../{_TIMER}")
     digest = hashlib.md5((root / f".{_PACKAGED}").read_bytes(), usedforsecurity=False).hexdigest()
     _append(root, "/var/lib/dpkg/status", f"Package: sysstat\nConffiles:\n {_PACKAGED} {digest}\n")
+
+
+def _log_last_starts(root: Path, crontab: str, user: str) -> None:
+    from croniter import croniter  # noqa: PLC0415  # start-up time
+
+    for times, command in re.findall(r"(?m)^((?:[-\d*/]+ ){5})(?:\{user\} )?(.*)", crontab):
+        at = croniter(times, SystemClock().now().astimezone()).get_prev(datetime).isoformat()
+        _append(root, "/var/log/cron.log", f"{at} localhost CRON[1]: ({user}) CMD ({command})\n")
 
 
 def _append(root: Path, name: str, text: str) -> None:

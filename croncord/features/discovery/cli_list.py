@@ -1,9 +1,12 @@
 """`croncord discover list`."""
 
 import argparse
+import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import redirect_stdout
 from dataclasses import dataclass
+from datetime import datetime
 
 from croncord.cli import format as fmt
 from croncord.cli.output import Column, note, print_json, print_table
@@ -11,6 +14,7 @@ from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.cli_output import print_remarks
+from croncord.features.discovery.last_runs import last_runs
 from croncord.text.format import count
 
 _COLOURS = {"adopted": "green", "adopting": "blue", "releasing": "blue", "conflict": "red"}
@@ -45,6 +49,14 @@ class _Row:
     @property
     def next_run(self) -> str | None:
         return min((it.next_run for it in self.entries if it.next_run), default=None)
+
+    def last_run(self, now: datetime) -> str:
+        texts = []
+        for run in last_runs(self.entries):
+            number = f"{len(run.entries)} " if len(run.entries) < len(self.entries) else ""
+            when = f" ({fmt.relative(run.at, now)})" if run.at else ""
+            texts.append(f"{number}{run.words}{when}")
+        return fmt.cell(", ".join(texts))
 
 
 async def list_entries(client: Transport, args: argparse.Namespace) -> None:
@@ -84,6 +96,7 @@ def _print_entries(found: ops.DiscoveredEntries, *, expand: bool) -> None:
         Column("STATE", lambda it: it.states, colour=lambda it: _COLOURS.get(it, "")),
         Column("USER", lambda it: fmt.cell(it.first.user)),
         Column("SCHEDULE", lambda it: fmt.cell(it.first.schedule), priority="high", wraps=True),
+        Column("LAST RUN", lambda it: it.last_run(now), priority="high", wraps=True),
         Column("NEXT RUN", lambda it: fmt.relative(it.next_run, now)),
         Column("JOB", lambda it: it.jobs),
         Column("FILE", lambda it: fmt.cell(it.first.file), priority="low"),
@@ -95,7 +108,9 @@ def _print_entries(found: ops.DiscoveredEntries, *, expand: bool) -> None:
     is_complete = all(it.status == "ok" for it in found.nodes)
     where = "" if is_complete else " in what could be read"
     print_table(columns, rows, f"No entries were found{where}.")
-    print_remarks(remark for row in rows for remark in _reasons(row))
+    print_remarks(remark for row in rows for remark in _remarks(row, _reasons))
+    with redirect_stdout(sys.stderr):
+        print_remarks(it for row in rows for it in _remarks(row, _doubts))
     if any(len(it.entries) > 1 for it in rows):
         note(
             "An ID without a node's name selects the entry on all nodes that have it. "
@@ -104,6 +119,8 @@ def _print_entries(found: ops.DiscoveredEntries, *, expand: bool) -> None:
     if found.hidden:
         hidden = count(found.hidden, "entry of a package is", "entries of packages are")
         note(f"{hidden} hidden. To list all entries, add --system.")
+    if found.hidden_failed:
+        note(f"warning: the last run of {count(found.hidden_failed, 'hidden timer')} failed")
 
 
 def _grouped(entries: Sequence[ops.DiscoveredEntry]) -> list[_Row]:
@@ -119,12 +136,33 @@ def _grouped(entries: Sequence[ops.DiscoveredEntry]) -> list[_Row]:
     return rows
 
 
-def _reasons(row: _Row) -> list[tuple[str, str]]:
-    """Return each reason with the row's ID if it applies to the whole row, or else the entry's."""
-    found = [(it.id, it.reason and f"{it.state}: {it.reason}") for it in row.entries]
-    if len({reason for _, reason in found}) == 1:
-        found = [(row.id, found[0][1])]
-    return [it for it in found if it[1]]
+def _remarks(
+    row: _Row, texts_of: Callable[[ops.DiscoveredEntry], Iterable[str]]
+) -> list[tuple[str, str]]:
+    """Return each text with the row's ID if it applies to the whole row, or else the entry's."""
+    ids = defaultdict(list)
+    for entry in row.entries:
+        for text in texts_of(entry):
+            ids[text].append(entry.id)
+    return [
+        (entry_id, text)
+        for text, own in ids.items()
+        for entry_id in ([row.id] if len(own) == len(row.entries) else own)
+    ]
+
+
+def _reasons(entry: ops.DiscoveredEntry) -> Iterable[str]:
+    if entry.reason:
+        yield f"{entry.state}: {entry.reason}"
+    if entry.idle not in ("", entry.reason):
+        yield entry.idle
+    if entry.last_result == "failed":
+        yield "last run: failed"
+
+
+def _doubts(entry: ops.DiscoveredEntry) -> Iterable[str]:
+    if entry.last_note:
+        yield f"last run: {entry.last_note}"
 
 
 def _one_or_count(names: set[str], noun: str) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.features.discovery import operations as ops
+from croncord.features.discovery.last_runs import LastRun, last_runs
 from croncord.features.discovery.service import DiscoveryService
 from croncord.schedule.explain import explain
 from croncord.service import Caller
@@ -39,6 +40,7 @@ class Row(NamedTuple):
     """Conflicts come first."""
     states: list[tuple[str, int]]
     nodes: list[str]
+    last_runs: list[LastRun]
     next_run: str | None
     words: str
     """The schedule in English; empty if it is not a cron expression."""
@@ -93,6 +95,7 @@ class InventoryPage:
             "counts": {it: counts[it] for it in _STATES if counts[it] or it == query.state},
             "users": sorted(name for name, _ in users.most_common(_USERS_SUGGESTED) if name),
             "hidden": 0 if group else found.hidden,
+            "hidden_failed": 0 if group else found.hidden_failed,
             "all_nodes": sorted(self._frame.services.replica.state.nodes),
             "asked": len(found.nodes),
             "complete": sum(it.status == "ok" for it in found.nodes),
@@ -110,8 +113,9 @@ class InventoryPage:
             entries=entries,
             states=[(it, states[it]) for it in _STATES if states[it]],
             nodes=list(dict.fromkeys(it.node for it in entries)),
+            last_runs=last_runs(entries),
             next_run=min((it.next_run for it in entries if it.next_run), default=None),
-            words=_in_words(first.schedule),
+            words="" if first.kind == "script" else _in_words(first.schedule),
             request=adoption.request if adoption and adoption.is_moving else "",
         )
 
@@ -140,10 +144,10 @@ def query_of(caller: Caller, given: Mapping[str, str]) -> ops.DiscoveryQuery:
 async def _grouped(
     entries: Sequence[ops.DiscoveredEntry], *, by_node: bool
 ) -> list[list[ops.DiscoveredEntry]]:
-    """Return the entries of each row. Conflicts come first, among the rows and within each."""
-    conflicts = [it for it in entries if it.state == "conflict"]
+    """Return the entries of each row. Conflicts and failures come first, also within a row."""
+    ordered = sorted(entries, key=lambda it: (it.state != "conflict", it.last_result != "failed"))
     groups = defaultdict(list)
-    async for entry in paced([*conflicts, *(it for it in entries if it.state != "conflict")]):
+    async for entry in paced(ordered):
         groups[entry.id if by_node else entry.group].append(entry)
     return list(groups.values())
 

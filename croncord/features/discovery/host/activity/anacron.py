@@ -22,7 +22,7 @@ _STAMP: Final = "from anacron's stamp, written at the end of the run"
 
 
 def anacron_entries(machine: Machine) -> Iterator[Found]:
-    """Raises OSError."""
+    """Yield each job with its stamp. Raises OSError."""
     text = os.fsdecode(files.read(machine.path(ANACRONTAB)).data)
     is_installed, number = machine.path(ANACRON).exists(), 1
     for line in re.split(r"(?<!\\)\n", text):

@@ -25,6 +25,8 @@ SECONDS: Final = 1.5
 _TOO_SLOW: Final = LastStart(note="cron's log could not be read in time; refresh the list")
 _UNCHECKED: Final = "the host could not check in time whether the line does anything"
 _RUN_PARTS: Final = re.compile(r"\brun-parts\s+(?:--(?:report|verbose)\s+)?(/etc/cron\.\w+)")
+_INDENT: Final = re.compile(r"\s*+(?>@\S+|(?:\S++\s++){4}\S+)\s++\S++\s(\s+)")
+"""Further blanks after the user column, which Debian's cron logs as a part of the command."""
 
 T = TypeVar("T")
 
@@ -74,7 +76,7 @@ def add_last_starts(machine: Machine, found: Sequence[Found]) -> None:
     starts = _in_time(_logged_starts(machine, lines)) if lines else {}
     for it in lines:
         at, note = starts.get(it.entry.id, _TOO_SLOW)
-        it.entry = replace(it.entry, last_start=at, last_note=note)
+        it.entry = replace(it.entry, last_start=at, last_note="" if it.entry.idle else note)
     runs = sorted(
         (it.entry.last_start, folder[1])
         for it in found
@@ -103,6 +105,9 @@ def _logged_starts(machine: Machine, lines: Sequence[Found]) -> Iterator[tuple[s
                 last = LastStart(note="cron does not log its starts in the usual way")
             else:
                 last = log.last_start(it.entry.user, line.command)
+                if line.user and (indent := _INDENT.match(line.text)):
+                    indented = log.last_start(it.entry.user, indent[1] + line.command)
+                    last = indented if indented.at else last
                 if last.at and copies[it.entry.command_digest] > 1:
                     last = LastStart(last.at, "may be that of another line with the same command")
             yield it.entry.id, last
