@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from itertools import chain, count
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, Origin, Target
@@ -157,7 +157,10 @@ def _differing(one: JobSpec, other: JobSpec, fields: Iterable[str] = _FROM_HOST)
 def _is_edited(spec: JobSpec, name: str) -> bool:
     if name not in spec.origin.imported:
         return bool(_differing(spec, _DEFAULTS, [name]))
-    return field_digests(spec, [name])[name] != spec.origin.imported[name]
+    digests = {field_digests(spec, [name])[name]}
+    if name == "exit_codes":  # an import of a timer encodes the default, which storing drops
+        digests.add(digest_of({key: it for key, it in asdict(spec.exit_codes).items() if it}))
+    return spec.origin.imported[name] not in digests
 
 
 def _is_guarded(now: JobSpec, wanted: JobSpec) -> bool:

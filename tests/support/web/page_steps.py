@@ -176,6 +176,10 @@ class Player:
         self.hosts = self.hosts or sample_hosts(self.backend)
         await self.watched.go("/discover?refresh=true")
 
+    async def _option(self, option):
+        """Add the line of `vacuum` to its crontab again, with this option."""
+        self.hosts.add("n1", f"vacuum {option}")
+
     async def _handover(self, _):
         """Let the hosts finish the requested moves, and reload the page."""
         await finish_moves(self.backend)

@@ -29,8 +29,8 @@ def managed_by(tool: str) -> Difference:
     return Difference(
         kind="managed",
         text=f"{tool} will write the line again, and it then runs twice; after the adoption, remove "
-        f"it from {tool}'s configuration. If that deletes the disabled line, there is nothing left "
-        f"to release: to go back, add it to {tool} again and pause the job",
+        f"it from {tool}'s configuration. If that deletes the disabled line, answer the alert "
+        f"with `croncord discover keep`. To go back, add it to {tool} again and release it",
     )
 
 
