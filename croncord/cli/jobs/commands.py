@@ -154,6 +154,8 @@ def _quiet(job: ops.JobAnswer, now: datetime) -> str:
 def _state(job: ops.JobAnswer) -> str:
     if job.problems:
         return fmt.cell([it.label.lower() for it in job.problems])
+    if job.state == "succeeded" and job.last_run and job.last_run.reason == "nothing_to_do":
+        return "nothing to do"
     if job.exact_state == job.state:
         return fmt.cell(job.state)
     return look(job.exact_state).word.lower()

@@ -26,7 +26,7 @@ def with_cron_mail(state: ClusterState, spec: JobSpec, draft: Draft, node: str) 
     needs_output = draft.mail_about != "failure" and "output" not in events
     if needs_output and not notify.on and state.level >= _OUTPUT_LEVEL:
         notify = replace(notify, on=(*events, "output"))
-    if not notify.channels and draft.mail_about != "shell_errors":
+    if not notify.channels:
         wanted = _wanted(draft, node)
         missing = wanted - _reached(state, channels, node)
         for name, channel in sorted(state.channels.items()):

@@ -125,7 +125,7 @@ def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterat
 def _block_gates(block: Command, *, is_ignored: bool) -> Iterator[Guard | int]:
     if code := inner_code(block):  # an `exit` would make a login shell run ~/.bash_logout
         yield from (it for it in _gates(code, is_ignored=is_ignored) if isinstance(it, int))
-    elif block.program in ("(", "{"):
+    elif block.program in ("(", "{") and len(block.parts) == 1:
         yield from _gates(block.parts[0], is_ignored=is_ignored)
     elif block.program == "if" and len(block.parts) == 2:
         condition, body = block.parts

@@ -4,9 +4,12 @@ import re
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Final, NamedTuple
 
-_LENGTH_MAX: Final = 4000
+_LENGTH_MAX: Final = 2000
+_TOKENS_MAX: Final = 200
+"""Any user can write a line. This limits the time and the recursion of its analysis."""
 _OPERATOR: Final = r"&&|\|\||;;|[;&|()]"
 _REDIRECTION: Final = r"\d?(?:<<|[<>]&|>>|>\||<>|[<>])"
 _SYMBOL: Final = {
@@ -124,7 +127,9 @@ def _skip(line: str, at: int, within: str) -> int:
 
 class _Parser:
     def __init__(self, line: str, *, is_bash: bool) -> None:
-        self._tokens = deque(_tokens(line, is_bash=is_bash))
+        self._tokens = deque(islice(_tokens(line, is_bash=is_bash), _TOKENS_MAX))
+        if self._tokens[-1].kind != "end":
+            raise _Unclear
         self._is_bash = is_bash
         self._end = 0
 

@@ -145,7 +145,9 @@ def test_random_lines_have_the_same_effects(compare, shell):
             assert after == before or (after, output) == (NOTHING_TO_DO, b""), line
 
 
-@pytest.mark.parametrize("line", ["(" * 3000, '"$(' * 1000, "test a &&", "a >", "\\", "[[", "# a"])
+@pytest.mark.parametrize(
+    "line", ["(" * 900, '"$(' * 600, "A=1 {", "test a &&", "a >", "\\", "[[", "# a"]
+)
 def test_an_unclear_line_is_unchanged(line):
     assert guards.with_nothing_to_do(line, is_bash=True, has_flock=True) == line
 
