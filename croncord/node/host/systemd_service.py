@@ -1,7 +1,7 @@
 """Starts a systemd service, prints its journal, and exits with its result.
 
 This is the program `$CRONCORD_RUN_SERVICE`, which the job of an adopted timer calls. Stored jobs
-rely on its argument and on `NOTHING_TO_DO`. It imports only the standard library, so an upgrade
+rely on its argument and on `NOTHING_TO_DO`. It imports everything at its start, so an upgrade
 cannot affect a run.
 """
 
@@ -18,88 +18,24 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, Final, NamedTuple
 
-NOTHING_TO_DO: Final = 199
-"""The highest exit code below those that systemd uses for its own errors."""
+if not __package__:  # run as a script, so the package may not be on sys.path
+    sys.path.append(str(Path(__file__).parents[3]))
+
+from croncord.protocol.systemd_units import ENVIRONMENT, NOTHING_TO_DO, UnitState
+
 _SIGNAL_BASE: Final = 128
 _STOPPED: Final = _SIGNAL_BASE + signal.SIGTERM
 _CALL_SECONDS: Final = 20
 _POLL_SECONDS: Final = 5.0
 _NOTICE: Final = "5"
-_ENVIRONMENT: Final = {"PATH": "/usr/bin:/bin", "TZ": "UTC", "LC_ALL": "C"}
 _LOCKS: Final = Path("/run/croncord-services")
 _WAKING: Final = (signal.SIGTERM, signal.SIGUSR1)
 
 
-@dataclass(frozen=True)
-class UnitState:
-    """What `systemctl show` reports about a unit."""
-
-    properties: Mapping[str, str] = field(default_factory=dict)
-
-    @classmethod
-    def parse(cls, text: str) -> Self:
-        found: dict[str, str] = {}
-        for name, _, value in (line.partition("=") for line in text.split("\n")):
-            found[name] = f"{found[name]}\n{value}" if name in found else value
-        return cls(found)
-
-    def __getitem__(self, name: str) -> str:
-        return self.properties.get(name, "")
-
-    @property
-    def is_loaded(self) -> bool:
-        return self["LoadState"] == "loaded"
-
-    @property
-    def is_running(self) -> bool:
-        return self["ActiveState"] in ("active", "activating", "reloading", "refreshing")
-
-    @property
-    def has_job(self) -> bool:
-        """Whether systemd has yet to start or stop it."""
-        return self["Job"] not in ("", "0")
-
-    @property
-    def is_down(self) -> bool:
-        return self["ActiveState"] in ("inactive", "failed") and not self.has_job
-
-    @property
-    def is_persistent(self) -> bool:
-        return self["Persistent"] == "yes"
-
-    @property
-    def never_ends(self) -> bool:
-        return self["Restart"] in ("always", "on-success")
-
-    @property
-    def stays_active(self) -> bool:
-        """Whether a service has started, and will be active until it is stopped."""
-        return self["ActiveState"] == "active" and (self["SubState"] == "exited" or self.never_ends)
-
-    @property
-    def was_skipped(self) -> bool:
-        """Whether a condition prevented its last start."""
-        is_unmet = self["ConditionResult"] == "no" and bool(self.time("ConditionTimestamp"))
-        return is_unmet or self["Result"] == "exec-condition"
-
-    def items(self, *names: str) -> set[str]:
-        """Return the items of properties that are lists."""
-        return {item for name in names for item in shlex.split(self[name])}
-
-    def time(self, name: str) -> datetime | None:
-        """Return a timestamp, rounded down to a second."""
-        try:
-            return datetime.strptime(self[name][4:], "%Y-%m-%d %H:%M:%S UTC").replace(tzinfo=UTC)
-        except ValueError:
-            return None
-
-
-def call(program: str, *arguments: str, seconds: float | None = _CALL_SECONDS) -> str:
+def _call(program: str, *arguments: str, seconds: float | None = _CALL_SECONDS) -> str:
     """Return the output of one of systemd's programs. Raises OSError."""
     with _spawn(program, *arguments) as process:
         try:
@@ -120,12 +56,12 @@ def _spawn(*command: str, stderr: int | None = subprocess.PIPE) -> subprocess.Po
         stderr=stderr,
         encoding="utf-8",
         errors="replace",
-        env=_ENVIRONMENT,
+        env=ENVIRONMENT,
     )
 
 
 def _state_of(unit: str) -> UnitState:
-    return UnitState.parse(call("systemctl", "show", "--", unit, seconds=None))
+    return UnitState.parse(_call("systemctl", "show", "--", unit, seconds=None))
 
 
 def _log(text: str) -> None:
@@ -176,9 +112,9 @@ class Journal:
     def _sync(self) -> None:
         namespace = self._service["LogNamespace"]
         try:
-            call("journalctl", "--sync")
+            _call("journalctl", "--sync")
             if namespace and Path(f"/run/systemd/journal.{namespace}").exists():
-                call("journalctl", "--sync", f"--namespace={namespace}")
+                _call("journalctl", "--sync", f"--namespace={namespace}")
         except OSError as error:
             _log(f"the log may be incomplete: {error}")
 
@@ -253,7 +189,7 @@ def _guard(unit: str, lock: Path) -> Iterator[None]:
     name = f"croncord-guard-{os.urandom(6).hex()}.service"
     quoted = shlex.quote(unit)
     kill = f"systemctl stop --no-block -- {quoted}; systemctl kill --signal=KILL -- {quoted}; true"
-    call(
+    _call(
         *("systemd-run", "--quiet", "--collect", f"--unit={name}"),
         f"--description=CronCord run of {unit}",
         "--property=After=" + unit.replace("\\", "\\\\"),
@@ -262,7 +198,7 @@ def _guard(unit: str, lock: Path) -> Iterator[None]:
     )
     yield
     try:
-        call("systemctl", "stop", name, seconds=None)
+        _call("systemctl", "stop", name, seconds=None)
     except OSError:
         if not _state_of(name).is_down:
             raise
@@ -375,7 +311,7 @@ class _Run:
     def _stop(self) -> None:
         _log(f"stopping {self._unit}; it gets SIGKILL when the run's grace period ends")
         try:
-            call("systemctl", "stop", "--no-block", "--", self._unit)
+            _call("systemctl", "stop", "--no-block", "--", self._unit)
         except OSError as error:
             _warn(f"{self._unit} is still running: {error}")
 

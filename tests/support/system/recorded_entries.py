@@ -13,6 +13,10 @@ UNITS = "/etc/systemd/system"
 SCRIPT = b"""#!/bin/sh
 by=cron
 [ -z "$INVOCATION_ID" ] || by=systemd
+# A service gets no variables from the run that has started it.
+if run=$(pgrep -of "systemd_service.py $1-[^-]*[.]service"); then
+  export "$(grep -z ^CRONCORD_NOMINAL_TIME= /proc/$run/environ | tr -d '\\0')"
+fi
 [ -z "$CRONCORD_NOMINAL_TIME" ] || by=job
 echo "$1 ${CRONCORD_NOMINAL_TIME:-$(date -u +%FT%H:%MZ)} $by $(id -un)" >>/var/lib/records
 """

@@ -1,12 +1,14 @@
 """Calls to systemctl."""
 
+import subprocess
 from collections.abc import Collection
 from typing import Final, Literal
 
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.imports.systemd.host import BOOTED_MARKER
-from croncord.node.host.systemd_service import UnitState, call
+from croncord.protocol.systemd_units import ENVIRONMENT, UnitState
 
+_SECONDS: Final = 20
 _PROPERTIES: Final = (
     *("Id", "Names", "LoadState", "ActiveState", "Job", "NeedDaemonReload", "DropInPaths"),
     *("Unit", "Persistent", "TimersCalendar", "NextElapseUSecRealtime"),
@@ -22,9 +24,23 @@ def is_booted(machine: Machine) -> bool:
     return not machine.is_sample and BOOTED_MARKER.exists()
 
 
-def systemctl(verb: str, *arguments: str) -> str:
+def systemctl(*arguments: str) -> str:
     """Return the output. Raises OSError."""
-    return call("systemctl", verb, "--no-ask-password", *arguments)
+    try:
+        done = subprocess.run(  # noqa: S603 - unit names follow `--`
+            ["systemctl", "--no-ask-password", *arguments],  # noqa: S607 - the PATH is fixed
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=_SECONDS,
+            check=False,
+            env=ENVIRONMENT,
+        )
+    except subprocess.TimeoutExpired:
+        raise OSError(f"systemctl {arguments[0]} did not finish within {_SECONDS} s") from None
+    if done.returncode:
+        raise OSError(f"systemctl {arguments[0]} failed: {done.stderr.strip()}")
+    return done.stdout
 
 
 def show(units: Collection[str]) -> dict[str, UnitState]:

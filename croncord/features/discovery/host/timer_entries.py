@@ -20,7 +20,7 @@ from croncord.features.imports.systemd.host import Directories
 from croncord.features.imports.systemd.listing import is_unit_name
 from croncord.features.imports.systemd.sync import source_of
 from croncord.features.imports.systemd.units import Unit, load
-from croncord.node.host.systemd_service import UnitState
+from croncord.protocol.systemd_units import UnitState
 from croncord.text.os_errors import os_error_text
 
 _USER_UNITS: Final = ".config/systemd/user"

@@ -23,7 +23,7 @@ from croncord.features.imports.systemd.directives import lost_with_timer
 from croncord.features.imports.systemd.host import Directories, host_specifiers
 from croncord.features.imports.systemd.schedule import COUNTS_FROM_IMPORT
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
-from croncord.node.host.systemd_service import UnitState
+from croncord.protocol.systemd_units import UnitState
 
 _STARTS_SERVICES_SINCE: Final = 6
 """Below this feature level the service is translated as for an import: a node may still return to

@@ -17,7 +17,7 @@ from croncord.features.discovery.host.timer_files import TimerFiles, TimerMarker
 from croncord.features.discovery.host.timers import ALL_TIMERS, Timers
 from croncord.features.discovery.messages import Order, Result
 from croncord.features.imports.crontab.marker import Marker
-from croncord.node.host.systemd_service import UnitState
+from croncord.protocol.systemd_units import UnitState
 from croncord.text.os_errors import os_error_text
 
 Steps = Generator[None, None, Result]

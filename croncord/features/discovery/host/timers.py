@@ -30,7 +30,7 @@ from croncord.features.discovery.host.timer_jobs import TimerHost, TimerJob
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.host import SEARCH_PATH, Directories
 from croncord.features.imports.systemd.units import BOOT_TRIGGERS
-from croncord.node.host.systemd_service import UnitState
+from croncord.protocol.systemd_units import UnitState
 from croncord.text.os_errors import os_error_text
 
 ALL_TIMERS: Final = "the systemd timers"

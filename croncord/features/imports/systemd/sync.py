@@ -94,6 +94,8 @@ def _update(
         adopted = {name: it for name, it in now.origin.imported.items() if name in names}
         fields = [name for name in fields if name not in adopted]
     spec, item.kept = updated(wanted, now, fields)
+    if adopted:
+        item.kept = [*item.kept, "script"]
     if now.container.image:
         item.drop_container_note()
     waited = now.paused and "paused" in now.origin.imported

@@ -293,7 +293,8 @@ def test_cancel_finishes_only_an_adoption_that_has_begun(host):
 def test_a_timer_that_changed_after_the_preview_is_left_alone(host):
     host.add()
     order = host.order()
-    (host.units / "a.service").write_text("[Service]\nExecStart=/bin/false\n")
+    (host.units / "a.timer").write_text("[Timer]\nOnCalendar=daily\n")
+    host.reload()
     before = host.files()
     assert "changed after the preview" in send(host, order, "adopt").reason
     assert host.files() == before

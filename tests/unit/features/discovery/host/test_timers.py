@@ -2,10 +2,12 @@
 
 import os
 
+import msgspec
 import pytest
 
+from croncord.domain.model import script_sha256
+from croncord.features.discovery.adopted_jobs import trusted_spec
 from croncord.features.discovery.host.machine import Machine
-from croncord.features.discovery.host.systemd import UnitState
 from croncord.features.discovery.host.timer_files import TimerFiles
 from croncord.features.discovery.host.timers import Timers
 from croncord.features.imports.crontab.origin import ImportOrigin, digest_of
@@ -13,7 +15,8 @@ from croncord.features.imports.imported_jobs import read_found
 from croncord.features.imports.systemd.conversion import Options, Timer, convert
 from croncord.features.imports.systemd.host import Directories
 from croncord.features.imports.systemd.sync import compare, source_of
-from tests.support.system.fake_systemd import EVERY_MINUTE, FakeSystemd, shown_time
+from croncord.protocol.systemd_units import NOTHING_TO_DO, UnitState
+from tests.support.system.fake_systemd import EVERY_MINUTE, MINUTE, START, FakeSystemd, shown_time
 
 IMPORT = "`croncord import systemd a.timer"
 
@@ -54,7 +57,7 @@ def test_an_unreachable_systemd_is_a_gap(host):
 @pytest.mark.parametrize(
     ("timer", "service", "expected"),
     [
-        (EVERY_MINUTE, "PrivateTmp=yes", f"import it with {IMPORT} --without sandboxing`"),
+        (f"{EVERY_MINUTE}\nUnit=b.target", "", "must be a service"),
         (f"{EVERY_MINUTE}\nOnBootSec=1min", "", f"OnActiveSec; use {IMPORT}` instead"),
         ("OnUnitActiveSec=1h", "", "only if it has OnCalendar alone"),
         ("OnBootSec=1min", "", "only if it has OnCalendar alone"),
@@ -78,7 +81,8 @@ def test_unsupported_units_name_a_next_step(host, timer, service, expected):
         ({"UpheldBy": "db.service"}, {}, "stopped independently of db.service"),
         ({"RequiredBy": "db.service"}, {}, "db.service would start the timer again"),
         ({"WantedBy": "a.service"}, {"WantedBy": "basic.target"}, "a.service would start"),
-        ({}, {"DropInPaths": "/etc/systemd/system/b.service.d/x.conf"}, "does not read"),
+        ({"DropInPaths": "/etc/systemd/system/b.timer.d/x.conf"}, {}, "does not read"),
+        ({}, {"RefuseManualStart": "yes"}, "set RefuseManualStart=no"),
     ],
 )
 def test_unsupported_states_name_their_cause(host, timer, service, expected):
@@ -106,7 +110,8 @@ def test_a_timer_needs_its_own_links(host):
     [
         ({}, {"ActiveState": "activating"}, "a.service is running now"),
         ({"Requires": "a.service sysinit.target"}, {}, "at each boot"),
-        ({"RequiredBy": "a.service"}, {"TriggeredBy": "a.timer"}, "starts the timer again"),
+        ({}, {"Restart": "always"}, "a run only starts it"),
+        ({}, {"Type": "forking"}, "may be a daemon"),
     ],
 )
 def test_the_preview_warns_about_the_service(host, timer, service, expected):
@@ -116,9 +121,98 @@ def test_the_preview_warns_about_the_service(host, timer, service, expected):
     assert expected in warning
 
 
-def test_the_preview_warns_about_a_credential_in_the_environment(host):
-    host.add(service="Environment=DB_PASSWORD=hunter22")
-    assert "credential" in host.scan().drafts[0].warnings[0]
+def test_the_job_copies_nothing_from_the_service(host):
+    host.add(service="User=backup\nPrivateTmp=yes\nEnvironment=DB_PASSWORD=hunter22")
+    [draft] = host.scan().drafts
+    assert draft.spec.script.endswith('"$CRONCORD_RUN_SERVICE" a.service\n')
+    assert (draft.spec.user, draft.spec.exit_codes.nothing) == ("root", (NOTHING_TO_DO,))
+    assert (draft.spec.environment, draft.warnings, draft.differences) == ({}, (), ())
+
+
+def test_the_service_is_translated_while_older_nodes_can_run(host):
+    host.level = 5
+    host.add(service="User=backup\nEnvironment=DB_PASSWORD=hunter22\nEnvironmentFile=/etc/a")
+    host.add("b.timer", service="PrivateTmp=yes")
+    [draft] = host.scan().drafts
+    assert (draft.spec.user, draft.spec.misfire.if_host_was_up) == ("backup", False)
+    assert "credential" in draft.warnings[-1]
+    assert [it.kind for it in draft.differences] == ["environment"]
+    assert "b.timer --without sandboxing`" in host.entry("b.timer").obstacle
+
+
+@pytest.mark.parametrize(
+    ("timer", "service", "expected"),
+    [
+        ("", "", ("run_once", True)),
+        ("Persistent=true", "", ("run_once", False)),
+        ("", "ExecStart=-/bin/systemctl reboot", ("skip", False)),
+    ],
+)
+def test_missed_times_are_caught_up_as_the_timer_would_have_run(host, timer, service, expected):
+    host.add(timer=f"{EVERY_MINUTE}\n{timer}", service=service)
+    misfire = host.scan().drafts[0].spec.misfire
+    assert (misfire.policy, misfire.if_host_was_up) == expected
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_lost"),
+    [
+        ("WakeSystem=true", True),
+        ("OnClockChange=true", True),
+        ("[Unit]\nConditionPathExists=/etc/primary", True),
+        ("[Unit]\nPartOf=db.service", True),
+        ("WakeSystem=no\nAccuracySec=1h\nUnit=a.service", False),
+        ("[Unit]\nConditionVirtualization=!container\nAfter=b.timer\nRequires=a.service", False),
+    ],
+)
+def test_a_lost_setting_of_the_timer_needs_a_confirmation(host, settings, is_lost):
+    host.add(timer=f"{EVERY_MINUTE}\n{settings}")
+    expected = [f"the job ignores the timer's {settings.split()[-1]}"] if is_lost else []
+    assert [it.text for it in host.scan().drafts[0].differences] == expected
+
+
+@pytest.mark.parametrize(("delay", "expected"), [("0", ["order"]), ("1h", [])])
+def test_ordered_services_that_are_due_together_need_a_confirmation(host, delay, expected):
+    for name in ("a.timer", "b.timer"):
+        host.add(name)
+        calendar = "{ OnCalendar=*-*-* 00:00:00 ; next_elapse=(null) }"
+        host.properties[name] = {"TimersCalendar": calendar, "RandomizedDelayUSec": delay}
+    host.properties["a.service"] = {"After": "b.service"}
+    assert [it.kind for it in host.scan().drafts[0].differences] == expected
+
+
+@pytest.mark.parametrize(("start", "expected"), [("", ["cron-fallback"]), ("# ", [])])
+def test_a_cron_script_that_defers_to_the_timer_needs_a_confirmation(host, start, expected):
+    host.add()
+    (host.root / "etc/cron.daily").mkdir()
+    (host.root / "etc/cron.daily/a").write_text(f"{start}systemctl is-active a.timer && exit\n")
+    assert [it.kind for it in host.scan().drafts[0].differences] == expected
+
+
+RAN = {"InactiveExitTimestamp": shown_time(START), "Result": "success"}
+LATER = shown_time(START + MINUTE)
+TRIGGERED = {"LastTriggerUSec": LATER, "LastTriggerUSecMonotonic": "1h"}
+
+
+@pytest.mark.parametrize(
+    ("timer", "service", "result", "is_idle"),
+    [
+        ({}, {"Result": "success", "ConditionResult": "no"}, "", False),
+        ({"LastTriggerUSec": LATER}, {"Result": "success"}, "", False),
+        ({}, RAN, "succeeded", False),
+        ({}, RAN | {"Result": "timeout"}, "failed", False),
+        (TRIGGERED, RAN, "failed", False),
+        (TRIGGERED, RAN | {"InactiveEnterTimestamp": LATER}, "succeeded", False),
+        ({}, RAN | {"ActiveState": "activating"}, "running", False),
+        ({}, RAN | {"ActiveState": "active", "SubState": "exited"}, "succeeded", True),
+        (TRIGGERED, {"ConditionResult": "no", "ConditionTimestamp": LATER}, "nothing", True),
+    ],
+)
+def test_the_last_result_is_what_systemd_knows(host, timer, service, result, is_idle):
+    host.add()
+    host.properties = {"a.timer": timer, "a.service": service}
+    entry = host.entry()
+    assert (entry.last_result, bool(entry.idle)) == (result, is_idle)
 
 
 def test_the_preview_of_an_interval_timer_explains_its_release(host):
@@ -130,7 +224,8 @@ def test_the_preview_of_an_interval_timer_explains_its_release(host):
     assert "after a release the timer starts over" in draft.warnings[0]
 
 
-def test_an_import_describes_the_same_job_even_during_a_move(host):
+def test_an_import_leaves_the_adopted_job_unchanged_even_during_a_move(host):
+    host.properties["a.service"] = {"Wants": "a.timer"}
     host.add(timer=f"{EVERY_MINUTE}\nRandomizedDelaySec=9", service="Nice=5")
     entry, [draft] = host.entry(), host.scan().drafts
     host.send(host.order())
@@ -138,9 +233,16 @@ def test_an_import_describes_the_same_job_even_during_a_move(host):
     timer = Timer("a.timer", Directories([host.units]), is_stopped=True)
     found = convert(timer, Options(timezone=host.machine.zone, node="n1"))
     [item] = read_found([found], prefix="", paused=False, now=host.now, count=0)
-    compare([item], {}, {}, source=source_of(ImportOrigin("n1"), ""), suffix="", paused=False)
+    assert "croncord.conf" not in item.spec.script
+    assert item.spec.misfire.policy == "skip"
+    adopted = trusted_spec(draft, entry, "n1")
+    job = msgspec.json.decode(msgspec.json.encode(adopted))
+    job |= {"script_sha256": script_sha256(job.pop("script")), "version": 1}
+    source = source_of(ImportOrigin("n1"), "")
+    compare([item], {}, {"a.timer": job}, source=source, suffix="", paused=False)
     origin = item.spec.origin
-    assert origin.imported == draft.spec.origin.imported
+    assert item.kept == ["script"]
+    assert (item.change, origin.imported) == ("unchanged", adopted.origin.imported)
     assert (origin.crontab, digest_of(origin.line)) == (f"{entry.place} on n1", entry.line_digest)
 
 

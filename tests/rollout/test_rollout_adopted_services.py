@@ -1,0 +1,335 @@
+"""The jobs of adopted timers on a packaged node, judged by the effects of their services."""
+
+import json
+import shlex
+
+import pytest
+
+from tests.support.manual import blocks
+from tests.support.system.ssh_hosts import Shell, wait_for
+
+pytestmark = pytest.mark.slow
+
+HOSTS = 1
+UNITS = "/etc/systemd/system"
+PACKAGES = "cron certbot logrotate man-db php-cli sysstat exim4-daemon-light anacron plocate"
+ENABLE = f"""
+mkdir -p {UNITS}/fstrim.timer.d  # its service has the same condition, and so trims nothing
+printf '[Unit]\\nConditionVirtualization=\\n' >{UNITS}/fstrim.timer.d/container.conf
+echo 'sysstat sysstat/enable boolean true' | debconf-set-selections
+sed -i s/false/true/ /etc/default/sysstat
+systemctl daemon-reload
+systemctl enable --now sysstat {{apt-daily,apt-daily-upgrade,dpkg-db-backup,e2scrub_all,fstrim}}.timer
+systemctl start sysstat-{{collect,summary}}.timer
+"""
+REPOSITORY = """
+mkdir -p /srv/repo /tmp/demo/DEBIAN; cd /srv/repo
+for version in 1 2; do
+  printf 'Package: demo\\nVersion: %s\\nArchitecture: all\\nMaintainer: t\\nDescription: t\\n' $version \
+    >/tmp/demo/DEBIAN/control
+  dpkg-deb -b /tmp/demo demo$version.deb
+done
+dpkg -i demo1.deb
+{ cat /tmp/demo/DEBIAN/control; echo Filename: ./demo2.deb; stat -c 'Size: %s' demo2.deb
+  echo SHA256: $(sha256sum <demo2.deb | cut -c-64); } >Packages
+rm -f /etc/apt/sources.list.d/*
+echo 'deb [trusted=yes] copy:/srv/repo ./' >/etc/apt/sources.list
+echo 'APT::Periodic {Update-Package-Lists "always"; Unattended-Upgrade "always";};
+  Unattended-Upgrade::Origins-Pattern {"o=*";};' >/etc/apt/apt.conf.d/99test
+"""
+EFFECTS = {
+    "anacron": ("echo '1 0 probe touch /srv/anacron' >/etc/anacrontab", "test -e /srv/anacron"),
+    "apt-daily": (REPOSITORY, "apt-cache show demo | grep 'Version: 2'"),
+    "apt-daily-upgrade": ("", "dpkg -s demo | grep 'Version: 2'"),
+    "certbot": ("", "grep 'No renewals were attempted' /var/log/letsencrypt/letsencrypt.log"),
+    "dpkg-db-backup": ("", "cmp /var/lib/dpkg/status /var/backups/dpkg.status.0"),
+    "exim4-base": (
+        "echo 'E4BCD_DAILY_REPORT_TO=root' >>/etc/default/exim4",
+        "grep ' <= root@' /var/log/exim4/mainlog",
+    ),
+    "logrotate": (
+        "seq 9 >/var/log/probe; printf '/var/log/probe {\\nsize 1\\n}\\n' >/etc/logrotate.d/probe",
+        "test -s /var/log/probe.1",
+    ),
+    "man-db": ("rm -r /var/cache/man", "stat -c %U /var/cache/man/index.db | grep -x man"),
+    "phpsessionclean": (
+        "echo session.gc_maxlifetime=0 | tee -a /etc/php/*/cli/php.ini; touch /var/lib/php/sessions/sess_1",
+        "test ! -e /var/lib/php/sessions/sess_1",
+    ),
+    "plocate-updatedb": (": >/etc/updatedb.conf; touch /srv/needle", "plocate /srv/needle"),
+    "sysstat-collect": ("rm -f /var/log/sysstat/*", "ls /var/log/sysstat/sa[0-9]*"),
+    "sysstat-summary": ("echo YESTERDAY=no >>/etc/sysstat/sysstat", "ls /var/log/sysstat/sar*"),
+}
+"""By timer: what gives it work, and a command that succeeds once that is done."""
+NOT_IN_CONTAINERS = ("e2scrub_all", "fstrim")
+
+
+def shell(command, *settings, kind="oneshot"):
+    return "\n".join([f"Type={kind}", f"ExecStart=/bin/sh -c '{command}'", *settings])
+
+
+GATED = "echo first; until rm /run/%N.go 2>/dev/null; do sleep 0.1; done; echo last"
+RESULTS = {
+    "offsite": (
+        "Type=oneshot\nUser=backup\nEnvironmentFile=/etc/offsite.env\nExecStart=/bin/echo ${TARGET}",
+        *(0, "far-away"),
+    ),
+    "exit": (shell("echo broken; exit 7"), 7, "broken"),
+    "exit-as-nothing": (shell("exit 199"), 1, "exit code 199"),
+    "allowed": (shell("echo fine; exit 7", "SuccessExitStatus=7"), 0, "fine"),
+    "before": (shell("true", "ExecStartPre=/bin/false"), 1, "Control process exited"),
+    "after": (shell("true", "ExecStartPost=/bin/false"), 1, "Control process exited"),
+    "no-program": ("ExecStart=/no/program", 203, "/no/program"),
+    "crash": (shell("kill -KILL $$$$"), 137, "signal 9"),
+    "timeout": (shell(GATED, "TimeoutStartSec=1"), 143, "result timeout"),
+    "dependency": (shell("true", "[Unit]\nRequires=exit.service\nAfter=exit.service"), 1, "Depend"),
+    "assertion": (shell("true", "[Unit]\nAssertPathExists=/none"), 1, "Assertion failed"),
+    "condition": (shell("false", "[Unit]\nConditionPathExists=/none"), 199, "Exists=/none"),
+    "exec-condition": (shell("false", "ExecCondition=/bin/false"), 199, "nothing to do"),
+    "collected": (shell("exit 4", "[Unit]\nCollectMode=inactive-or-failed"), 4, "exit code 4"),
+    "simple": (shell("sleep 1; echo late; exit 3", kind="simple"), 3, "late"),
+    "forking": (shell("(sleep 1; echo late; exit 5) &", kind="forking"), 5, "late"),
+    "retried": (
+        shell(
+            "rm /run/tried && echo again || ! touch /run/tried", "Restart=on-failure", kind="exec"
+        ),
+        *(0, "again"),
+    ),
+    "unneeded": (
+        shell("echo fine", "RemainAfterExit=yes\n[Unit]\nStopWhenUnneeded=yes"),
+        0,
+        "fine",
+    ),
+    "namespace": (shell("echo apart", "LogNamespace=apart"), 0, "apart"),
+    r"template@a\x2db": (
+        shell("echo %I; exit 6", "[Unit]\nCollectMode=inactive-or-failed"),
+        6,
+        "a-b",
+    ),
+}
+"""By timer: its service, and the exit code and a part of the log of each run."""
+SERVICES = {
+    **{name: service for name, (service, *_) in RESULTS.items()},
+    "lines": shell("seq 3000; printf end", "User=backup"),
+    "related": shell(
+        "cat /run/helper-required; false",
+        "StandardOutput=append:/var/log/related\n[Unit]\nOnFailure=helper@failure.service",
+        "Requires=helper@required.service\nAfter=helper@required.service",
+    ),
+    "wants-timer": shell("true", "[Unit]\nRequires=wants-timer.timer"),
+    "remains": shell("true", "RemainAfterExit=yes"),
+    "daemon": shell(GATED, "Restart=always", kind="simple"),
+    "limited": shell("false", "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h"),
+    "removed": shell("true"),
+    "gated": shell(f'trap "echo cleanup; exit" TERM; {GATED}'),
+    "gated-simple": shell(f'trap "echo cleanup; exit" TERM; {GATED}', kind="simple"),
+    "stubborn": shell(f'trap "" TERM; {GATED}', "TimeoutStopSec=infinity\nRestart=on-failure"),
+    "leaves": shell(f"sleep 999 & {GATED}", "KillMode=process"),
+}
+
+
+class Node(Shell):
+    def timers(self):
+        items = self.json("discover list --system --refresh")["items"]
+        timers = (it for it in items if it["kind"] == "timer")
+        return {it["file"].rpartition("/")[2].removesuffix(".timer"): it for it in timers}
+
+    def adopt(self, names, options=""):
+        timers = self.timers()
+        self(
+            f"croncord discover adopt --yes {options} {' '.join(timers[it]['id'] for it in names)}"
+        )
+
+    def add(self, name, service, calendar="2099-01-01"):
+        file = f"{UNITS}/{''.join(name.partition('@')[:2])}"
+        timer = f"[Timer]\nOnCalendar={calendar}\n[Install]\nWantedBy=timers.target\n"
+        self.put(f"{file}.service", f"[Service]\n{service}\n".encode())
+        self.put(f"{file}.timer", timer.encode())
+
+    def log(self, run):
+        return self(f"croncord run logs {run} 2>&1 || true").stdout
+
+    def start(self, job):
+        """Return the ID of a run whose first line has arrived."""
+        run = self.json(f"job run {job}")["id"]
+        wait_for(lambda: "first" in self.log(run), 60, "the first line")
+        return run
+
+    def finish(self, run):
+        log = self(f"timeout 300 croncord run logs --follow {run} 2>&1 || true").stdout
+        return self.json(f"run show {run}") | {"log": log}
+
+    def run(self, job):
+        return self.finish(self.json(f"job run {shlex.quote(job)}")["id"])
+
+    def state_of(self, unit):
+        return self(f"systemctl show -P ActiveState {unit}").stdout.strip()
+
+
+@pytest.fixture(scope="module")
+def node(lab):
+    host = Node(lab, lab.hosts[0])
+    host.add_packages(*PACKAGES.split(), "unattended-upgrades", "bsd-mailx")
+    host.install(blocks("operate/install.md", "Debian")[0])
+    host(blocks("operate/cluster.md", "Set up a cluster")[0])
+    host("croncord service --run-as root")
+    return host
+
+
+@pytest.fixture(scope="module")
+def packaged(node):
+    node(ENABLE)
+    names = [*EFFECTS, *NOT_IN_CONTAINERS]
+    node.adopt(set(names) - {"exim4-base", "logrotate"})
+    node.adopt(["exim4-base", "logrotate"], "--accept order")
+    return node
+
+
+@pytest.fixture(scope="module")
+def host(node):
+    node("echo TARGET=far-away >/etc/offsite.env; chmod 600 /etc/offsite.env")
+    node.add("helper@", shell("echo %i >/run/helper-%i"))
+    for name, service in SERVICES.items():
+        node.add(name, service)
+    node(f"systemctl enable --now {shlex.join(f'{it}.timer' for it in SERVICES)}")
+    node.adopt(SERVICES)
+    return node
+
+
+@pytest.mark.parametrize("name", EFFECTS)
+def test_the_job_of_a_packages_timer_does_its_work(packaged, name):
+    prepare, check = EFFECTS[name]
+    packaged(f"{prepare}\n! {check}")
+    run = packaged.run(name)
+    assert (run["state"], run["exit_code"]) == ("succeeded", 0), run["log"]
+    packaged(check)
+
+
+@pytest.mark.parametrize("name", NOT_IN_CONTAINERS)
+def test_a_packages_unmet_condition_is_nothing_to_do(packaged, name):
+    assert packaged.run(name)["reason"] == "nothing_to_do"
+
+
+def test_all_timers_but_a_static_one_stay_adopted_when_their_packages_are_upgraded(packaged):
+    packaged("dpkg -i /tmp/{certbot,logrotate,php-common,plocate,anacron,sysstat}_*.deb")
+    timers = packaged.timers().items()
+    others = {name: it["state"] for name, it in timers if it["state"] != "adopted"}
+    assert others == {"systemd-tmpfiles-clean": "unsupported"}
+
+
+@pytest.mark.parametrize("name", RESULTS)
+def test_a_run_has_the_result_of_its_service(host, name):
+    _, code, text = RESULTS[name]
+    for _ in range(2):
+        run = host.run(name)
+        assert (run["exit_code"], text in run["log"]) == (code, True), run["log"]
+        assert run["state"] == ("succeeded" if code in (0, 199) else "failed")
+
+
+def test_a_log_has_all_lines_of_its_run_and_no_others(host):
+    for _ in range(3):
+        assert host.log(host.run("lines")["id"]).split() == [*map(str, range(1, 3001)), "end"]
+
+
+def test_dependencies_failure_handlers_and_output_files_work(host):
+    assert host.run("related")["state"] == "failed"
+    assert host("cat /var/log/related /run/helper-failure").stdout == "required\nfailure\n"
+
+
+def test_a_service_that_requires_its_timer_does_not_start_it_until_the_release(host):
+    assert host.run("wants-timer")["exit_code"] == 0
+    assert host.state_of("wants-timer.timer") == "inactive"
+    host(f"croncord discover release --yes {host.timers()['wants-timer']['id']}")
+    assert host.state_of("wants-timer.timer") == "active"
+
+
+@pytest.mark.parametrize("name", ["remains", "daemon"])
+def test_a_service_that_stays_active_is_started_once(host, name):
+    assert [host.run(name)["exit_code"] for _ in range(2)] == [0, 199]
+    assert host.state_of(name) == "active"
+
+
+def test_a_service_that_cannot_start_fails_the_run(host):
+    host.run("limited")
+    runs = {"too quickly": host.run("limited")}
+    host(f"rm {UNITS}/removed.service; systemctl daemon-reload")
+    runs["not-found"] = host.run("removed")
+    host("systemctl mask removed.service")
+    runs["masked"] = host.run("removed")
+    for text, run in runs.items():
+        assert (run["state"], text in run["log"]) == ("failed", True), run["log"]
+
+
+def test_a_service_that_an_admin_started_is_left_alone(host):
+    host("systemctl start --no-block gated")
+    assert host.run("gated")["reason"] == "nothing_to_do"
+    assert host.state_of("gated") == "activating"
+    host("systemctl stop gated")
+
+
+@pytest.mark.parametrize("name", ["gated", "gated-simple"])
+def test_a_stop_on_the_host_fails_the_run_although_the_service_exits_cleanly(host, name):
+    run = host.start(name)
+    host(f"systemctl stop {name}")
+    assert host.finish(run)["exit_code"] == 143
+
+
+@pytest.mark.parametrize("name", ["gated", "gated-simple"])
+def test_a_restart_on_the_host_fails_the_run_and_is_left_alone(host, name):
+    run = host.start(name)
+    host(f"systemctl restart --no-block {name}")
+    assert host.finish(run)["state"] == "failed"
+    assert host.state_of(name) in ("active", "activating")
+    host(f"systemctl stop {name}")
+
+
+@pytest.mark.parametrize("name", ["gated", "gated-simple"])
+def test_a_kill_stops_the_service_and_keeps_its_last_lines(host, name):
+    host(f"croncord run kill {(run := host.start(name))}")
+    ended = host.finish(run)
+    assert (ended["state"], host.state_of(name)) == ("killed", "inactive")
+    assert "cleanup" in ended["log"]
+
+
+@pytest.mark.parametrize("grace", [0, 2])
+def test_the_service_gets_the_runs_sigkill(host, grace):
+    host(f"croncord run kill --wait --grace {grace} {host.start('stubborn')}")
+    wait_for(lambda: host.state_of("stubborn") == "failed", 30, "the end of the service")
+
+
+def test_the_jobs_timeout_stops_the_service(host):
+    host("croncord job edit stubborn --timeout 10 --grace 0")
+    assert host.run("stubborn")["state"] == "timed_out"
+    wait_for(lambda: host.state_of("stubborn") == "failed", 30, "the end of the service")
+
+
+def test_a_kill_reports_processes_that_the_unit_spares(host):
+    host(f"croncord run kill {(run := host.start('leaves'))}")
+    assert "are still running" in json.dumps(host.finish(run))
+
+
+def test_runs_outlast_upgrades_of_the_node_and_of_systemd(host):
+    runs = [host.start(it) for it in ("gated", "gated-simple")]
+    host("dpkg -i croncord_new.deb; systemctl restart croncord systemd-journald")
+    host("systemctl daemon-reexec; touch /run/gated{,-simple}.go")
+    for run in runs:
+        assert (host.finish(run)["exit_code"], host.log(run)) == (0, "first\nlast\n")
+    assert not host("systemctl list-units --all --no-legend 'croncord-guard-*'").stdout
+
+
+def test_the_inventory_has_the_last_result_and_the_job_continues_the_schedule(host):
+    results = {"allowed": "succeeded", "exit": "failed", "dependency": "failed"}
+    results |= {"assertion": "failed", "condition": "nothing", "exec-condition": "nothing"}
+    results |= {"gated": "running"}
+    for name in results:
+        host.add(f"own-{name}", SERVICES[name], "*:*:0/10\nAccuracySec=1")
+    host(f"systemctl enable --now {UNITS}/own-*.timer")
+
+    def listed():
+        timers = host.timers()
+        return {it: timers[f"own-{it}"]["last_result"] for it in results}
+
+    wait_for(lambda: listed() == results, 90, "the results")
+    host.adopt(["own-allowed"])
+    succeeded = "run list --job own-allowed --state succeeded"
+    wait_for(lambda: host.json(succeeded)["items"], 60, "a scheduled run")
