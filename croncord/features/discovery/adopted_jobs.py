@@ -57,7 +57,7 @@ def trusted_spec(draft: Draft, entry: Entry, node: str) -> JobSpec:
         origin=Origin(
             crontab=f"{entry.place} on {node}",
             line=given.origin.line,
-            imported=given.origin.imported | field_digests(given, _differing(given, _DEFAULTS)),
+            imported=given.origin.imported | field_digests(given, differing(given, _DEFAULTS)),
         ),
         **{name: getattr(given, name) for name in _FROM_HOST},
     )
@@ -94,13 +94,13 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -
     if now.has_groups or now.target.every_node:
         raise Conflict(f"its job {job.name} now starts several runs for each scheduled time")
     if not imported:  # its edits cannot be told from the entry's changes
-        return ExistingJob(now, [], _differing(now, wanted, _OF_ENTRY), [])
+        return ExistingJob(now, [], differing(now, wanted, _OF_ENTRY), [])
     held = _held_fields(now, wanted, entry)
     fields = [name for name in _FROM_HOST if name not in held]
     spec = _followed(state, job, wanted, entry, fields)
-    changed = _differing(now, spec)
-    kept = _differing(spec, wanted, (it for it in _FROM_HOST if _is_edited(now, it)))
-    not_taken = [it for it in _differing(spec, wanted, held) if it not in kept]
+    changed = differing(now, spec)
+    kept = differing(spec, wanted, (it for it in _FROM_HOST if _is_edited(now, it)))
+    not_taken = [it for it in differing(spec, wanted, held) if it not in kept]
     is_same = now.origin.line == wanted.origin.line and has_same_variables(now, entry)
     if set(changed) <= {"description"} and is_same:  # it also names the options of an import
         return ExistingJob(now, [], kept, not_taken)
@@ -144,19 +144,19 @@ def _followed(
 
 def overridden_edits(before: JobSpec, after: JobSpec, wanted: JobSpec) -> list[str]:
     """Return the fields that have changed on the host, but in which an edit prevails."""
-    digests = field_digests(wanted, _differing(after, wanted, _OF_ENTRY))
+    digests = field_digests(wanted, differing(after, wanted, _OF_ENTRY))
     if wanted.environment.items() <= after.environment.items():
         digests.pop("environment", None)
     return [name for name, it in digests.items() if before.origin.imported.get(name) != it]
 
 
-def _differing(one: JobSpec, other: JobSpec, fields: Iterable[str] = _FROM_HOST) -> list[str]:
+def differing(one: JobSpec, other: JobSpec, fields: Iterable[str] = _FROM_HOST) -> list[str]:
     return [name for name in fields if getattr(one, name) != getattr(other, name)]
 
 
 def _is_edited(spec: JobSpec, name: str) -> bool:
     if name not in spec.origin.imported:
-        return bool(_differing(spec, _DEFAULTS, [name]))
+        return bool(differing(spec, _DEFAULTS, [name]))
     digests = {field_digests(spec, [name])[name]}
     if name == "exit_codes":  # an import of a timer encodes the default, which storing drops
         digests.add(digest_of({key: it for key, it in asdict(spec.exit_codes).items() if it}))

@@ -129,7 +129,7 @@ class AdoptionPlan:
             taken.add(job.id)
             self._names.add(composed(job.name))
             item.change = "update" if changed else "unchanged"
-            item.notes.insert(0, _reuse_note(job, owned, changed, self._request.tags))
+            item.notes.insert(0, _reuse_note(job, changed, self._request.tags))
             if "schedule" in changed:
                 old, new = (", ".join(it.schedule) for it in (job.spec, spec))
                 item.warnings.append(f"the job's schedule changes from {old} to {new}")
@@ -267,8 +267,8 @@ class AdoptionPlan:
                 yield AdoptionChange(adoption=as_released(former))  # its job was deleted
 
 
-def _reuse_note(job: Job, owned: Owned, changed: list[str], tags: tuple[str, ...]) -> str:
-    resumed = " and resumed" if job.spec.paused and owned.entry.is_active else ""
+def _reuse_note(job: Job, changed: list[str], tags: tuple[str, ...]) -> str:
+    resumed = " and resumed" if job.spec.paused else ""
     updates = f", with the entry's current {', '.join(changed)}" if changed else ""
     untagged = "; its tags do not change" if set(tags) - set(job.spec.tags) else ""
     return f"the existing job {job.name} is used{resumed}{updates}{untagged}"

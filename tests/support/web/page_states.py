@@ -178,6 +178,12 @@ STATES = {
     "POST /discover/{action}": [
         f"{CRONTABS} | press Adopt 2… | fill Tags: {'x' * 129} | press Adopt 2 entries | see at most 50 tags"
     ],
+    "GET /discover/changes": [
+        f"{CRONTABS} | go /discover/adopt?all=1&q=e2scrub&system=true | press Adopt 1 entry | handover | reschedule @daily | go /discover/changes?job=e2scrub | see is now @daily",
+    ],
+    "POST /discover/changes": [
+        "/discover/changes?job=e2scrub | reschedule @weekly | press Keep the job | see has changed again",
+    ],
     "GET /discover/requests/{request}": [
         f"{CRONTABS} | press Adopt 2… | press Adopt 2 entries | see 0 of 2 finished",
         f"{CRONTABS} | tick Select all | press Adopt selected… | press Adopt 2 entries | handover | see 1 entry adopted, 1 failed",

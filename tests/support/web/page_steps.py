@@ -3,6 +3,8 @@
 import re
 from contextlib import asynccontextmanager
 
+from msgspec.structs import replace
+
 from croncord.features.deleted_jobs.deleting import Deleter
 from croncord.features.deleted_jobs.operations import DeletionBody
 from croncord.operations.auth import UserRef
@@ -176,9 +178,10 @@ class Player:
         self.hosts = self.hosts or sample_hosts(self.backend)
         await self.watched.go("/discover?refresh=true")
 
-    async def _option(self, option):
-        """Add the line of `vacuum` to its crontab again, with this option."""
-        self.hosts.add("n1", f"vacuum {option}")
+    async def _reschedule(self, schedule):
+        """Edit the schedules of the adopted lines on n1."""
+        entries = self.hosts.entries["n1"]
+        entries |= {key: replace(it, schedule=schedule) for key, it in entries.items() if it.marker}
 
     async def _handover(self, _):
         """Let the hosts finish the requested moves, and reload the page."""

@@ -6,8 +6,9 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
+from croncord.domain.model import JobSpec
 from croncord.errors import Conflict, CronCordError
-from croncord.features.discovery.adopted_jobs import overridden_edits
+from croncord.features.discovery.adopted_jobs import differing, overridden_edits
 from croncord.features.discovery.adopting import AdoptionPlan
 from croncord.features.discovery.changes.comparison import (
     adopted_command,
@@ -24,6 +25,7 @@ from croncord.features.discovery.releasing import preview_release, released
 from croncord.features.discovery.selection import Selected
 from croncord.features.discovery.steps import without_alert
 from croncord.features.imports.crontab.origin import digest_of
+from croncord.features.imports.crontab.pam.settings import copied_variables
 from croncord.state.adoptions.commands import AdoptionChange
 from croncord.state.adoptions.table import ADOPTIONS, scheduler_of
 from croncord.state.state import ClusterState
@@ -115,6 +117,11 @@ class Changed:
         else:
             item.result = "ready"
             item.notes.append("the job stays as it is, and the next change is reported again")
+            if is_outdated(self.adoption):
+                item.warnings.append(
+                    "the job was adopted before the upgrade, and gets the host's variables and "
+                    "limits only through an update, which needs its entry on the host"
+                )
             item.warnings += (
                 f"cron keeps running `{it.command}` as well" for it in self.comparison.gained
             )
@@ -139,6 +146,16 @@ class Changed:
         kept = tuple(it.key for it in self.comparison.changes)
         entry = replace(adoption.entry, baseline=replace(self.comparison.baseline, kept=kept))
         return AdoptionChange(adoption=replace(adoption, entry=entry))
+
+
+def _effects(before: JobSpec, after: JobSpec, entry: Entry) -> Iterator[str]:
+    if entry.is_active:
+        resumed = "is resumed and " if before.paused else ""
+        yield f"the job {resumed}takes over this entry, which is then disabled on the host"
+    if fields := differing(before, after):
+        yield f"this changes the job's {', '.join(fields)}"
+    if dropped := sorted(copied_variables(before).keys() - after.environment.keys()):
+        yield f"runs get these variables from the host instead of a copy: {', '.join(dropped)}"
 
 
 class UpdatePlan(AdoptionPlan):
@@ -176,9 +193,8 @@ class UpdatePlan(AdoptionPlan):
         if is_changed and (lost := overridden_edits(job.spec, candidate.spec, draft.spec)):
             text = f"the job keeps its edited {', '.join(lost)}, and does not get the entry's"
             item.differences.append(Difference(kind="edits", text=text))
-        if entry.is_active:
-            item.notes.insert(0, "the job takes over this entry, which is disabled on the host")
-        else:
+        item.notes = [*_effects(job.spec, candidate.spec, entry), *draft.notes]
+        if not entry.is_active:
             item.differences = [it for it in item.differences if it.kind not in _OF_DISABLING]
         self._candidates.append(candidate)
 
