@@ -140,6 +140,17 @@ def test_each_kind_of_difference_is_confirmed_once(
     assert out.index("for app-ifup, app-ifup-n1") < out.index("warning:") < out.index("note:")
 
 
+def test_a_job_that_its_guard_stopped_is_not_listed_as_succeeded(croncord, node, hosts):
+    hosts.write("n1", "0 3 29 2 * root pgrep shop && report\n")
+    croncord("discover", "adopt", "--node", "n1", "--yes")
+    [job] = node.state.jobs.values()
+    run = node.do(node.backend.run(job.name))
+    node.do(node.backend.launch(run.id))
+    node.do(node.backend.finish(run.id, "failed", exit_code=199))
+    out = croncord("job", "list")[1]
+    assert ("nothing to do" in out, "succeeded" in out) == (True, False)
+
+
 def test_only_what_was_previewed_is_adopted(croncord, hosts, monkeypatch):
     def edit_and_confirm(_question):
         hosts.write("n1", f"{SHARED}MODE=new\n{OWN}0 5 29 2 * root later\n")
