@@ -21,7 +21,16 @@ from croncord.features.imports.crontab.pam.settings import PamSettings, with_pam
 
 _RUN_LIKE_LEVEL: Final = 6
 _BUILT_IN_PATH: Final = re.compile(rb"\0((?:/[a-z/]*bin:)+/[a-z/]*bin)\0")
-_OWN_PROCESS: Final = Path("/proc/self")
+_OWN: Final = Path("/proc/self")
+_NAMESPACES: Final = {"ns/mnt": "other mounts", "ns/net": "another network namespace"}
+_RESTRICTIONS: Final = {"NoNewPrivs": "NoNewPrivileges", "Seccomp": "a system call filter"}
+_CAPABILITIES: Final = {
+    16: "CAP_SYS_MODULE",
+    22: "CAP_SYS_BOOT",
+    32: "CAP_MAC_OVERRIDE",
+    33: "CAP_MAC_ADMIN",
+}
+"""Those that the Ansible role drops by default."""
 _GAINS_PRIVILEGES: Final = re.compile(r"\b(?:sudo|doas)\b")
 
 
@@ -48,6 +57,8 @@ class LineEnvironment:
     def _variables(self, line: CronEntry) -> dict[str, str]:
         fixed = {"LOGNAME"} if self._daemon.is_debian else {"LOGNAME", "USER"}
         assigned = {name: it for name, it in line.assigned.items() if name not in fixed}
+        if self._daemon.is_debian:
+            assigned = {name: _trimmed(it) for name, it in assigned.items()}
         return {"SHELL": line.shell, **self._path, **assigned}
 
     @cached_property
@@ -74,38 +85,49 @@ class LineEnvironment:
         return "cronie"
 
     def _sandbox_differences(self, user: str, command: str) -> Iterator[Difference]:
-        unlike = self._unlike_cron
-        if user != "root" and not _GAINS_PRIVILEGES.search(command):
-            unlike = [it for it in unlike if it != "capabilities"]
+        unlike, lacking = self._sandbox
+        if lacking and (user == "root" or _GAINS_PRIVILEGES.search(command)):
+            unlike = [*unlike, f"no {', '.join(lacking)}"]
         if unlike:
             yield Difference(
                 kind="sandbox",
-                text=f"the node's service has other {' and '.join(unlike)} than cron's, and the "
-                "job inherits them; compare the two units with `systemctl cat`",
+                text=f"unlike cron, the node and its jobs have {' and '.join(unlike)}; if the line "
+                "depends on that, first change the node's unit (see `systemctl cat croncord`)",
             )
 
     @cached_property
-    def _unlike_cron(self) -> list[str]:
+    def _sandbox(self) -> tuple[list[str], list[str]]:
+        """What surrounds this process differently, and the capabilities that only cron has."""
         if self._daemon.process is None:
-            return []
-        with suppress(OSError):  # a node that is not root, or a cron that has ended, adopts nothing
-            own, of_cron = _sandbox(_OWN_PROCESS), _sandbox(self._daemon.process.program.parent)
-            return [name for name in own if own[name] != of_cron[name]]
-        return []
+            return [], []
+        cron = self._daemon.process.program.parent
+        try:
+            own, of_cron = _privileges(_OWN), _privileges(cron)
+        except OSError:  # cron has ended, so nothing is adopted
+            return [], []
+        unlike = [text for it, text in _RESTRICTIONS.items() if own.get(it) and not of_cron[it]]
+        with suppress(OSError):  # a node that may not look is not root, or lacks capabilities
+            unlike += [v for k, v in _NAMESPACES.items() if not (cron / k).samefile(_OWN / k)]
+        return unlike, _capability_names(of_cron["CapBnd"] & ~own["CapBnd"])
 
 
-def _sandbox(process: Path) -> dict[str, object]:
-    status = _read(process / "status")
-    return {
-        "mounts": (process / "ns/mnt").readlink(),
-        "network interfaces": (process / "ns/net").readlink(),
-        "capabilities": re.findall(r"\nCapBnd:.*", status),
-        "restrictions": re.findall(r"\n(?:NoNewPrivs|Seccomp):.*", status),
-    }
+def _trimmed(value: str) -> str:
+    """Debian's cron also removes trailing blanks, and a second pair of quotes, inside the quotes."""
+    return re.sub(r"""\A(["'])(.*)\1\Z""", r"\2", value.rstrip(" \t"))
+
+
+def _privileges(process: Path) -> dict[str, int]:
+    found = re.findall(r"\n(CapBnd|NoNewPrivs|Seccomp):\t(\w+)", (process / "status").read_text())
+    return {name: int(value, 16) for name, value in found}
+
+
+def _capability_names(mask: int) -> list[str]:
+    numbers = (it for it in range(mask.bit_length()) if mask >> it & 1)
+    return [_CAPABILITIES.get(it, f"capability {it}") for it in numbers]
 
 
 def _read(path: Path) -> str:
-    with suppress(OSError):  # as in `_unlike_cron`
+    with suppress(OSError):  # only root can read it
         return os.fsdecode(path.read_bytes())
     return ""
 

@@ -13,7 +13,7 @@ from croncord.features.discovery.host.missed_times import line_misfire
 from croncord.features.discovery.messages import SCRIPT_OF_IMPORT, Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
-from croncord.features.imports.crontab.hazards import repairs_network
+from croncord.features.imports.crontab.hazards import edits_crontab, repairs_network
 from croncord.features.imports.crontab.names import name_for, task_of
 from croncord.features.imports.crontab.origin import field_digests
 from croncord.text.credentials import looks_like_credential
@@ -22,6 +22,10 @@ _NETWORK: Final = Difference(
     kind="network",
     text="the line seems to start or repair the network, a VPN or CronCord, but its job cannot "
     "start while the node is down or cut off from the cluster; leave the line to cron",
+)
+_SELF_EDIT: Final = Difference(
+    kind="self-edit",
+    text="the line changes or removes its own crontab, which will not change or stop its job",
 )
 
 
@@ -65,5 +69,7 @@ class LineJobs:
             )
         if repairs_network(line.command):
             found.differences.append(_NETWORK)
+        if edits_crontab(line.command, found.entry.file):
+            found.differences.append(_SELF_EDIT)
         if line.at_boot:
             found.notes.append("the job does not run until the next boot of the host")

@@ -55,3 +55,11 @@ def managers(text: str) -> dict[int, str]:
 def repairs_network(command: str) -> bool:
     """Whether it evidently repairs the network, starts a VPN or starts CronCord."""
     return bool(_REPAIRS_NETWORK.search(" ".join(command[:_CHARACTERS_MAX].split())))
+
+
+def edits_crontab(command: str, file: str) -> bool:
+    """Whether it evidently rewrites or removes its own crontab, as a line for a single run does."""
+    pattern = (
+        rf"\bcrontab (?:-u \S+ )?-r?(?![\w-])|\b(?:rm|mv|sed -i)\b.*{re.escape(file)}(?![\w.-])"
+    )
+    return "cron" in command and bool(re.search(pattern, command[:_CHARACTERS_MAX]))
