@@ -50,8 +50,8 @@ _OF_CLUSTER: Final[dict[Kind, str]] = {
     "row failed.",
     "source_recovery": "After `source_failure`, the problem is gone or the source was deleted.",
     "source_warning": "A commit discarded an override or ended a rollback.",
-    "adoption_problem": "An [adopted entry](../start/discover.md) is in conflict, or its adoption or release has not "
-    "finished after five minutes. It goes to the job's channels, regardless of `notify.on`.",
+    "adoption_problem": "An [adopted entry](../start/discover.md) is in conflict or has changed, or its adoption or "
+    "release has not finished after five minutes. It goes to the job's channels, regardless of `notify.on`.",
     "adoption_recovery": "After `adoption_problem`, the conflict is over, or the adoption or release has ended.",
     "cluster_problem": "A certificate, the CA or an API token [is about to expire](../operate/problems.md#expiries), or "
     "a member reports another [open problem](../operate/problems.md) about itself.",

@@ -55,6 +55,7 @@ FORMS = {
     "POST /calendar/{name}/edit": "/calendar/holidays | press Edit | choose Effect: Allow runs only at these times | press Save | see Jobs that use this calendar run only at these times.",
     "POST /calendar/{name}/delete": "/calendar/holidays | press Delete | press Delete | see Calendar holidays deleted.",
     "POST /discover/{action}": "/jobs | crontabs | tick rotate | press Adopt selected… | press Adopt 2 entries | handover | press Undo: release… | press Release 2 entries | handover | see 2 entries released",
+    "POST /discover/changes": "/discover/adopt?all=1&q=e2scrub&system=true | press Adopt 1 entry | handover | reschedule @daily | handover | go /jobs/e2scrub | press Keep, update or pause… | press Keep the job | see Kept e2scrub.",
     # Git sources
     "POST /new-source": "/sources | press Add source | fill Name: new | fill Repository URL: file:///nonexistent/shop | press Save source | see Source new saved.",
     "POST /sources/{source}/edit": "/sources/new | press Edit | fill Polling interval: 5m | press Save source | see checked every 300 s",

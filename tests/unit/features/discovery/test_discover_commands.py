@@ -53,6 +53,22 @@ def test_an_entry_of_several_nodes_is_one_row_that_can_be_expanded(croncord):
     assert [row.partition(":")[0] for row in rows] == ["n1", "n2"]
 
 
+@pytest.mark.parametrize(
+    ("verb", "done"), [("keep", "Kept"), ("update", "Updated"), ("pause", "Paused")]
+)
+def test_each_response_ends_the_conflict_of_a_changed_entry(croncord, hosts, verb, done):
+    hosts.write("n2", "")
+    croncord("discover", "adopt", id_of(croncord, "report"), "--yes")
+    hosts.write("n1", "A=1\n" + hosts.read("n1"))
+    assert croncord("discover", verb, "--yes")[0] == 2
+    assert "A is now set" in croncord("discover", verb, "app-report", "--dry-run")[1]
+    assert states(croncord) == ["unmanaged", "conflict"]
+
+    status, out, _ = croncord("discover", verb, "app-report", "--yes")
+    assert (status, out.splitlines()[-1]) == (0, f"{done} 1 job.")
+    assert states(croncord) == ["unmanaged", "adopted"]
+
+
 def test_equal_lines_of_one_node_have_a_row_each(croncord, hosts):
     hosts.write("n1", OWN + OWN)
     rows = croncord("discover", "list", "report")[1].splitlines()[1:]
