@@ -1,5 +1,6 @@
 """Previews and starts the adoption of entries."""
 
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -17,7 +18,7 @@ from croncord.errors import Conflict, CronCordError, TooLarge
 from croncord.features.discovery import adopted_jobs
 from croncord.features.discovery.cron_mail import explain_alerts, with_cron_mail
 from croncord.features.discovery.inventory import NodeEntries
-from croncord.features.discovery.messages import Draft
+from croncord.features.discovery.messages import Difference, Draft
 from croncord.features.discovery.operations import AdoptionRequest
 from croncord.features.discovery.ownership import ImportedJobs, Owned
 from croncord.features.discovery.selection import Selected
@@ -76,6 +77,7 @@ class AdoptionPlan:
     async def add(self, host: NodeEntries, items: list[Selected]) -> None:
         drafts = {it.id: it for it in host.inventory.drafts}
         taken = {it.job.id for it in host.owned if it.job}
+        doubles = await _doubles(host)
         async for item in paced(items):
             if item.owned is None or item.view is None:
                 continue
@@ -85,6 +87,8 @@ class AdoptionPlan:
             try:
                 draft = self._usable_draft(host, item, drafts.get(item.owned.entry.id))
                 self._candidates.append(self._candidate(host, item, item.owned, draft, taken))
+                if double := doubles.get(item.owned.entry.id):
+                    item.differences.append(double)
             except CronCordError as error:
                 item.refuse(error.message)
 
@@ -265,6 +269,22 @@ class AdoptionPlan:
             former = it.owned.adoption
             if former is not None and former.phase == "adopted" and former.key != job_id:
                 yield AdoptionChange(adoption=as_released(former))  # its job was deleted
+
+
+async def _doubles(host: NodeEntries) -> dict[str, Difference]:
+    """Return the new lines that seem to replace the entry of an active job, by their ID."""
+    found = {}
+    async for entry, adoption, job in paced(host.owned):
+        if not (adoption and adoption.is_owned and job) or job.spec.paused or entry.is_active:
+            continue
+        compared = host.host.changes.compare(adoption, job)
+        for line in compared.replacing if compared else ():
+            text = (
+                f"the job {job.name} runs a similar line, and both would run; to replace that, "
+                f"use `croncord discover update {shlex.quote(job.name)}` instead"
+            )
+            found[line.id] = Difference(kind="duplicate", text=text)
+    return found
 
 
 def _reuse_note(job: Job, changed: list[str], tags: tuple[str, ...]) -> str:

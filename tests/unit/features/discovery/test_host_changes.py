@@ -270,6 +270,14 @@ async def test_each_minute_of_a_replacing_line_runs_once(host, second, expected)
     assert host.owners("report", job(host).name)[:2] == expected
 
 
+async def test_a_second_job_for_a_similar_line_needs_a_confirmation(host):
+    host.write(await adopt(host) + WITH_OPTION)
+    [item] = (await host.adopt()).items
+    assert (item.result, item.kinds) == ("refused", {"duplicate"})
+    await choose(host, "keep")
+    assert (await host.adopt()).items[0].result == "started"
+
+
 async def test_a_user_chooses_among_equally_similar_lines(host):
     await adopt(host)
     host.write(HEAD + RELEASED + RELEASED.replace("/2", "/3"))
