@@ -91,6 +91,7 @@ class NodeEntries:
             next_run = None if job.spec.paused else job.next_due
         is_owned = entry.marker is not None or (adoption is not None and adoption.is_owned)
         is_usable = entry.is_active and not entry.obstacle and not self.inventory.read_only
+        result = "failed" if state == "adopted" and job and job.failures else entry.last_result
         return DiscoveredEntry(
             id=f"{self.node}:{entry.id}",
             node=self.node,
@@ -111,7 +112,7 @@ class NodeEntries:
             can_adopt=is_usable and state in ("unmanaged", "conflict"),
             can_release=is_owned and state != "releasing" and not self.inventory.read_only,
             last_start=iso_or_none(entry.last_start),
-            last_result=entry.last_result or ("unknown" if entry.last_start else None),
+            last_result=result or ("unknown" if entry.last_start else None),
             last_note=entry.last_note,
             idle=entry.idle,
         )
