@@ -66,7 +66,7 @@ _GUIDES: Final = {
     "recovery": "jobs/failures#what-closes-a-failure",
     "notify.on": "reference/events",
     "limits.files_bytes": "jobs/artifacts",
-    "run_like": "reference/discovery-details#the-environment-of-a-line",
+    "run_like": "reference/adoption-differences#environment",
     "nice": "jobs/scripts#priority-and-umask",
     "ionice": "jobs/scripts#priority-and-umask",
     "umask": "jobs/scripts#priority-and-umask",

@@ -39,8 +39,8 @@ _ALIAS: Final = re.compile(r"^([\w.-]+)[ \t]*:(.*(?:\n[ \t].*)*)", re.MULTILINE)
 _DETACHES: Final = re.compile(r"(?<![&<>])&(?![&>])|\b(?:screen|tmux|systemctl|service|mount)\s")
 _LATE_OUTPUT: Final = Difference(
     kind="mail",
-    text="cron emails what a command prints in the background, but CronCord discards it once the "
-    "run has ended; remove the &, or redirect the command's output",
+    text="cronie emails what a command prints in the background, but CronCord discards it once "
+    "the run has ended; remove the &, or redirect the command's output",
 )
 
 
@@ -93,7 +93,7 @@ class LineSignals:
                 found.mail_to = ""
         elif line.mails_only_failures:
             found.mail_about = "failure"
-        elif found.mail_to and any(printers):
+        elif found.mail_to and any(printers) and not self._daemon.is_debian:  # it does not wait
             found.differences.append(_LATE_OUTPUT)
 
     @cached_property

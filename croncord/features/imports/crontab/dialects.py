@@ -48,6 +48,7 @@ DEBIAN: Final = Cron(
 CRONIE: Final = Cron(
     name="cronie",
     switch_off="systemctl disable --now crond",
+    path="/usr/bin:/bin:/usr/sbin:/sbin",
     options="n",
     has_log_prefix=True,
     pam_services=("crond", "cron"),

@@ -43,6 +43,16 @@ async def set_smtp_host(host, name):
     await host.backend.do(SetNotifySettings(at=host.now(), settings=settings))
 
 
+def use_cronie(monkeypatch, options):
+    def as_cronie(daemon, machine):
+        initialize(daemon, machine)
+        daemon.cron, daemon.is_debian = CRONIE, False
+        daemon.process = Process(["crond", *options.split(), ""], 0, Path("absent"))
+
+    initialize = CronDaemon.__init__
+    monkeypatch.setattr(CronDaemon, "__init__", as_cronie)
+
+
 async def adopt(host, command, above="", **body):
     host.write(f"{above}\n{LINE}{command}\n")
     [item] = (await host.adopt(**body)).items
@@ -111,7 +121,10 @@ async def test_output_needs_feature_level_6(mailing):
         ("(sleep 5; report) &", 2),
     ],
 )
-async def test_only_output_that_is_lost_needs_a_confirmation(mailing, command, differences):
+async def test_only_output_that_is_lost_needs_a_confirmation(
+    mailing, monkeypatch, command, differences
+):
+    use_cronie(monkeypatch, "-n")
     item, _ = await adopt(mailing, command, "MAILTO=other@example.com")
     assert [it.kind for it in item.differences] == ["mail"] * differences
 
@@ -129,13 +142,7 @@ async def test_only_output_that_is_lost_needs_a_confirmation(mailing, command, d
 async def test_the_options_of_cronie_are_followed(
     mailing, monkeypatch, options, command, has_output, has_channel
 ):
-    def as_cronie(daemon, machine):
-        initialize(daemon, machine)
-        daemon.cron, daemon.is_debian = CRONIE, False
-        daemon.process = Process(["crond", *options.split(), ""], 0, Path("absent"))
-
-    initialize = CronDaemon.__init__
-    monkeypatch.setattr(CronDaemon, "__init__", as_cronie)
+    use_cronie(monkeypatch, options)
     notify = (await adopt(mailing, command, f"MAILTO={DBA}"))[1].notify
     assert ("output" in notify.on, "dba" in notify.channels) == (has_output, has_channel)
 

@@ -290,7 +290,7 @@ def test_cronie_follows_includes_and_skips_pam_for_system_jobs_of_root(host, nod
     assert "does not apply these modules: pam_systemd." in out
     system, own = node.job("system-a"), node.job("root-a")
     assert (system.environment, system.limits.open_files) == (
-        {**USUAL, "LANG": "de_DE.UTF-8"},
+        {**USUAL, "PATH": "/usr/bin:/bin:/usr/sbin:/sbin", "LANG": "de_DE.UTF-8"},
         None,
     )
     assert (own.environment, own.limits.open_files) == ({**system.environment, "A": "1"}, 2000)
