@@ -187,7 +187,7 @@ def _merged_variables(now: JobSpec, wanted: JobSpec, settings: dict[str, str]) -
     # Only one digest of all values is stored. It shows that no copied one was edited.
     on_host = {name: it for name, it in wanted.environment.items() if name in own}
     originals = (own | copied, own | on_host | copied)
-    if now.origin.imported.get("environment") in map(digest_of, originals):
+    if now.origin.imported.get("environment", "") in map(digest_of, originals):
         merged = {name: it for name, it in merged.items() if name not in copied}
         merged |= {name: it for name, it in wanted.environment.items() if name in copied}
     merged = {name: it for name, it in merged.items() if settings.get(name) != digest_of(it)}

@@ -36,7 +36,7 @@ _NOT_OPERANDS: Final = re.compile(
     re.VERBOSE,
 )
 _RELEASE: Final = re.compile(
-    r"(?<=[^/]/)(?:v?\d[\d._TZ-]*+|[0-9a-f]{7,40})(?=/|$)|(?<=[-_])v?\d++(?:\.\d++)++"
+    r"(?<=[^/]/)(?:v?\d[\d._TZ-]*+|[0-9a-f]{7,40})(?=/|$)|(?<=[-_])v?\d++(?:\.\d++)+"
 )
 _GAP_PLACE: Final = re.compile(r"(?:cannot read )?(/.*?|\S+\.timer)(?:: | is listed only )")
 _GAP_OF_USERS: Final = re.compile(r"cannot read (?:\w+ user timers of|the timers of users)")
