@@ -91,7 +91,7 @@ class NodeEntries:
             next_run = None if job.spec.paused else job.next_due
         is_owned = entry.marker is not None or (adoption is not None and adoption.is_owned)
         is_usable = entry.is_active and not entry.obstacle and not self.inventory.read_only
-        result = "failed" if state == "adopted" and job and job.failures else entry.last_result
+        result = "failed" if is_owned and job and job.failures else entry.last_result
         return DiscoveredEntry(
             id=f"{self.node}:{entry.id}",
             node=self.node,
