@@ -44,4 +44,5 @@ def last_runs(entries: Sequence[DiscoveredEntry]) -> list[LastRun]:
 def _outcome(entry: DiscoveredEntry) -> str:
     if entry.idle and entry.last_result != "failed":
         return "idle"
-    return entry.last_result or ("" if entry.state in ("adopted", "releasing") else "unseen")
+    is_run_by_job = entry.job and entry.state in ("adopted", "releasing", "conflict")
+    return entry.last_result or ("" if is_run_by_job else "unseen")

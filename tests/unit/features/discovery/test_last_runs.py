@@ -5,8 +5,12 @@ import re
 from datetime import UTC, datetime
 
 import pytest
+from msgspec.structs import replace
 
-from tests.support.backend.listed_hosts import ListedHosts
+from croncord.features.discovery import operations as ops
+from croncord.features.discovery.service import DiscoveryService
+from tests.support.backend.listed_hosts import ListedHosts, finish_moves
+from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html
 
 pytestmark = pytest.mark.heavy
@@ -47,3 +51,14 @@ def test_the_cli_names_the_node_that_failed(node, croncord):
     assert "1 hidden timer failed" in err
     found = json.loads(croncord("discover", "list", "--node", "n1", "--json")[1])
     assert [it["last_result"] for it in found["items"]] == ["unknown", "unknown", "succeeded"]
+
+
+async def test_an_adopted_line_shows_that_its_job_fails(backend):
+    entry = ListedHosts(backend).add("n1", "report")
+    service, state = backend.services.get(DiscoveryService), backend.replica.state
+    await service.adopt(ADMIN, ops.EntryAdoption(body=ops.AdoptionRequest(ids=(entry,))))
+    await finish_moves(backend)
+    job = state.job_named("report")
+    state.jobs[job.id] = replace(job, failures=1)
+    [found] = (await service.entries(ADMIN, ops.DiscoveryQuery())).items
+    assert (found.state, found.last_result) == ("adopted", "failed")

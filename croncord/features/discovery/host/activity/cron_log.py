@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cached_property, lru_cache
@@ -14,7 +15,7 @@ from croncord.features.discovery.host.machine import Machine
 from croncord.features.imports.crontab.unix_users import find_user
 from croncord.text.os_errors import os_error_text
 
-TAIL_BYTES: Final = 8 * 2**20
+TAIL_BYTES: Final = 4 * 2**20
 _FILES: Final = ("/var/log/cron.log", "/var/log/cron", "/var/log/syslog", "/var/log/messages")
 _OF_CRON: Final = tuple(f"SYSLOG_IDENTIFIER={it}" for it in ("CRON", "CROND", "cron", "crond"))
 _START: Final = re.compile(
@@ -68,7 +69,7 @@ class CronLog:
         since = min(filter(None, (self._journal_since, self._files_since)), default=None)
         if since is None:
             return LastStart(note=self._fault)
-        return LastStart(note=f"no start in cron's log, read back to {since:%Y-%m-%d %H:%M} UTC")
+        return LastStart(note=f"not in cron's log since {since:%Y-%m-%d %H:%M:%S} UTC")
 
     @cached_property
     def _in_files(self) -> dict[str, datetime]:
@@ -95,17 +96,23 @@ class CronLog:
             offset = file.seek(max(0, status.st_size - TAIL_BYTES))
             lines = file.read(TAIL_BYTES).decode(errors="replace").split("\n")
         written = datetime.fromtimestamp(status.st_mtime, UTC)
-        host = os.uname().nodename.partition(".")[0].lower()
-        for line in reversed(lines[1:] if offset else lines):
-            start = _START.match(line) if " CMD (" in line else None
-            # A log server's files also have the starts of other hosts.
-            if start is None or start[2].partition(".")[0].lower() not in (host, "localhost"):
-                continue
-            at = _time(start[1], written)
-            if at is not None and at < (self._journal_since or self._machine.now()):
-                starts.setdefault(start[3], at)
-                self._files_since = at
+        end = self._journal_since or self._machine.now()
+        oldest = next(filter(None, (_time(it, written) for it, _ in _starts(lines))), end)
+        if oldest < end:
+            self._files_since = oldest
+            for time, message in _starts(reversed(lines)):
+                if message not in starts and (at := _time(time, written)) and at < end:
+                    starts[message] = at
         return offset == 0
+
+
+def _starts(lines: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield the timestamps and messages. A log server's files also have those of other hosts."""
+    names = (os.uname().nodename.partition(".")[0].lower(), "localhost")
+    for line in lines:
+        start = _START.match(line) if " CMD (" in line else None
+        if start and start[2].partition(".")[0].lower() in names:
+            yield start[1], start[3]
 
 
 @lru_cache(maxsize=8)

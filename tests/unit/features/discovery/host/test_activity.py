@@ -165,7 +165,7 @@ def test_a_missing_start_is_explained(host, monkeypatch):
     monkeypatch.setattr(cron_log, "TAIL_BYTES", 100)
     host.write("/var/log/syslog.1", logged(START - 3 * HOUR, "job"))
     host.write("/var/log/syslog", logged(START - 2 * HOUR, "job") + logged(START - HOUR, "other"))
-    assert entry(host, "job").last_note.endswith("read back to 2026-03-04 04:06 UTC")
+    assert entry(host, "job").last_note.endswith("since 2026-03-04 04:06:20 UTC")
 
 
 def test_lines_with_one_command_do_not_claim_its_start(host):
