@@ -545,3 +545,23 @@ def test_each_conflict_has_sent_one_alert_and_a_release_ends_it(cluster, returne
     cluster.release(returned)
     assert cluster.states(returned) == {"unmanaged"}
     wait_for(lambda: alerts(cluster, returned, "adoption_recovery") == [1, 1], 60, "recoveries")
+
+
+def test_removing_a_workers_package_releases_all_but_a_retargeted_entry(cluster):
+    host, member = cluster.worker, cluster.members[0]
+    entries, moved = of_each_kind([host], "removed"), in_cron_d(host, "retargeted")
+    cluster.adopt([*entries, moved])
+    jobs = {entry: it["job"] for entry, it in cluster.listed([*entries, moved]).items()}
+    member(f"croncord job edit {jobs[moved]} --node {member.name}")
+    wait_for(lambda: host("find /var/backups/croncord -name retargeted").stdout, 90, "a check")
+    wait_for_next_runs(entries)
+
+    output = host("apt-get remove --yes croncord").stdout
+
+    assert "can run on other nodes: /etc/cron.d/retargeted, line 1" in output
+    paused = {it["name"] for it in cluster.call("GET", "/jobs?limit=500")["items"] if it["paused"]}
+    assert [entry for entry, job in jobs.items() if job in paused] == entries
+    wait_for_next_runs([*entries, moved._replace(host=member)])
+    for entry, records in records_of(entries).items():
+        assert not recorded.minutes_without_run(records)
+        assert recorded.owners(records)[-2:] == ["job", entry.scheduler]
