@@ -167,16 +167,18 @@ class HostCatchUps:
         self._facts = facts
         self._placer = placer
 
-    def commands(self, until: datetime, limit: int) -> list[Command]:
+    def ends(self, until: datetime, limit: int) -> list[Command]:
         """Return what has to be committed before the ticks up to `until` are decided."""
-        at, by, term = self._facts.now, self._facts.by, self._facts.term
-        if not self._facts.knows_time:
-            return []
-        if ends := tuple(islice(self._superseded(until), limit)):
-            return [ConcludeRuns(at=at, by=by, term=term, conclusions=ends)]
-        if jobs := tuple(islice(self._catch_ups(until), limit)):
-            return [DecideCatchUps(at=at, by=by, term=term, jobs=jobs)]
-        return []
+        facts = self._facts
+        ends = tuple(islice(self._superseded(until), limit)) if facts.knows_time else ()
+        command = ConcludeRuns(at=facts.now, by=facts.by, term=facts.term, conclusions=ends)
+        return [command] if ends else []
+
+    def decisions(self, until: datetime, limit: int) -> list[Command]:
+        """Decide about the missed times of the jobs that are not due again by `until`."""
+        facts, jobs = self._facts, tuple(islice(self._catch_ups(until), limit))
+        command = DecideCatchUps(at=facts.now, by=facts.by, term=facts.term, jobs=jobs)
+        return [command] if jobs else []
 
     def awaits_report(self, run: Run, job: Job) -> bool:
         """Whether the run's node counts as usable, but has not said when its host was off."""

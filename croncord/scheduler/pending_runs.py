@@ -413,6 +413,7 @@ class PendingRuns:
             self._miss(run, Reason.LATE)
             return
         if self._catch_ups.awaits_report(run, job):
+            self._scan.found_no_node(run)
             return
         if miss := self._catch_ups.miss(run, job):
             self._conclude(run, miss.state, miss.reason, miss.detail)

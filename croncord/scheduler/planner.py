@@ -73,10 +73,9 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         return Plan(commands=(*commands, unpin), wake_at=facts.now, node_waits=facts.node_waits)
     placer = Placer(state, facts, unreachable)
     horizon = _horizon(state, placer, facts.now, limits)
+    catch_ups = HostCatchUps(state, facts, placer)
     first = StrandedRuns(state, facts, placer).commands(limits.batch)
-    first = first or HostCatchUps(state, facts, placer).commands(
-        facts.now + horizon, limits.records
-    )
+    first = first or catch_ups.ends(facts.now + horizon, limits.records)
     if first:  # before those runs block others
         return Plan(commands=(*commands, *first), wake_at=facts.now, node_waits=facts.node_waits)
     locks = LockQueue(state)
@@ -105,6 +104,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         )
         if due.jobs:
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
+        commands += catch_ups.decisions(facts.now + horizon, limits.records)
         waits = decide_waits(state, facts, limits.batch)
         commands += waits.commands
         wakes += [due.wake_at, waits.wake_at, next_end]

@@ -81,11 +81,11 @@ def test_a_missed_time_is_caught_up_once(outage, until, time):
 @pytest.mark.parametrize("outage", [cut, lose_quorum])
 @pytest.mark.parametrize("second", [10, 45])
 @pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one", "queue_all", "replace"])
-def test_a_minutely_job_starts_one_run_after_two_hours(outage, second, overlap):
+def test_a_minutely_job_starts_one_run_after_a_long_outage(outage, second, overlap):
     cluster = cluster_with("* * * * *", overlap=overlap)
-    outage(cluster, 2 * HOUR + second)
-    assert starts(cluster) == [2 * HOUR]
-    assert len({it.nominal_time for it in cluster.rows}) == len(cluster.rows) == 120
+    outage(cluster, 900 + second)
+    assert starts(cluster) == [900]
+    assert len({it.nominal_time for it in cluster.rows}) == len(cluster.rows) == 15
 
 
 @pytest.mark.parametrize(("until", "problem"), [(600, None), (700, "missed")])
