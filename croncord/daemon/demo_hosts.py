@@ -6,11 +6,12 @@ Every entry belongs to the user who runs the demo, and its command only reads or
 import hashlib
 import os
 import re
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 from croncord.clock import SystemClock
+from croncord.schedule.cron import cron_table
 from croncord.storage.file_modes import user_name
 
 _PACKAGED: Final = "/etc/cron.d/sysstat"
@@ -85,10 +86,12 @@ def write_samples(root: Path, index: int, count: int) -> None:
 
 
 def _log_last_starts(root: Path, crontab: str, user: str) -> None:
-    from croniter import croniter  # noqa: PLC0415  # start-up time
-
+    now = int(SystemClock().now().astimezone().replace(tzinfo=UTC).timestamp())
     for times, command in re.findall(r"(?m)^((?:[-\d*/]+ ){5})(?:\{user\} )?(.*)", crontab):
-        at = croniter(times, SystemClock().now().astimezone()).get_prev(datetime).isoformat()
+        table, wall = cron_table(times.strip()), now - 32 * 86400
+        while (following := table.next_wall(wall)) and following < now:
+            wall = following
+        at = f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%S}"
         _append(root, "/var/log/cron.log", f"{at} localhost CRON[1]: ({user}) CMD ({command})\n")
 
 

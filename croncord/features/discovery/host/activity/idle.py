@@ -33,7 +33,7 @@ _HEAD_BYTES: Final = 4096
 _NAME_MAX: Final = 80
 _EXITS_UNDER_SYSTEMD: Final = re.compile(
     rb"""
-    (?: (?: set\ -\w+ | \w+=[\w/.:"'$-]* )? [ \t]*\n )*+
+    (?: (?: set\ -\w+ | \w+=[\w/.:"'$-]* )? [ \t]*\n |(?!))*+
     (?: if\ \[\ -[de]\ /run/systemd/system\ \] [\s;]+ then
       | \[\ !\ -[de]\ /run/systemd/system\ \]\ \|\| | \[\ -[de]\ /run/systemd/system\ \]\ &&
     ) \s+ exit(?:\ 0)? [ \t]*[\n;]
