@@ -307,8 +307,9 @@ def catch_up_outside_the_window(patch: Patch) -> None:
     """However late a tick is, it is caught up."""
     caught_up = due_ticks.caught_up
 
-    def eager(misfire, *arguments):
-        wide = msgspec.structs.replace(misfire, window_seconds=86400)
+    def eager(spec, *arguments):
+        misfire = msgspec.structs.replace(spec.misfire, window_seconds=86400)
+        wide = msgspec.structs.replace(spec, misfire=misfire)
         return caught_up(wide, *arguments)
 
     patch(due_ticks, "caught_up", eager)

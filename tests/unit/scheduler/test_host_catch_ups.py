@@ -4,6 +4,8 @@ import pytest
 
 from croncord.domain.model import Misfire, Target
 from croncord.domain.runs.lifecycle import Reason
+from croncord.features.discovery.steps import Steps
+from croncord.state.adoptions.table import AdoptedEntry, Adoption
 from croncord.state.cluster.nodes import DrainNode, PutNode
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.kills import RequestKill
@@ -141,6 +143,25 @@ def test_a_host_that_fails_just_before_the_time_cannot_claim_the_run_at_boot():
     wait(cluster, 59.5)
     cut(cluster, 170)
     assert cluster.claim_all() == []
+
+
+def test_a_release_waits_for_the_catch_up():
+    cluster = cluster_with()
+    cut(cluster, HOUR)
+    adoption = Adoption(
+        node="n2",
+        entry=AdoptedEntry(id="e", kind="crontab", file="/etc/crontab"),
+        job_id="id-job",
+        phase="draining",
+        request="r",
+        requested_at=cluster.now,
+        requested_by="user:ada",
+        handed_over_at=cluster.now,
+    )
+    steps = Steps(cluster.state, adoption, cluster.now)
+    assert steps.end_draining() is None
+    assert starts(cluster) == [60]
+    assert steps.end_draining().paused
 
 
 def test_a_lost_run_is_not_repeated():
