@@ -18,6 +18,7 @@ mkdir -p {UNITS}/fstrim.timer.d  # its service has the same condition, and so tr
 printf '[Unit]\\nConditionVirtualization=\\n' >{UNITS}/fstrim.timer.d/container.conf
 echo 'sysstat sysstat/enable boolean true' | debconf-set-selections
 sed -i s/false/true/ /etc/default/sysstat
+systemctl stop anacron  # its installation has started it
 systemctl daemon-reload
 systemctl enable --now sysstat {{apt-daily,apt-daily-upgrade,dpkg-db-backup,e2scrub_all,fstrim}}.timer
 systemctl start sysstat-{{collect,summary}}.timer
@@ -81,6 +82,7 @@ RESULTS = {
     "after": (shell("true", "ExecStartPost=/bin/false"), 1, "Control process exited"),
     "no-program": ("ExecStart=/no/program", 203, "/no/program"),
     "crash": (shell("kill -KILL $$$$"), 137, "signal 9"),
+    "terminated": (shell("kill $$$$", kind="simple"), 143, "was stopped on the host"),
     "timeout": (shell(GATED, "TimeoutStartSec=1"), 143, "result timeout"),
     "dependency": (shell("true", "[Unit]\nRequires=exit.service\nAfter=exit.service"), 1, "Depend"),
     "assertion": (shell("true", "[Unit]\nAssertPathExists=/none"), 1, "Assertion failed"),
@@ -121,8 +123,8 @@ SERVICES = {
     "daemon": shell(GATED, "Restart=always", kind="simple"),
     "limited": shell("false", "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h"),
     "removed": shell("true"),
-    "gated": shell(f'trap "echo cleanup; exit" TERM; {GATED}'),
-    "gated-simple": shell(f'trap "echo cleanup; exit" TERM; {GATED}', kind="simple"),
+    "gated": shell(f'trap "echo cleanup; exit 0" TERM; {GATED}'),
+    "gated-simple": shell(f'trap "echo cleanup; exit 0" TERM; {GATED}', kind="simple"),
     "stubborn": shell(f'trap "" TERM; {GATED}', "TimeoutStopSec=infinity\nRestart=on-failure"),
     "leaves": shell(f"sleep 999 & {GATED}", "KillMode=process"),
 }
@@ -147,7 +149,7 @@ class Node(Shell):
         self.put(f"{file}.timer", timer.encode())
 
     def log(self, run):
-        return self(f"croncord run logs {run} 2>&1 || true").stdout
+        return self(f"croncord run logs --stream stdout {run} || true").stdout
 
     def start(self, job):
         """Return the ID of a run whose first line has arrived."""
@@ -192,7 +194,7 @@ def host(node):
     for name, service in SERVICES.items():
         node.add(name, service)
     node(f"systemctl enable --now {shlex.join(f'{it}.timer' for it in SERVICES)}")
-    node.adopt(SERVICES)
+    node.adopt(SERVICES, "--accept order")
     return node
 
 
@@ -289,6 +291,7 @@ def test_a_kill_stops_the_service_and_keeps_its_last_lines(host, name):
     ended = host.finish(run)
     assert (ended["state"], host.state_of(name)) == ("killed", "inactive")
     assert "cleanup" in ended["log"]
+    assert "still running" not in ended["log"]
 
 
 @pytest.mark.parametrize("grace", [0, 2])
@@ -332,4 +335,4 @@ def test_the_inventory_has_the_last_result_and_the_job_continues_the_schedule(ho
     wait_for(lambda: listed() == results, 90, "the results")
     host.adopt(["own-allowed"])
     succeeded = "run list --job own-allowed --state succeeded"
-    wait_for(lambda: host.json(succeeded)["items"], 60, "a scheduled run")
+    wait_for(lambda: host.json(succeeded), 60, "a scheduled run")

@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TextIO
 
 if not __package__:  # run as a script, so the package may not be on sys.path
     sys.path.append(str(Path(__file__).parents[3]))
@@ -65,16 +65,18 @@ def _state_of(unit: str) -> UnitState:
 
 
 def _log(text: str) -> None:
-    sys.stderr.write(f"{text}\n")
+    _print(text.encode(), sys.stderr)
 
 
 def _warn(text: str) -> None:
     _print(f"::warning {text}".encode())
 
 
-def _print(line: bytes) -> None:
-    sys.stdout.buffer.write(line + b"\n")
-    sys.stdout.buffer.flush()
+def _print(line: bytes, stream: TextIO | None = None) -> None:
+    file = (stream or sys.stdout).buffer
+    with suppress(BrokenPipeError):  # the shim has died, and the service still needs a clean stop
+        file.write(line + b"\n")
+        file.flush()
 
 
 class Journal:
@@ -84,7 +86,7 @@ class Journal:
         self._service = service
         self._cursor = ""
         self._stream_units: dict[str, str] = {}
-        self.other_invocation = ""
+        self.other_invocation: str | None = None
         """A later start of the service, whose lines are not the run's."""
         self.has_stop = False
         self.last_remark = ""
@@ -147,7 +149,7 @@ class Journal:
 
     def take(self, entry: Mapping[str, Any]) -> None:
         is_repeated, self._cursor = entry["__CURSOR"] == self._cursor, entry["__CURSOR"]
-        invocation = entry.get("_SYSTEMD_INVOCATION_ID") or entry.get("INVOCATION_ID")
+        invocation = entry.get("_SYSTEMD_INVOCATION_ID") or entry.get("INVOCATION_ID", "")
         if is_repeated or invocation == self.other_invocation:
             return
         message = _as_bytes(entry.get("MESSAGE") or "")
@@ -220,6 +222,10 @@ def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_sto
     if after.stays_active:
         return Outcome(0, "has started and stays active")
     is_complete = after["Type"] == "oneshot" and not start_error
+    # systemd counts SIGTERM as a success of any service but a oneshot, although the work is undone.
+    ending = (after["Result"], after["ExecMainCode"], after["ExecMainStatus"])
+    is_terminated = ending == ("success", str(os.CLD_KILLED), str(signal.SIGTERM))
+    has_stop |= is_terminated and "TERM" not in after["SuccessExitStatus"]
     if not is_complete and (has_stop or start_error.endswith(" canceled.")):
         return Outcome(_STOPPED, "was stopped on the host before it finished")
     return Outcome(0) if after["Result"] == "success" else _failure(before, after)
@@ -276,7 +282,7 @@ class _Run:
                 return Outcome(0)
             return Outcome(1, "was restarted on the host; this run does not follow the new start")
         if self._is_killed:
-            if after["TasksCurrent"].isdigit() and int(after["TasksCurrent"]):
+            if after["ControlGroup"]:  # systemd removes an empty one
                 _warn(f"processes of {self._unit} are still running, as its KillMode allows")
             return Outcome(_STOPPED, "has stopped; units that it depends on were left alone")
         outcome = outcome_of(before, after, error, has_stop=journal.has_stop)

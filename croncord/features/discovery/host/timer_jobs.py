@@ -50,7 +50,7 @@ class TimerHost:
     @cached_property
     def named_by_cron(self) -> dict[str, str]:
         """The cron file that asks systemctl about a timer, by the timer's name."""
-        found = {}
+        found: dict[str, str] = {}
         etc = self.machine.path("/etc")
         for path in (etc / "crontab", *sorted(etc.glob("cron.*/*"))):
             with suppress(OSError):  # the inventory of crontabs reports it
