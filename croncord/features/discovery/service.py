@@ -15,12 +15,12 @@ from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, T
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.adopting import AdoptionPlan
 from croncord.features.discovery.changes.comparison import is_outdated
+from croncord.features.discovery.changes.responses import Changed, UpdatePlan
 from croncord.features.discovery.hosts import NoReply
 from croncord.features.discovery.inventory import Fleet, NodeEntries, Reading
 from croncord.features.discovery.messages import Scan
 from croncord.features.discovery.releasing import preview_release, released
 from croncord.features.discovery.selection import Selected, ids_by_node, select
-from croncord.features.discovery.changes.responses import Changed, UpdatePlan
 from croncord.operations import ReadInput
 from croncord.service import Caller, Services
 from croncord.service.idempotency import handling_repetition
