@@ -438,6 +438,8 @@ class JobWarningList(View, frozen=True, kw_only=True):
     warnings: list[str]
     adopted_from: str
     """The file and the node of the cron job or timer that it runs instead; empty for none."""
+    conflict: str = ""
+    """How that entry conflicts with the job; empty if it does not."""
 
 
 class Sentence(View, frozen=True, kw_only=True):

@@ -207,7 +207,9 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
         if job.open_failures:
             command = f"croncord failure show --job {shlex.quote(job.name)}"
             echo(f"It has {fmt.plural(job.open_failures, 'open failure')}: {fmt.cell(command)}")
-        if remarks.adopted_from:
+        if remarks.conflict:
+            echo(fmt.printable(f"It is in conflict with its host: {remarks.conflict}"))
+        elif remarks.adopted_from:
             command = f"croncord discover release --job {shlex.quote(job.name)}"
             echo(
                 fmt.printable(

@@ -179,7 +179,7 @@ class AdoptionPlan:
             if it.job is None:
                 self._name_new_job(it, is_shared=len(nodes[it.owned.entry.command_digest]) > 1)
             self._route_alerts(it)
-            it.item.confirm(self._request.accept)
+            self._confirm(it.item)
         if not self._request.dry_run:  # a preview also checks the entries that await a confirmation
             self._candidates = [it for it in self._candidates if it.item.result == "ready"]
         changes = [
@@ -198,6 +198,9 @@ class AdoptionPlan:
                 continue
             it.item.warnings += filter(is_script_warning, warnings.get(it.spec.name, ()))
         self._candidates = [it for it in self._candidates if it.item.result == "ready"]
+
+    def _confirm(self, item: Selected) -> None:
+        item.confirm(self._request.accept)
 
     def _name_new_job(self, it: _Candidate, *, is_shared: bool) -> None:
         it.item.job = adopted_jobs.free_name(

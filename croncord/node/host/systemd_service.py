@@ -217,8 +217,10 @@ def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_sto
     has_started = after["InvocationID"] != before["InvocationID"]
     if after.was_skipped and not start_error:
         return Outcome(NOTHING_TO_DO, "has nothing to do, because a condition is not met")
-    if not has_started:
+    if not has_started and start_error:
         return Outcome(1, f"did not start: {start_error}")
+    if not has_started:  # a shutdown stops the guard, and systemd then unloads the service
+        return Outcome(_STOPPED, "was stopped on the host, which has discarded its result")
     if after.stays_active:
         return Outcome(0, "has started and stays active")
     is_complete = after["Type"] == "oneshot" and not start_error

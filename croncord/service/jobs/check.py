@@ -75,7 +75,8 @@ class JobCheck:
         origin = (
             f"{adoption.entry.file} on {adoption.node}" if adoption and adoption.is_owned else ""
         )
-        return ops.JobWarningList(warnings=found, adopted_from=origin)
+        conflict = adoption.alert if adoption and adoption.has_conflict else ""
+        return ops.JobWarningList(warnings=found, adopted_from=origin, conflict=conflict)
 
     async def warnings_of(self, caller: Caller, jobs: Sequence[Job]) -> list[list[str]]:
         """Return the warnings of each saved job. The caller must be allowed to see the jobs."""

@@ -113,6 +113,8 @@ class JobWarnings:
         found += _code_parameters(spec)
         found += endless_wait_warnings(spec)
         found += _unused_catch_up(spec)
+        found += _unused_by_service(spec)
+        found += _lost_run_like(spec, old)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
         found += self._dependencies(spec, old, invalid_fields)
@@ -310,6 +312,28 @@ def _unused_catch_up(spec: JobSpec) -> list[str]:
         "without every_node, for_each, rollout, wait_for or @after-end."
     )
     return [text]
+
+
+def _lost_run_like(spec: JobSpec, old: Job | None) -> Iterator[str]:
+    if old is not None and old.spec.run_like and not spec.run_like:
+        yield (
+            "Without run_like, runs lose cron's variables and limits, such as the passwords in "
+            f'/etc/environment. To keep them, set run_like = "{old.spec.run_like}".'
+        )
+
+
+def _unused_by_service(spec: JobSpec) -> Iterator[str]:
+    if "$CRONCORD_RUN_SERVICE" not in spec.script:
+        return
+    if spec.user not in ("", "root"):
+        yield "Only root can start the job's service, so its runs will fail. Set User= in the unit."
+    limits = spec.limits
+    has_limits = limits.memory_bytes or limits.cpu_percent or limits.processes or limits.open_files
+    if has_limits or spec.nice or spec.environment or spec.secrets or spec.parameters:
+        yield (
+            "The job starts a systemd service, which gets none of its variables, secrets and "
+            "limits. Set them in the unit."
+        )
 
 
 def _code_parameters(spec: JobSpec) -> Iterator[str]:

@@ -78,7 +78,9 @@ def alert_text(adoption: Adoption, job: Job, found: Comparison, level: int) -> s
     texts = [it.text[:300] for it in found.open]
     if texts[_SHOWN_MAX:]:
         texts[_SHOWN_MAX:] = [f"and {len(texts) - _SHOWN_MAX:,} more"]
-    advice = "Keep, update or pause the job" if can_respond else "Remove that line or pause the job"
+    advice = "Remove that line or pause the job"
+    if can_respond:
+        advice = "Use `croncord discover keep`, `update` or `pause`"
     return (
         f"the entry in {adoption.entry.file} on {adoption.node} has changed, and the job has not: "
         f"{'; '.join(texts)}. {advice}"

@@ -117,6 +117,8 @@ class Changed:
         else:
             item.result = "ready"
             item.notes.append("the job stays as it is, and the next change is reported again")
+            if (marked := self.comparison.marked) and marked.source.halt:
+                item.warnings.append(f"its runs may fail: {marked.source.halt}")
             if is_outdated(self.adoption):
                 item.warnings.append(
                     "the job was adopted before the upgrade, and gets the host's variables and "
@@ -158,6 +160,14 @@ def _effects(before: JobSpec, after: JobSpec, entry: Entry) -> Iterator[str]:
         yield f"runs get these variables from the host instead of a copy: {', '.join(dropped)}"
 
 
+def _replaces(marked: Entry) -> Difference:
+    return Difference(
+        kind="replace",
+        text=f"the new line may be an addition, but it would replace `{marked.schedule} "
+        f"{marked.command[:300]}`, which then no longer runs; to run both, keep the job",
+    )
+
+
 class UpdatePlan(AdoptionPlan):
     """Adopts the entries of jobs anew. Only an entry that the host runs needs a handover."""
 
@@ -172,6 +182,14 @@ class UpdatePlan(AdoptionPlan):
             item = Selected.of(host, owned, self._services.state_client.now())
             item.host_changes = changed.texts
             self._add(changed, item, owned)
+            marked = changed.comparison.marked
+            if (
+                marked
+                and not chosen
+                and owned.entry in changed.comparison.replacing
+                and not changed.returned
+            ):
+                item.differences.append(_replaces(marked))
         except CronCordError as error:
             item.refuse(error.message)
         return item
@@ -197,6 +215,13 @@ class UpdatePlan(AdoptionPlan):
         if not entry.is_active:
             item.differences = [it for it in item.differences if it.kind not in _OF_DISABLING]
         self._candidates.append(candidate)
+
+    def _confirm(self, item: Selected) -> None:
+        if not item.host_changes and item.owned and not item.owned.entry.is_active:
+            # The job has had these differences since its adoption.
+            item.warnings += (it.text for it in item.differences)
+            item.differences = []
+        super()._confirm(item)
 
     def _draft(self, changed: Changed, item: Selected, entry: Entry) -> Draft:
         host = changed.host

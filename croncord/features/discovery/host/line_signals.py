@@ -68,11 +68,13 @@ class LineSignals:
             found.notes.append(
                 "a run that the line's condition or lock stops has nothing to do, and sends no alert"
             )
-        found.warnings += (
-            f"the run fails if `{it}` is false or finds its lock held, which cron ignores; "
-            "if that is normal, add its exit code to the job's exit_codes.nothing"
-            for it in guards.failing_conditions(command, is_bash=is_bash)
-        )
+        command = guards.with_empty_filter(command, is_bash=is_bash)
+        if failing := "` or `".join(guards.failing_conditions(command, is_bash=is_bash)):
+            text = (
+                f"cron ignores the result of `{failing}`, but it can make the job fail and alert; "
+                "if that is normal, rewrite the line with `if`, or use `job edit --exit-codes-nothing`"
+            )
+            found.differences.append(Difference(kind="alerts", text=text))
         if line.stdin:
             command = f"exec {shlex.join([line.shell, '-c', command])}"
         return replace(spec, script=plain_script(command, line.stdin, line.shell))

@@ -108,6 +108,9 @@ class TimerJob:
         origin = Origin(line=job.label, imported=field_digests(spec, sorted(fields)))
         found.spec = replace(spec, origin=origin)
         found.notes += (it for it in job.remarks if it != COUNTS_FROM_IMPORT)
+        found.notes.append(
+            "the timer is then disabled, so `systemctl disable` does not stop the job; pause it instead"
+        )
         found.warnings += self._warnings()
         found.differences += self._differences()
 

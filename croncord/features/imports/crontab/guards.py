@@ -1,7 +1,7 @@
 """Finds the guards and locks that let a line do nothing, and gives that case its own exit code.
 
 A rewritten line has only insertions. It runs the same commands, and exits either as before or,
-if none of its work ran, with `NOTHING_TO_DO`.
+if none of its work ran, with `NOTHING_TO_DO`, or with 0 if its filter had nothing to print.
 """
 
 import re
@@ -26,6 +26,7 @@ _GUARDS: Final = tuple(
         (r"\[ .* \]|\[\[ .* \]\]|(?:test|[efp]?grep|pidof|which) .*|on_ac_power", (1,)),
         (r"(?:command -v|type|hash) .*", (1, 127)),
         (r"flock(?: -[nxes]+| --nonblock)+ \d", (1,)),
+        (r"mountpoint .*", (32,)),
         (r"systemctl(?: -q| --quiet)? is-active .*", (3,)),
     )
 )
@@ -42,6 +43,7 @@ _SUBSTITUTION: Final = re.compile(r"(?:\$\((?!\()|`(?=\s*[\w./]))(?!date\b|shuf\
 _WRAPPERS: Final = frozenset({"nice", "ionice", "timeout", "env", "nohup", "exec", "chronic"})
 _WRAPPER_ARGUMENT: Final = re.compile(r"-[-\w=.]+|[\d.]+[smhd]?|\w+=.*|(?:SIG)?(?:KILL|TERM|INT)")
 _GIVES_UP: Final = re.compile(r"-[sexoF]*[nw].*|--(?:nb|nonblock(?:ing)?|(?:wait|timeout)(?:=.*)?)")
+_NO_FILTER: Final = re.compile(r"-\w*[qc]\w*|--(?:quiet|silent|count)")
 _READS_STATUS: Final = re.compile(r"\$\{?(?:_\b|PIPESTATUS)")
 
 
@@ -71,6 +73,21 @@ def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool) -> str:
         elif has_flock:
             line = f"{line[:it]} -E {NOTHING_TO_DO}{line[it:]}"
     return line
+
+
+def with_empty_filter(line: str, *, is_bash: bool) -> str:
+    """Let `df | grep 100%` succeed if it prints nothing. Under cron, that is the good result."""
+    pipelines = parse(line, is_bash=is_bash)
+    if not pipelines or (last := pipelines[-1]).is_negated or last.then != ";":
+        return line
+    grep = last.commands[-1]
+    if grep.program not in ("grep", "egrep", "fgrep") or "pipefail" in line:
+        return line
+    is_redirected = any(not operator.startswith("2") for operator, _ in grep.redirections)
+    if is_redirected or any(map(_NO_FILTER.fullmatch, grep.words)):
+        return line  # it may be a check
+    start, end = last.start, last.end
+    return f"{line[:start]}{{ {line[start:end]} || exit $(($? == 1 ? 0 : $?)); }}{line[end:]}"
 
 
 def failing_conditions(line: str, *, is_bash: bool) -> Iterator[str]:

@@ -95,7 +95,7 @@ def _update(
         fields = [name for name in fields if name not in adopted]
     spec, item.kept = updated(wanted, now, fields)
     if adopted:
-        item.kept = [*item.kept, "script"]
+        item.kept = [*item.kept, "script"]  # `spec` has only its digest
     if now.container.image:
         item.drop_container_note()
     waited = now.paused and "paused" in now.origin.imported

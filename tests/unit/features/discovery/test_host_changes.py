@@ -10,7 +10,9 @@ from croncord.features.discovery.host import crontabs, files
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.imports.crontab.pam.settings import PamSettings
+from croncord.features.imports.systemd.service_job import starting_fields
 from croncord.operations import ReadInput
+from croncord.operations.jobs import JobQuery
 from croncord.operations.problems import ProblemsQuery
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN
@@ -249,7 +251,7 @@ async def test_an_update_ends_the_problem_and_a_release_restores_one_line(host, 
     assert (await update(host, dry_run=True, accept=("mail",))).host_changes
     assert host.read() == changed
 
-    assert (await update(host, all=True, accept=("mail",))).result == "started"
+    assert (await update(host, all=True, accept=("mail", "replace"))).result == "started"
     spec = job(host).spec
     assert changed.endswith(f"{spec.origin.line}\n")
     assert spec.origin.line.partition("root ")[2].partition(" && ")[0] in spec.script
@@ -413,3 +415,30 @@ async def test_an_edited_translation_never_becomes_a_script_of_root(host, system
     rewrite(systemd, "a.service", "/bin/true", "/bin/false")
     assert "its service was changed" in await problem(host)
     assert (await update(host)).result == "refused"
+
+
+async def test_a_line_added_beside_the_entry_does_not_silently_replace_it(host):
+    host.write(await adopt(host) + WITH_OPTION.replace("0 3 * * *", "0 4 * * 0"))
+    assert SIMILAR in await problem(host)
+    item = await update(host, all=True)
+    assert (item.result, item.kinds) == ("refused", {"replace"})
+    assert job(host).spec.schedule == ("0 3 * * *",)
+
+
+async def test_an_old_difference_does_not_hold_back_an_update(host):
+    await adopt(host, "0 3 * * * root report\n", level=5)
+    host.write("", "/usr/sbin/sendmail")
+    item = await update(host, all=True)
+    assert any("cron emails any output to root" in it for it in item.warnings)
+    assert (item.result, await outdated(host)) == ("started", [])
+
+
+async def test_a_job_warns_of_its_conflict_and_of_settings_that_miss_its_service(host):
+    await adopt(host)
+    host.write(HEAD)
+    await problem(host)
+    await edit(host, script=starting_fields("a.service")["script"], user="app")
+    found = await host.backend.services.jobs.checks.warnings(ADMIN, JobQuery(job=job(host).name))
+    assert GONE in found.conflict
+    for words in ("Only root can start", "gets none of its variables"):
+        assert words in " ".join(found.warnings)

@@ -175,14 +175,19 @@ async def test_an_imported_job_gets_the_exit_code_with_its_script(host):
         ("@daily root sh -c 'test -f a && work'", "`test -f a`"),
         ("@daily root run-one report", "`run-one report`"),
         ("@daily root work && test -s out && ping", "`test -s out`"),
+        ("@daily root df | grep -q full", "`df | grep -q full`"),
+        ("@daily root df | grep full", None),
         ("@daily root pgrep a && flock -n lock work", None),
     ],
 )
-async def test_a_lesser_risk_is_a_warning(host, line, warning):
+async def test_a_possible_false_alert_needs_a_confirmation_and_a_daemon_a_warning(
+    host, line, warning
+):
     host.write(f"{line}\n")
     [item] = (await host.adopt(dry_run=True)).items
-    assert item.result == "ready"
-    assert [warning in it for it in item.warnings] == ([True] if warning else [])
+    assert item.result == ("ready" if warning in (None, "drain") else "refused")
+    texts = [*item.warnings, *(it.text for it in item.differences)]
+    assert [warning in it for it in texts] == ([True] if warning else [])
 
 
 async def test_only_work_repairs_the_failure_of_an_adopted_job(host):

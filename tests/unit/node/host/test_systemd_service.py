@@ -19,6 +19,7 @@ UNMET = {"ConditionResult": "no", "ConditionTimestamp": "Mon 2026-03-02 12:00:00
         (RAN, "", True, 0),
         (RAN, "Job for a.service canceled.", False, 143),
         (RAN | {"Type": "simple"}, "", True, 143),
+        ({"Type": "simple", "Result": "success"}, "", False, 143),
         (FAILED, "failed", False, 7),
         (FAILED | {"ExecMainStatus": str(NOTHING_TO_DO)}, "failed", False, 1),
         (FAILED | {"ExecMainStartTimestampMonotonic": "1"}, "failed", False, 1),
