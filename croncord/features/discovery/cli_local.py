@@ -40,6 +40,10 @@ _UNREPORTED: Final = (
     "runs as root and connects to its cluster again. If it will not, pause them yourself, "
     "and run any entry that was due while the node was down."
 )
+_AS_ADOPTED: Final = (
+    "warning: the entries run again as listed, even if their jobs were paused or edited. A job "
+    "whose entry was removed from this host is not listed, and nothing is restored for it."
+)
 _RETARGETED: Final = "the job can run on other nodes, and does so until the cluster has paused it"
 _DELAYED: Final = "the line is within its RANDOM_DELAY, so cronie may repeat the job's last run"
 _DUPLICATE: Final = "the same entry is also enabled, so it will run twice; remove one afterward"
@@ -67,6 +71,8 @@ def release_here(args: argparse.Namespace) -> int:
         chosen = _without(chosen, retargeted)
     items = [_previewed(machine, host, it, retargeted) for it in found if it.entry in chosen]
     print_preview(args, items, "No adopted entries to release were found on this host.")
+    if items:
+        note(_AS_ADOPTED)
     if items and _has_node(machine):
         note(_NODE_RUNS)
     statuses = []

@@ -67,6 +67,8 @@ def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
         item.notes.append(
             f"{scheduler} keeps running the entry that came back, and any disabled copy is removed"
         )
+    elif entry.obstacle and entry.kind == "crontab":
+        item.warnings.append(f"the release may fail: {entry.obstacle}")
     else:
         item.notes.append(f"{scheduler} runs the entry again")
     if "OnUnitActiveSec" in entry.schedule and not entry.is_active:

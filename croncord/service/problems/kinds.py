@@ -451,7 +451,7 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
         "adoption": ProblemKind(
             "Adoption",
             "warning",
-            "has no adoption alert",
+            "no longer has a problem with its adopted entry",
             "adoptions",
             "adoption",
             of_cluster=_unowned_entries,

@@ -14,6 +14,7 @@ from croncord.features.imports.systemd.service_job import starting_fields
 from croncord.operations import ReadInput
 from croncord.operations.jobs import JobQuery
 from croncord.operations.problems import ProblemsQuery
+from croncord.service.jobs.warnings import JobWarnings
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN
 from tests.support.system.fake_systemd import FakeSystemd
@@ -442,3 +443,12 @@ async def test_a_job_warns_of_its_conflict_and_of_settings_that_miss_its_service
     assert GONE in found.conflict
     for words in ("Only root can start", "gets none of its variables"):
         assert words in " ".join(found.warnings)
+
+
+async def test_a_definition_that_drops_run_like_gets_a_warning(host):
+    await adopt(host)
+    await edit(host, run_like="cron")
+    warner = JobWarnings(host.backend.state, ADMIN, host.now(), ())
+    for value, count in (("cron", 0), ("", 1)):
+        found = await warner.of(replace(job(host).spec, run_like=value), job(host))
+        assert sum("Without run_like" in it for it in found) == count
