@@ -88,7 +88,7 @@ def _convert(source: Timer, options: Options) -> Found:
         **schedule_fields(timer, options.node, notes),
     }
     if options.starts_service:
-        notes.append("the job starts the timer's service, which systemd runs with all its settings")
+        notes.append("systemd still runs the service, unless the job keeps an imported script")
         return Found(timer.name, fields | starting_fields(service.name), notes)
     fields |= execution_fields(service, conditions, options.user, notes)
     left_out += [
