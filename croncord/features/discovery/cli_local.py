@@ -72,9 +72,7 @@ def release_here(args: argparse.Namespace) -> int:
     items = [_previewed(machine, host, it, retargeted) for it in found if it.entry in chosen]
     print_preview(args, items, "No adopted entries to release were found on this host.")
     if items:
-        note(_AS_ADOPTED)
-    if items and _has_node(machine):
-        note(_NODE_RUNS)
+        _note_effects(machine)
     statuses = []
     if args.dry_run or not items:
         note("Nothing was changed.")
@@ -93,6 +91,12 @@ def release_here(args: argparse.Namespace) -> int:
         echo(f"Released {count_entries(len(statuses) - len(failed))}.")
     may_have_missed = gaps and not args.trailing and args.job is None
     return 1 if failed or may_have_missed else 0
+
+
+def _note_effects(machine: Machine) -> None:
+    note(_AS_ADOPTED)
+    if _has_node(machine):
+        note(_NODE_RUNS)
 
 
 def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:

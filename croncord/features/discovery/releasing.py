@@ -5,6 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.model import Job
 from croncord.features.discovery.host.masking import masked
 from croncord.features.discovery.hosts import NoReply
 from croncord.features.discovery.inventory import NodeEntries
@@ -76,8 +77,12 @@ def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
             "systemd cannot continue the job's interval: the timer starts over as after a boot, "
             "usually with a run at once"
         )
-    if job is None:
-        return
+    if job is not None:
+        _explain_job(host, item, owned, job)
+
+
+def _explain_job(host: NodeEntries, item: Selected, owned: Owned, job: Job) -> None:
+    entry, adoption, scheduler = owned.entry, owned.adoption, scheduler_of(owned.entry.kind)
     item.notes.append("the job is paused, and keeps its history")
     if adoption and (found := host.host.changes.compare(adoption, job)) and not entry.is_active:
         item.warnings += (f"cron also runs the similar line `{it.command}`" for it in found.gained)
