@@ -122,7 +122,7 @@ def test_the_schema_accepts_short_forms(fields):
         ("wait_until: 630", 'a time of day such as "06:30" or a duration such as "2h", in quotes'),
         ("day_starts_at: 390", 'must be a time of day such as "06:30", in quotes'),
         ("umask: 18", "must be three octal digits such as 022, in quotes"),
-        ("misfire: skip", "(policy, window_seconds, max_runs, per_minute)"),
+        ("misfire: skip", "(policy, window_seconds, max_runs, per_minute, if_host_was_up)"),
         ("environment: {timeout_seconds: 60}", "`timeout_seconds` is inside [environment]"),
     ],
 )

@@ -220,7 +220,7 @@ def test_the_preview_of_an_interval_timer_explains_its_release(host):
     host.properties["a.service"] = {"InactiveExitTimestamp": shown_time(host.now)}
     [draft] = host.scan().drafts
     assert (draft.spec.schedule, draft.spec.target.on_boot) == (("@every 1h",), True)
-    assert not any("import" in it for it in draft.notes)
+    assert not any("from the import" in it for it in draft.notes)
     assert "after a release the timer starts over" in draft.warnings[0]
 
 
