@@ -297,12 +297,17 @@ def test_a_killed_run_cleans_up_before_its_session_is_closed(tmp_path):
 def test_a_node_with_fewer_privileges_than_cron_says_so(tmp_path):
     with site_and_node(tmp_path, ["root", "logged"]) as (site, node):
         site.start_cron(seconds_early=3600)
-        node.inside = [*node.inside, "setpriv", "--bounding-set=-sys_module"]
+        node.inside = [*node.inside, "prlimit", "--nofile=2000", "nice", "setpriv"]
+        node.inside += ["--bounding-set=-sys_module,-sys_nice,-sys_resource"]
         start_node(site, node)
         preview = adopt(site, node, dry_run=True)
         assert preview["logged"]["result"] == "ready"
         assert preview["root"]["result"] == "refused"
-        assert "no CAP_SYS_MODULE;" in preview["root"]["differences"][0]["text"]
+        assert "no CAP_SYS_MODULE," in preview["root"]["differences"][0]["text"]
+        job = {"name": "limit", "script": "[ $(ulimit -Hn) = 2000 ]", "run_like": "cron"}
+        node.post("/api/v1/jobs", job)
+        ended = node.fleet.wait_run(node.post("/api/v1/jobs/limit/run")["id"])
+        assert ended["state"] == "succeeded", ended
 
 
 def test_below_level_6_a_missing_credential_needs_a_confirmation(tmp_path):

@@ -79,11 +79,22 @@ def _inherit_from_daemon() -> int | None:
             continue
         os.umask(int(found[1], 8))
         with contextlib.suppress(ProcessLookupError):
-            os.setpriority(os.PRIO_PROCESS, 0, os.getpriority(os.PRIO_PROCESS, pid))
-            for kind in _LIMIT_KINDS:
-                resource.setrlimit(kind, resource.prlimit(pid, kind))
+            _copy_limits(pid)
             return pid
     return None
+
+
+def _copy_limits(pid: int) -> None:
+    """Come as close as allowed: in a container, even root cannot raise a priority or a hard limit."""
+    with contextlib.suppress(PermissionError):
+        os.setpriority(os.PRIO_PROCESS, 0, os.getpriority(os.PRIO_PROCESS, pid))
+    for kind in _LIMIT_KINDS:
+        soft, hard = resource.prlimit(pid, kind)
+        try:
+            resource.setrlimit(kind, (soft, hard))
+        except ValueError:
+            _, hard = resource.getrlimit(kind)
+            resource.setrlimit(kind, (soft if 0 <= soft < hard else hard, hard))
 
 
 def _variables_of_cronie(daemon: int | None) -> dict[str, str]:
