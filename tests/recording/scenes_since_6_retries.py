@@ -29,6 +29,7 @@ def a_run_that_its_node_declines_is_skipped() -> Scene:
     job = cluster.job("load", retries=Retries(count=1))
     declined = {"reason": Reason.PAUSED, "started_at": None}
     cluster.finish(cluster.start(cluster.run(job)), RunState.KILLED, **declined)
+    cluster.wait(600)
     run = cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
     cluster.wait(600)
     cluster.finish(cluster.start(run), RunState.KILLED, **declined)

@@ -41,7 +41,7 @@ _UNREPORTED: Final = (
     "and run any entry that was due while the node was down."
 )
 _AS_ADOPTED: Final = (
-    "warning: the entries run again as listed, even if their jobs were paused or edited. A job "
+    "note: the entries run again as listed, even if their jobs were paused or edited. A job "
     "whose entry was removed from this host is not listed, and nothing is restored for it."
 )
 _RETARGETED: Final = "the job can run on other nodes, and does so until the cluster has paused it"
