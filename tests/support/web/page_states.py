@@ -83,7 +83,7 @@ STATES = {
         "/jobs/missing",
         "/ | deleted gone | go /jobs/gone | see Job gone was deleted",
         "/ | source held | go /jobs/held-drifted | see Differences from the repository",
-        f"{CRONTABS} | go /discover/adopt?all=1&q=rotate | press Adopt 2 entries | handover | press rotate | see Adopted | press Delete | see Nothing will run",
+        f"{CRONTABS} | go /discover/adopt?all=1&q=rotate | press Adopt 2 entries | handover | press rotate-n1 | see Adopted | press Delete | see Nothing will run",
     ],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
