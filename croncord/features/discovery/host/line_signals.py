@@ -75,6 +75,11 @@ class LineSignals:
                 "if that is normal, rewrite the line with `if`, or use `job edit --exit-codes-nothing`"
             )
             found.differences.append(Difference(kind="alerts", text=text))
+        elif guards.has_unreported_lock(command, is_bash=is_bash):
+            found.warnings.append(
+                "the line discards the exit code of flock, so a run can succeed although the lock "
+                "is held or the command has failed; remove what follows the command"
+            )
         if line.stdin:
             command = f"exec {shlex.join([line.shell, '-c', command])}"
         return replace(spec, script=plain_script(command, line.stdin, line.shell))

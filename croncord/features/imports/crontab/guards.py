@@ -95,6 +95,12 @@ def failing_conditions(line: str, *, is_bash: bool) -> Iterator[str]:
     return _failing_conditions(line, parse(line, is_bash=is_bash))
 
 
+def has_unreported_lock(line: str, *, is_bash: bool) -> bool:
+    """Whether a rewritten line still has a lock without an exit code of its own."""
+    pipelines = parse(line, is_bash=is_bash)
+    return any(_lock_position(command) for it in pipelines for command in it.commands)
+
+
 def _failing_conditions(line: str, pipelines: Sequence[Pipeline]) -> Iterator[str]:
     for index, it in enumerate(pipelines):
         last = it.commands[-1]

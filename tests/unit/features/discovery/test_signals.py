@@ -177,6 +177,8 @@ async def test_an_imported_job_gets_the_exit_code_with_its_script(host):
         ("@daily root work && test -s out && ping", "`test -s out`"),
         ("@daily root df | grep -q full", "`df | grep -q full`"),
         ("@daily root df | grep full", None),
+        ("@daily root flock -n lock work | logger", "discards"),
+        ("@daily root flock -n lock work || true", "discards"),
         ("@daily root pgrep a && flock -n lock work", None),
     ],
 )
@@ -185,7 +187,7 @@ async def test_a_possible_false_alert_needs_a_confirmation_and_a_daemon_a_warnin
 ):
     host.write(f"{line}\n")
     [item] = (await host.adopt(dry_run=True)).items
-    assert item.result == ("ready" if warning in (None, "drain") else "refused")
+    assert item.result == ("ready" if warning in (None, "drain", "discards") else "refused")
     texts = [*item.warnings, *(it.text for it in item.differences)]
     assert [warning in it for it in texts] == ([True] if warning else [])
 
