@@ -93,7 +93,7 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -
     now, imported = job.spec, job.spec.origin.imported
     if now.has_groups or now.target.every_node:
         raise Conflict(f"its job {job.name} now starts several runs for each scheduled time")
-    if not imported:  # its edits cannot be told from the entry's changes
+    if not imported:  # nothing distinguishes its edits from the entry's changes
         return ExistingJob(now, [], differing(now, wanted, _OF_ENTRY), [])
     held = _held_fields(now, wanted, entry)
     fields = [name for name in _FROM_HOST if name not in held]
