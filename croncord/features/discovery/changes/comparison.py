@@ -38,7 +38,9 @@ _NOT_OPERANDS: Final = re.compile(
 _RELEASE: Final = re.compile(
     r"(?<=[^/]/)(?:v?\d[\d._TZ-]*+|[0-9a-f]{7,40})(?=/|$)|(?<=[-_])v?\d++(?:\.\d++)+"
 )
-_GAP_PLACE: Final = re.compile(r"(?:cannot read )?(/.*?|\S+\.timer)(?:: | is listed only )")
+_GAP_PLACE: Final = re.compile(
+    r"(?:cannot read |cannot write to )?(/.*?|\S+\.timer)(?:: | is listed only )"
+)
 _GAP_OF_USERS: Final = re.compile(r"cannot read (?:\w+ user timers of|the timers of users)")
 
 

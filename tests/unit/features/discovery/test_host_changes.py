@@ -452,3 +452,13 @@ async def test_a_definition_that_drops_run_like_gets_a_warning(host):
     for value, count in (("cron", 0), ("", 1)):
         found = await warner.of(replace(job(host).spec, run_like=value), job(host))
         assert sum("Without run_like" in it for it in found) == count
+
+
+async def test_a_full_disk_does_not_suspend_the_check(host, monkeypatch):
+    def fail(*_):
+        raise OSError(28, "No space left on device")
+
+    await adopt(host)
+    monkeypatch.setattr("croncord.features.discovery.host.requests.store_retargeted_jobs", fail)
+    host.write(HEAD)
+    assert GONE in await problem(host)
