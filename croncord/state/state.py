@@ -21,12 +21,13 @@ from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, 
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, SavedView
-from croncord.domain.node_model import JoinToken, Node, RemovedNode
+from croncord.domain.node_model import JoinToken, RemovedNode
 from croncord.domain.runs.record import Run, WorkflowState
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.discovery import module_globals
 from croncord.state.tables.deleted_table import DeletedTable
 from croncord.state.tables.job_versions import JobVersions, needed_versions
+from croncord.state.tables.node_table import NodeTable
 from croncord.state.tables.open_runs import OpenRuns
 from croncord.state.tables.packed_table import Store, in_memory
 from croncord.state.tables.table import BaseTable, Table
@@ -109,7 +110,7 @@ class ClusterState(OpenRuns):
         """Lost runs that a late result may still correct, oldest first."""
         self.unclosed = Table(Run)
         """Finished runs with an earlier lost attempt whose logs are not finalized yet."""
-        self.nodes = Table(Node)
+        self.nodes = NodeTable()
         self.removed = Table(RemovedNode)
         """Removed nodes by disk ID, oldest first."""
         self.join_tokens = Table(JoinToken)
@@ -470,6 +471,7 @@ class ClusterState(OpenRuns):
         assert self.by_last_state == fresh.by_last_state, "jobs are indexed by last state"
         assert self._last_state == fresh._last_state, "last states are indexed"
         self._check_open_runs()
+        self.nodes.check()
         assert self.deleted_jobs.keys() == self.run_summaries.keys(), "deleted jobs are whole"
         assert not any(it in self.jobs for it in self.deleted_jobs), "deleted jobs are gone"
         assert self._due == fresh._due, "due times are indexed"

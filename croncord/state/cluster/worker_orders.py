@@ -31,7 +31,7 @@ def was_given_to_worker(run: Run, node: Node) -> bool:
 
 def members_of(state: ClusterState) -> tuple[str, ...]:
     """Return the names of the members, which store the state and logs."""
-    return tuple(node.name for node in state.nodes.values() if not is_worker(node))
+    return state.nodes.index.members
 
 
 def addresses_of(state: ClusterState) -> dict[str, str]:

@@ -13,6 +13,7 @@ from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import Outcome
+from croncord.state.tables.node_table import NodeTable
 from tests.support.builders import node as agreed_node
 from tests.unit.logs.test_log_retention import row
 
@@ -53,7 +54,8 @@ class Node:
     """What the keeper sees of a node: its state, ledger, store and replicator, in one."""
 
     def __init__(self, name, *, members=("n1", "n2", "n3"), rows=(), status=None):
-        self.nodes = {name: agreed_node(name) for name in members}
+        self.nodes = NodeTable()
+        self.nodes.update({name: agreed_node(name) for name in members})
         self.open_runs = {}
         self.state = self
         self.rows = rows

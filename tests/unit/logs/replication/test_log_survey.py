@@ -23,6 +23,7 @@ from croncord.logs.replication.required_copies import RequiredCopies
 from croncord.logs.replication.survey import Survey
 from croncord.logs.scrub import Scrub
 from croncord.protocol.ports import Absence, LogKey
+from croncord.state.tables.node_table import NodeTable
 from tests.support.backend.peer_server import Member
 from tests.support.builders import node as agreed_node
 from tests.support.log_samples import end, numbered, write
@@ -96,7 +97,8 @@ class Site:
     def __init__(self, root):
         self.root, self.addresses, self.clock = root, {}, ManualClock(NOW)
         nodes = {name: agreed_node(name) for name in REPLICAS}
-        self.state = SimpleNamespace(nodes=nodes, open_runs={}, lost={})
+        self.state = SimpleNamespace(nodes=NodeTable(), open_runs={}, lost={})
+        self.state.nodes.update(nodes)
         self.n1, self.n2, self.n3 = (Surveyor(name, self) for name in REPLICAS)
         self._minutes = iter(range(10**6))
 
