@@ -103,7 +103,6 @@ from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
-from croncord.scheduler.file_watches import follow_watches
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.service import Services
@@ -479,7 +478,7 @@ class Daemon(BackgroundTasks):
         self._in_background("identity", identity.run(on_superseded=self._fail), endless=False)
         self._on_stop(execution.scans.stop)
         self._in_background("files", files.run())
-        self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
+        self._in_background("watches", self._workers.watches.follow(settings.name, files.receive))
         if not settings.run_jobs:  # leaders of every release skip a node under pressure
             probe.withheld = probe.pressure = "configured to run no jobs"
         self._in_background("agent", agent.run())

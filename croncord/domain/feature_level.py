@@ -148,6 +148,7 @@ class Rule(Enum):
     IDLE_ADOPTED_JOBS = 6, "An adopted job that has nothing to do stays failed if its script failed"
     HOST_CHANGES = 6, "An adoption records its host's state, and any change of it is a problem"
     NODES_SKIP_RUNS = 6, "A run that its node leaves to cron or systemd is skipped, not killed"
+    WHOLE_LOG_UPLOADS = 6, "Every member accepts a worker's small log in one request"
     RETENTION_EXEMPTIONS = 6, "Every member retains a job's last runs and those of open failures"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -184,6 +184,14 @@ class CloseOutput(WorkerRequest, frozen=True, kw_only=True):
     key: LogKey
 
 
+class StoreOutput(WorkerRequest, frozen=True, kw_only=True):
+    """Open, write and finalize a log. The response is its `LogInfo`. Since feature level 6."""
+
+    key: LogKey
+    started_at: datetime
+    frames: bytes
+
+
 class DeleteOutput(WorkerRequest, frozen=True, kw_only=True):
     """Delete logs on the member."""
 
@@ -226,6 +234,7 @@ class NumberedRequest(msgspec.Struct, frozen=True):
         | OpenOutput
         | AppendOutput
         | CloseOutput
+        | StoreOutput
         | DeleteOutput
         | ReadOutput
         | SecretChecked

@@ -78,40 +78,41 @@ def unpin_runs(
     return UnpinRuns(at=facts.now, by=facts.by, term=facts.term, run_ids=tuple(run_ids))
 
 
-async def follow_watches(
-    replica: Replica,
-    name: str,
-    clock: Clock,
-    send: Callable[[tuple[JobWatch, ...]], Awaitable[None]],
-) -> None:
-    """Send a node's watches whenever they change, until cancelled."""
-    changed = asyncio.Event()
-    sent: tuple[JobWatch, ...] = ()
+class WatchFeed:
+    """Sends nodes their watches. All nodes share one listener."""
 
-    def revision() -> object:
-        state = replica.state
+    def __init__(self, replica: Replica, clock: Clock) -> None:
+        self._replica = replica
+        self._clock = clock
+        self._known = self._revision()
+        self._changed = asyncio.Event()
+        replica.subscribe(self._note)
+        replica.on_restored(self._note)
+
+    def _revision(self) -> object:
+        state = self._replica.state
         if not state.waits.for_files:
             return None
         digests = state.definitions_digest, state.secrets.digest, USED_FILES.of(state).digest
-        return state.waits.files_revision, state.nodes.get(name), digests
+        return state.waits.files_revision, state.nodes.digest, digests
 
-    def note(*_: object) -> None:
-        if revision() != known:
-            changed.set()
+    def _note(self, *_: object) -> None:
+        if (revision := self._revision()) != self._known:
+            self._changed.set()
+            self._known, self._changed = revision, asyncio.Event()
 
-    known = revision()
-    stops = replica.subscribe(note), replica.on_restored(note)
-    try:
+    async def follow(
+        self, name: str, send: Callable[[tuple[JobWatch, ...]], Awaitable[None]]
+    ) -> None:
+        """Send a node's watches whenever they change, until cancelled."""
+        sent: tuple[JobWatch, ...] = ()
         while True:
-            changed.clear()
-            known, watches = revision(), tuple(watches_of(replica.state, name))
+            state, changed = self._replica.state, self._changed
+            watches = tuple(watches_of(state, name))
             if watches != sent:
                 await send(sent := watches)
-            if known is not None:
-                jobs = len(replica.state.waits.for_files.get("", ()))
+            if state.waits.for_files:
+                jobs = len(state.waits.for_files.get("", ()))
                 size = max(jobs, sum(len(it.runs) for it in watches))
-                await clock.sleep(max(_PAUSE_SECONDS, size * _PAUSE_SECONDS_PER_WATCH))
+                await self._clock.sleep(max(_PAUSE_SECONDS, size * _PAUSE_SECONDS_PER_WATCH))
             await changed.wait()
-    finally:
-        for stop in stops:
-            stop()

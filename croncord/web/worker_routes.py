@@ -219,7 +219,8 @@ class _Connection:
     def _close(self, orders: asyncio.Task[None]) -> None:
         if orders.cancelled():
             return
-        if (error := orders.exception()) is not None:
+        error = orders.exception()
+        if error is not None and not isinstance(error, OSError):  # `_serve` logs a disconnection
             _log.error("could not send run assignments to a worker", exc_info=error)
         if self._request.transport is not None:
             self._request.transport.abort()

@@ -10,7 +10,7 @@ from croncord.features.waiting.history import ResultSearch
 from croncord.node.files.watcher import FileWatcher
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
 from croncord.protocol.ports import LaunchRequest
-from croncord.scheduler.file_watches import follow_watches
+from croncord.scheduler.file_watches import WatchFeed
 from tests.simulation.batch_history import SAMPLE_SECONDS, BatchHistory, File
 from tests.simulation.cluster_descriptions import seconds
 from tests.simulation.workflow_cluster import ServiceNode, ServiceWorld
@@ -49,7 +49,7 @@ class BatchNode(ServiceNode):
             check=self._check,
         )
         self._spawn(self.life, "files", files.run())
-        watches = follow_watches(self.member, self.name, self.clock, files.receive)
+        watches = WatchFeed(self.member, self.clock).follow(self.name, files.receive)
         self._spawn(self.life, "watches", watches)
         self._spawn(self.life, "results", ResultSearch(self.member, self.clock, self.ledger).run())
 

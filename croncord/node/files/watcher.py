@@ -105,7 +105,7 @@ class FileWatcher:
         self._has_work.set()
 
     async def receive(self, watches: Sequence[JobWatch]) -> None:
-        """`update` as the callback of `follow_watches`, on a member."""
+        """`update` as the callback of `WatchFeed.follow`, on a member."""
         self.update(watches)
 
     def statuses(self) -> FileStatuses | None:

@@ -107,6 +107,8 @@ class Attachment:
         self._urls = tuple(urls)
         self._tls = tls
         self._active_attempts = active_attempts
+        self.earlier_attempts: frozenset[LogKey] = frozenset()
+        """The attempts from before the current connection."""
         self._on_members = on_members
         self._on_dismissed = on_dismissed
         self._stores = stores
@@ -232,9 +234,8 @@ class Attachment:
         """Try the members in turn; return whether one has accepted this worker."""
         refusal = ""
         for url in self._ordered_urls():
-            greeting = msgspec.structs.replace(
-                self._greeting, in_hand=tuple(self._active_attempts())
-            )
+            self.earlier_attempts = frozenset(self._active_attempts())
+            greeting = msgspec.structs.replace(self._greeting, in_hand=tuple(self.earlier_attempts))
             try:
                 self.link = await self._connect(url, greeting, self._take)
             except Revoked as error:

@@ -3,6 +3,9 @@
 The leader chooses the nodes that store a run's log. The first one that responds receives it, and
 the others copy it from there. A worker stores no logs itself, but its shims spool the whole log
 until the result is committed, so another member can take over at any time.
+
+Most runs are short and print little, so the start of a new log is held back for a moment. If the
+log ends by then, one request stores it.
 """
 
 import asyncio
@@ -12,8 +15,10 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Final, Literal, TypeVar
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.record import FILES_FROM, LogInfo
 from croncord.errors import CronCordError, Forbidden, Unreachable
+from croncord.node.task_set import TaskSet
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.member_link import MemberLink
 from croncord.protocol.ports import LogChunk, LogKey, OutputBehind
@@ -25,9 +30,12 @@ from croncord.protocol.worker import (
     OpenOutput,
     Pieces,
     ReadOutput,
+    StoreOutput,
     WorkerRequest,
 )
 
+HOLD_SECONDS: Final = 0.5
+HOLD_BYTES: Final = 16 * 1024
 RETRY_SECONDS: Final = 1.0
 KEEP_SECONDS: Final = 5.0
 """Keepalive interval, so that both ends detect a lost idle connection."""
@@ -45,6 +53,16 @@ class _Upload:
         self.link: MemberLink | None = None
         self.end = 0
         """Number of bytes that the member has stored."""
+        self.held: bytes | None = None
+        """The start of the log, until a member has it."""
+        self.timer: asyncio.TimerHandle | None = None
+        """Set while more bytes may be held."""
+        self.lock = asyncio.Lock()
+
+    def stop_holding(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
 
 
 class RemoteLogs:
@@ -56,12 +74,21 @@ class RemoteLogs:
         self._links: dict[str, MemberLink] = {}
         """Dedicated log connections, by URL."""
         self._connecting = asyncio.Lock()
+        self._background = TaskSet("the log upload")
 
     async def open(self, key: LogKey, *, started_at: datetime) -> int:
         """Start or resume a log on a member, and return the offset to continue from."""
+        # Of an earlier attempt, a member can have more than a power cut has left in the spool.
+        is_new = key not in self._uploads and key not in self._attachment.earlier_attempts
         upload = self._uploads.setdefault(key, _Upload(started_at))
-        upload.end = 0
-        await self._begin(key, upload)
+        if is_new and self._attachment.state.has(Rule.WHOLE_LOG_UPLOADS):
+            upload.held = b""
+            upload.timer = asyncio.get_running_loop().call_later(HOLD_SECONDS, self._on_timer, key)
+            return 0
+        upload.stop_holding()
+        async with upload.lock:
+            upload.held = None
+            await self._begin(key, upload)
         return upload.end
 
     async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
@@ -70,6 +97,10 @@ class RemoteLogs:
         Raises OutputBehind after a failover to a member that lacks earlier bytes.
         """
         upload = self._uploads[key]
+        if upload.timer and upload.held is not None and offset + len(frames) <= HOLD_BYTES:
+            upload.held = upload.held[:offset] + frames
+            return len(upload.held)
+        await self._send_held(key, upload)
         question = AppendOutput(key=key, offset=offset, frames=frames)
         upload.end = await self._ask(key, upload, question, int)
         return upload.end
@@ -77,7 +108,17 @@ class RemoteLogs:
     async def close(self, key: LogKey) -> LogInfo:
         """Finalize the log on the member. Raises OutputBehind, like `append`."""
         upload = self._uploads[key]
-        info = await self._ask(key, upload, CloseOutput(key=key), LogInfo)
+        if upload.timer and upload.held is not None:
+            upload.stop_holding()
+            whole = StoreOutput(key=key, started_at=upload.started_at, frames=upload.held)
+            # After a failure, the separate requests find another member or report the cause.
+            with suppress(CronCordError):
+                upload.link = await self._link_to(self._member_urls(key)[0])
+                return await self._closed(key, await upload.link.ask(whole, LogInfo))
+        await self._send_held(key, upload)
+        return await self._closed(key, await self._ask(key, upload, CloseOutput(key=key), LogInfo))
+
+    async def _closed(self, key: LogKey, info: LogInfo) -> LogInfo:
         del self._uploads[key]
         await self._close_idle_links()
         return info
@@ -112,10 +153,35 @@ class RemoteLogs:
                 return
 
     async def stop(self) -> None:
-        """Close the dedicated log connections."""
+        """Close the dedicated log connections. Held bytes are sent from the spool after a restart."""
+        for upload in self._uploads.values():
+            upload.stop_holding()
+        await self._background.cancel()
         for link in self._links.values():
             await link.close()
         self._links.clear()
+
+    def _on_timer(self, key: LogKey) -> None:
+        upload = self._uploads[key]
+
+        async def send() -> None:
+            # The next `append` or `close` tries again, and raises the error.
+            with suppress(CronCordError, OutputBehind):
+                await self._send_held(key, upload)
+
+        upload.stop_holding()
+        self._background.start(send())
+
+    async def _send_held(self, key: LogKey, upload: _Upload) -> None:
+        upload.stop_holding()
+        async with upload.lock:
+            if upload.held is None:
+                return
+            await self._begin(key, upload)
+            if upload.held:
+                question = AppendOutput(key=key, offset=0, frames=upload.held)
+                upload.end = await self._ask(key, upload, question, int)
+            upload.held = None
 
     async def _ask(self, key: LogKey, upload: _Upload, question: WorkerRequest, kind: type[T]) -> T:
         while True:

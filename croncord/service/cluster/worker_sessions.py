@@ -9,6 +9,7 @@ import hmac
 import itertools
 import shlex
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from datetime import datetime
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
@@ -18,7 +19,7 @@ import msgspec
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck
-from croncord.domain.runs.record import Run, milliseconds
+from croncord.domain.runs.record import LogInfo, Run, milliseconds
 from croncord.errors import (
     Conflict,
     CronCordError,
@@ -61,18 +62,20 @@ from croncord.protocol.worker import (
     RenewKey,
     Report,
     SecretChecked,
+    StoreOutput,
     WorkerRequest,
     cluster_secret_proof,
     failure_of,
     masked,
 )
-from croncord.scheduler.file_watches import follow_watches
+from croncord.scheduler.file_watches import WatchFeed
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
+from croncord.service.cluster.worker_queues import RequestQueue, StartBurst
 from croncord.service.cluster.worker_token import without_reserved_labels
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
 from croncord.state.cluster.nodes import PutNode
-from croncord.state.cluster.worker_orders import OrderTracker, addresses_of, is_worker
+from croncord.state.cluster.worker_orders import OrderChanges, OrderTracker, addresses_of, is_worker
 from croncord.state.cluster.workers import (
     AcceptLabels,
     TakeIdentity,
@@ -84,10 +87,9 @@ from croncord.state.command import Command
 from croncord.state.commands import decode_command
 from croncord.state.port import Replica
 from croncord.state.runs.claims import ClaimRuns
-from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.logs import awaits_result
 from croncord.state.runs.results import FinishRuns
-from croncord.state.state import ClusterState, Outcome
+from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import FindRun
 
 RETRY_SECONDS: Final = 0.5
@@ -95,8 +97,6 @@ BATCH_SECONDS: Final = 0.01
 """Changes within this interval are batched into one `Orders` message."""
 PIECES_BYTES: Final = 256 * 1024
 PROBLEM_CHARACTERS_MAX: Final = 1000
-
-_OF_OWN_RUNS = ClaimRuns | FinishRuns | ReportKill
 
 _USER_LISTS_BYTES_MAX: Final = 128 * 1024
 """For all workers of a member, whose reports must fit in one message."""
@@ -176,6 +176,21 @@ class WorkerSessions:
         """The connection on which each worker sends its status reports."""
         self._vitals: dict[str, Vitals] = {}
         self._members: tuple[int, dict[str, str]] = (0, {})
+        self.watches = WatchFeed(replica, clock)
+        self.changes = OrderChanges()
+        self.news: dict[OrderTracker, asyncio.Event] = {}
+        burst = StartBurst(replica, clock, self.now)
+        self.log_queue = RequestQueue(clock, burst.is_active)
+        self.command_queues: dict[type[Command], RequestQueue] = {
+            ClaimRuns: RequestQueue(clock),
+            FinishRuns: RequestQueue(clock, burst.is_active),
+        }
+        replica.subscribe(self._wake_connections)
+        replica.on_restored(self._wake_connections)
+
+    def _wake_connections(self, *_: object) -> None:
+        for tracker in self.changes.take(self.replica.state, self.members()):
+            self.news[tracker].set()
 
     def now(self) -> datetime:
         """Return the leader's time."""
@@ -283,6 +298,8 @@ class ConnectedWorker:
         self._name = greeting.name
         self._send = send
         self._order_tracker = OrderTracker(greeting.name, greeting.in_hand, sessions.ended_run)
+        self._news = asyncio.Event()
+        """Set while the worker's orders may be outdated."""
         self._send_lock = asyncio.Lock()
         self._question_numbers = itertools.count(1)
         self._questions: dict[int, asyncio.Queue[WorkerRequest | None]] = {}
@@ -357,34 +374,21 @@ class ConnectedWorker:
 
     async def run(self) -> None:
         """Send orders until the connection has lost its access; cancel to stop."""
-        news = asyncio.Event()
-        replica = self._sessions.replica
-
-        def note(_: int, command: Command, __: Outcome) -> None:
-            if self._concerns(command):
-                news.set()
-
-        stops = (
-            replica.subscribe(note),
-            replica.on_restored(news.set),
-        )
-        try:
-            while not self._is_up_to_date:
-                try:
-                    await self._catch_up()
-                except CronCordError:  # no leader: the worker's current orders stay valid
-                    await self._sessions.clock.sleep(RETRY_SECONDS)
-            while self._access_error() is None:
-                news.clear()
-                await self._send_orders()
-                await news.wait()
-                await self._sessions.clock.sleep(BATCH_SECONDS)
-            if self._is_removed():
-                removed = replica.state.removed.get(self._greeting.disk)
-                await self._send(Dismissed(may_rejoin=bool(removed and removed.has_deregistered)))
-        finally:
-            for stop in stops:
-                stop()
+        sessions = self._sessions
+        sessions.news[self._order_tracker] = self._news
+        sessions.changes.put(self._order_tracker)
+        while not self._is_up_to_date:
+            try:
+                await self._catch_up()
+            except CronCordError:  # no leader: the worker's current orders stay valid
+                await sessions.clock.sleep(RETRY_SECONDS)
+        while self._access_error() is None:
+            await self._send_orders()
+            await self._news.wait()
+            await sessions.clock.sleep(BATCH_SECONDS)
+        if self._is_removed():
+            removed = sessions.replica.state.removed.get(self._greeting.disk)
+            await self._send(Dismissed(may_rejoin=bool(removed and removed.has_deregistered)))
 
     async def send_file_watches(self) -> None:
         """Send the files that the worker must check, until cancelled."""
@@ -395,7 +399,7 @@ class ConnectedWorker:
 
         if not self._greeting.wants_orders:
             await asyncio.Event().wait()
-        await follow_watches(self._sessions.replica, self._name, self._sessions.clock, send)
+        await self._sessions.watches.follow(self._name, send)
 
     async def check_secret(self, reference: str) -> str | None:
         """Return why the worker cannot read an external secret, or None. Raises CronCordError."""
@@ -432,17 +436,10 @@ class ConnectedWorker:
             raise Unreachable(f"{self._name} disconnected during the check")
         return result
 
-    def _concerns(self, command: Command) -> bool:
-        """Check whether the command may change the worker's orders.
-
-        Another node's reports about its own runs do not, unless a run here waits for them. Ignoring
-        them matters when an every-node job makes all nodes report at once.
-        """
-        is_of_others = isinstance(command, _OF_OWN_RUNS) and command.node != self._name
-        return not is_of_others or self._order_tracker.holds_back
-
     def leave(self) -> None:
         """End this connection's questions and mark its log uploads as idle after it has closed."""
+        self._sessions.changes.remove(self._order_tracker)
+        self._sessions.news.pop(self._order_tracker, None)
         if self._sessions.reporting.get(self._name) is self:
             del self._sessions.reporting[self._name]
         while self._questions:
@@ -454,14 +451,19 @@ class ConnectedWorker:
     async def _catch_up(self) -> None:
         await self._sessions.replica.barrier()
         self._is_up_to_date = True
+        self._news.set()  # a missing upstream record can arrive without a command
         await self._send_orders()
 
     async def _send_orders(self) -> None:
         async with self._send_lock:
-            if not (self._greeting.wants_orders and self._is_up_to_date) or self._access_error():
+            if not (self._news.is_set() and self._is_up_to_date) or self._access_error():
+                return
+            self._news.clear()
+            if not self._greeting.wants_orders:
                 return
             state = self._sessions.replica.state
             orders = self._order_tracker.news(state, self._sessions.members())
+            self._sessions.changes.put(self._order_tracker)
             if orders is not None:
                 orders = msgspec.structs.replace(orders, member=self._sessions.name)
                 await self._send(self._cipher.for_worker(orders, state) if self._cipher else orders)
@@ -527,18 +529,24 @@ class ConnectedWorker:
             command = decode_command(data)
         except ValueError as error:
             raise Malformed(f"invalid command: {error}") from error
+        async with self._sessions.command_queues.get(type(command), nullcontext()):
+            outcome = await self._sessions.replica.propose(self._permitted(command))
+        if isinstance(command, PutNode):
+            await self._accept_labels_if_trusted()
+        await self._send_orders()
+        refusal = outcome.refusal
+        return Decided() if refusal is None else Decided(refusal.code, refusal.message)
+
+    def _permitted(self, command: Command) -> Command:
+        if self._access_error() is not None:  # it may have ended while the request was queued
+            raise AccessEnded
         command = own_command(command, self._name, self._greeting.disk, self._sessions.now())
         if isinstance(command, PutNode):
             node = without_reserved_labels(self._sessions.replica.state, command.node)
             command = msgspec.structs.replace(command, node=node)
         if isinstance(command, FinishRuns) and self._cipher is not None:
             command = self._cipher.from_worker(command)
-        outcome = await self._sessions.replica.propose(command)
-        if isinstance(command, PutNode):
-            await self._accept_labels_if_trusted()
-        await self._send_orders()
-        refusal = outcome.refusal
-        return Decided() if refusal is None else Decided(refusal.code, refusal.message)
+        return command
 
     async def _accept_labels_if_trusted(self) -> None:
         """Let a worker with the cluster secret choose its labels: it could act as an admin anyway."""
@@ -563,21 +571,19 @@ class ConnectedWorker:
         logs = self._sessions.logs
         match question:
             case OpenOutput():
-                key = question.key
-                await self._require(may_write, key)
-                if awaits_result(self._sessions.replica.state, key.run_id, key.attempt):
-                    await logs.reopen_recovered(key)
-                end = await logs.open(key, started_at=question.started_at)
-                self._sessions.feeding[key] = self
-                return end
+                return await self._open_log(question.key, question.started_at)
             case AppendOutput():
                 await self._require(may_write, question.key)
                 return await logs.append(question.key, question.offset, question.frames)
             case CloseOutput():
-                await self._require(may_write, question.key)
-                info = await logs.close(question.key)
-                self._sessions.feeding.pop(question.key, None)
-                return info
+                async with self._sessions.log_queue:
+                    await self._require(may_write, question.key)
+                    return await self._close_log(question.key)
+            case StoreOutput():
+                async with self._sessions.log_queue:
+                    await self._open_log(question.key, question.started_at)
+                    await logs.append(question.key, 0, question.frames)
+                    return await self._close_log(question.key)
             case DeleteOutput():
                 keys = tuple(dict.fromkeys(question.keys))
                 for key in keys:
@@ -590,6 +596,20 @@ class ConnectedWorker:
         raise Malformed(
             f"{type(question).__name__} is only valid as the first message of a connection"
         )
+
+    async def _open_log(self, key: LogKey, started_at: datetime) -> int:
+        sessions = self._sessions
+        await self._require(may_write, key)
+        if awaits_result(sessions.replica.state, key.run_id, key.attempt):
+            await sessions.logs.reopen_recovered(key)
+        end = await sessions.logs.open(key, started_at=started_at)
+        sessions.feeding[key] = self
+        return end
+
+    async def _close_log(self, key: LogKey) -> LogInfo:
+        info = await self._sessions.logs.close(key)
+        self._sessions.feeding.pop(key, None)
+        return info
 
     async def _require(
         self, rule: Callable[[ClusterState, str, LogKey, FindRun], bool], key: LogKey

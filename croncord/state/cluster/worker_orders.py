@@ -13,7 +13,7 @@ from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Orders
 from croncord.state.adoptions.table import is_adopted_on
-from croncord.state.runs.concurrency import running_beside
+from croncord.state.runs.concurrency import overlapping_active_runs, running_beside
 from croncord.state.runs.reconnecting import lost_attempt
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import cause_chain, upstream_ids
@@ -47,7 +47,7 @@ class OrderTracker:
         self, name: str, active_attempts: Iterable[LogKey], row: Callable[[str], Run | None]
     ) -> None:
         """`active_attempts` are the worker's active attempts. `row` looks up a run in the run history."""
-        self._name = name
+        self.name = name
         self._active_attempts = set(active_attempts)
         self._find_run = row
         self._last_sent: tuple[object, ...] = ()
@@ -55,23 +55,32 @@ class OrderTracker:
         """Definitions that the worker has, by id and version."""
         self._absent: set[str] = set()
         """Upstream runs whose records this member did not have for the last orders."""
-        self.holds_back = False
-        """Whether one of the worker's runs is withheld because it waits for other runs."""
+        self._holds_back = False
+
+    @property
+    def run_ids(self) -> set[str]:
+        """The runs in the last orders."""
+        return {key.run_id for key in self._active_attempts}
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the last orders lack a run that other runs block, or an upstream record."""
+        return self._holds_back or bool(self._absent)
 
     def news(self, state: ClusterState, members: dict[str, str]) -> Orders | None:
         """Return new orders, or None if nothing changed. The worker must be in the state.
 
         `members` is the result of `addresses_of`.
         """
-        given = state.runs_of_node(self._name)
+        given = state.runs_of_node(self.name)
         mine = {run.id: run for run in given if _may_be_taken(state, run)}
-        self.holds_back = len(mine) < len(given)
+        self._holds_back = len(mine) < len(given)
         self._active_attempts |= {LogKey(run.id, run.attempt) for run in mine.values()}
         lost = []
         for key in sorted(
             self._active_attempts - {LogKey(run.id, run.attempt) for run in mine.values()}
         ):
-            if lost_attempt(state, self._name, key.run_id, key.attempt) is None:
+            if lost_attempt(state, self.name, key.run_id, key.attempt) is None:
                 self._active_attempts.discard(key)
             elif key.run_id in state.open_runs:
                 mine[key.run_id] = state.open_runs[key.run_id]
@@ -81,21 +90,22 @@ class OrderTracker:
         jobs = _definitions(state, (*runs, *lost))
         names = sorted({name for job in jobs for name in job.spec.secrets})
         secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
-        contents = (state.nodes[self._name], state.level, runs, lost, jobs, secrets, members)
+        versions = {(job.id, job.version) for job in jobs}
+        contents = (state.nodes[self.name], state.level, mine, lost, versions, secrets, members)
         if contents == self._last_sent and not any(map(self._find_run, self._absent)):
             return None
         self._last_sent = contents
-        known, self._jobs = self._jobs, {(job.id, job.version) for job in jobs}
+        known, self._jobs = self._jobs, versions
         return Orders(
             cluster_id=state.cluster_id,
             level=state.level,
-            node=state.nodes[self._name],
+            node=state.nodes[self.name],
             runs=runs,
             lost=tuple(lost),
             jobs=tuple(job for job in jobs if (job.id, job.version) not in known),
             before=self._earlier_runs(state, runs),
             secrets=secrets,
-            adopted=tuple(job.id for job in jobs if is_adopted_on(state, self._name, job.id)),
+            adopted=tuple(job.id for job in jobs if is_adopted_on(state, self.name, job.id)),
             members=members,
         )
 
@@ -114,6 +124,91 @@ class OrderTracker:
             cause_chain(run, find)
         self._absent = {run_id for run_id, run in found.items() if run is None}
         return tuple(filter(None, found.values()))
+
+
+class OrderChanges:
+    """Finds the connected workers whose orders or access may have changed, without visiting others."""
+
+    def __init__(self) -> None:
+        self._state: ClusterState | None = None
+        self._changed_runs: set[str] = set()
+        self._changed_nodes: set[str] = set()
+        self._for_all: tuple[object, ...] = ()
+        self._for_runs: tuple[object, ...] = ()
+        self._by_name: dict[str, set[OrderTracker]] = {}
+        self._by_run: dict[str, set[OrderTracker]] = {}
+        self._run_ids: dict[OrderTracker, set[str]] = {}
+        self._waiting: set[OrderTracker] = set()
+
+    def put(self, tracker: OrderTracker) -> None:
+        """Follow a tracker. Call it again after each `OrderTracker.news`."""
+        self.remove(tracker)
+        self._by_name.setdefault(tracker.name, set()).add(tracker)
+        self._run_ids[tracker] = tracker.run_ids
+        for run_id in self._run_ids[tracker]:
+            self._by_run.setdefault(run_id, set()).add(tracker)
+        if tracker.is_waiting:
+            self._waiting.add(tracker)
+
+    def remove(self, tracker: OrderTracker) -> None:
+        if tracker in self._run_ids:
+            self._waiting.discard(tracker)
+            _remove(self._by_name, tracker.name, tracker)
+            for run_id in self._run_ids.pop(tracker):
+                _remove(self._by_run, run_id, tracker)
+
+    def take(self, state: ClusterState, members: dict[str, str]) -> set[OrderTracker]:
+        """Return the trackers that the changes since the last call may concern."""
+        if state is not self._state:
+            self._watch(state)
+        found = self._concerned(state) if self._run_ids else set()
+        self._changed_runs.clear()
+        self._changed_nodes.clear()
+        for_runs = (state.definitions_digest, state.secrets.digest)
+        if for_runs != self._for_runs:
+            found.update(*self._by_run.values())
+        for_all = (state.level, state.worker_policies.digest, members)
+        if for_all != self._for_all:
+            found.update(self._run_ids)
+        self._for_runs, self._for_all = for_runs, for_all
+        return found
+
+    def _watch(self, state: ClusterState) -> None:
+        self._state, self._for_all = state, ()
+        state.open_runs.watch(self._changed_runs)
+        state.lost.watch(self._changed_runs)
+        state.nodes.watch(self._changed_nodes)
+        state.workers.watch(self._changed_nodes)
+
+    def _concerned(self, state: ClusterState) -> set[OrderTracker]:
+        found, names = set(self._waiting), set(self._changed_nodes)
+        for run_id in self._changed_runs:
+            found.update(self._by_run.get(run_id, ()))
+            run = state.open_runs.get(run_id)
+            if run is not None and run.node is not None:
+                names.add(run.node)
+                names.update(_nodes_blocked_by(state, run))
+        for name in names:
+            found.update(self._by_name.get(name, ()))
+        return found
+
+
+def _remove(index: dict[str, set[OrderTracker]], key: str, tracker: OrderTracker) -> None:
+    index[key].remove(tracker)
+    if not index[key]:
+        del index[key]
+
+
+def _nodes_blocked_by(state: ClusterState, run: Run) -> Iterable[str]:
+    """Return the nodes with a run that may have to be withheld because of this one."""
+    if run.state is not RunState.RUNNING:
+        return ()
+    if run.reconnected is not None:  # its locks and its turn may have been given to any run
+        return state.nodes_with_unclaimed_runs()
+    job = state.jobs.get(run.job_id)
+    if job is None or job.spec.overlap == "allow" or state.count_runs(job.id) == 1:
+        return ()
+    return (it.node for it in overlapping_active_runs(state, job, run.id, run.target) if it.node)
 
 
 def _may_be_taken(state: ClusterState, run: Run) -> bool:

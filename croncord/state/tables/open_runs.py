@@ -230,6 +230,9 @@ class OpenRuns(RecentRuns):
         """Return those of `runs_of_node` that are pending."""
         return self._open.unclaimed.runs(name)
 
+    def nodes_with_unclaimed_runs(self) -> Collection[str]:
+        return self._open.unclaimed.keys()
+
     def nodes_with_runs(self) -> list[str]:
         """Return the node names that runs are assigned to, including removed nodes."""
         return list(self._open.by_node)

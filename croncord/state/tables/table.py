@@ -14,13 +14,18 @@ V = TypeVar("V")
 class BaseTable(MutableMapping[str, V]):
     """The keys and the digest of a table. A subclass stores the values."""
 
-    __slots__ = ("_sorted", "_unsorted", "kind")
+    __slots__ = ("_sorted", "_unsorted", "_watchers", "kind")
 
     def __init__(self, kind: type[V]) -> None:
         self.kind = kind
         """The type of the values, with which snapshots are decoded."""
         self._sorted = Digest(SORTED)
         self._unsorted: Digest | None = None
+        self._watchers: tuple[set[str], ...] = ()
+
+    def watch(self, changed: set[str]) -> None:
+        """Add each key that is set or removed from now on to `changed`, which its reader empties."""
+        self._watchers += (changed,)
 
     @property
     def digest(self) -> int:
@@ -59,11 +64,15 @@ class BaseTable(MutableMapping[str, V]):
         return key in self._sorted.hashes
 
     def _set_hash(self, key: str, value: V) -> None:
+        for changed in self._watchers:
+            changed.add(key)
         self._sorted.put(key, value)
         if self._unsorted is not None:
             self._unsorted.put(key, value)
 
     def _remove_hash(self, key: str) -> None:
+        for changed in self._watchers:
+            changed.add(key)
         self._sorted.remove(key)
         if self._unsorted is not None:
             self._unsorted.remove(key)

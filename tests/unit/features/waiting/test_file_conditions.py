@@ -12,7 +12,7 @@ from croncord.node.agent.inputs import Inputs, attempt_environment
 from croncord.operations.jobs import ChangesCheck, JobChanges
 from croncord.protocol.file_checks import FileStatuses
 from croncord.scheduler import file_watches
-from croncord.scheduler.file_watches import follow_watches, watches_of
+from croncord.scheduler.file_watches import WatchFeed, watches_of
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.service.runs.file_status import file_status
 from croncord.state.deleted_jobs import PurgeJobs
@@ -248,7 +248,7 @@ async def test_unrelated_runs_do_not_rebuild_the_watches_of_1000_runs(backend, m
     await backend.job("other")
     await start(backend, ANY, for_each={"items": [str(it) for it in range(1000)]})
     sent, rebuilt = asyncio.Queue(), []
-    task = asyncio.create_task(follow_watches(backend.replica, "n1", backend.clock, sent.put))
+    task = asyncio.create_task(WatchFeed(backend.replica, backend.clock).follow("n1", sent.put))
     assert [len(it.runs) for it in await sent.get()] == [1]
     monkeypatch.setattr(file_watches, "watches_of", lambda *_: rebuilt.append(1) or ())
     await backend.start("other")

@@ -1,0 +1,91 @@
+"""The order in which a member serves its workers under load.
+
+Without load, nothing waits here. In a burst, requests pass in batches that share a Raft round or a
+disk commit. Finished logs and results then wait for the claims of runs that have yet to start;
+their workers keep them on disk meanwhile.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from datetime import datetime
+from typing import Final
+
+from croncord.clock import Clock
+from croncord.state.command import Command
+from croncord.state.port import Replica
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.scheduling import AssignRuns, DecideTicks
+from croncord.state.state import Outcome
+
+UNQUEUED: Final = 8
+"""This many requests can be in progress before the next one waits for a batch."""
+BATCH: Final = 200
+"""Limit for the requests in progress, so that a new claim is never far back in the Raft log."""
+BATCH_SECONDS: Final = 0.05
+YIELD_SECONDS: Final = 2.0
+"""The longest time that a request waits for starts."""
+BURST_RUNS: Final = 100
+BURST_WINDOW_SECONDS: Final = 1.0
+BURST_BACKLOG: Final = 20
+
+
+class StartBurst:
+    """Detects that many runs are being started, and that more are waiting.
+
+    A backlog alone is not enough: its workers may be down or short of memory.
+    """
+
+    def __init__(self, replica: Replica, clock: Clock, now: Callable[[], datetime]) -> None:
+        self._replica = replica
+        self._clock = clock
+        self._now = now
+        self._advanced_at: deque[float] = deque(maxlen=BURST_RUNS)
+        replica.subscribe(self._on_applied)
+
+    def _on_applied(self, _index: int, command: Command, _outcome: Outcome) -> None:
+        if isinstance(command, ClaimRuns | DecideTicks | AssignRuns):
+            now = self._clock.monotonic()
+            self._advanced_at.extend(now for _ in command.affected_run_ids())
+
+    def is_active(self) -> bool:
+        since = self._clock.monotonic() - BURST_WINDOW_SECONDS
+        if len(self._advanced_at) < BURST_RUNS or self._advanced_at[0] < since:
+            return False
+        state = self._replica.state
+        undecided, _ = state.due_jobs(self._now(), BURST_BACKLOG)
+        return len(undecided) + len(state.nodes_with_unclaimed_runs()) >= BURST_BACKLOG
+
+
+class RequestQueue:
+    """A context manager around the handling of one kind of request. First come, first served."""
+
+    def __init__(self, clock: Clock, must_yield: Callable[[], bool] = lambda: False) -> None:
+        self._clock = clock
+        self._must_yield = must_yield
+        self._in_progress = 0
+        self._waiting: deque[tuple[float, asyncio.Future[None]]] = deque()
+        self._releasing: asyncio.Task[None] | None = None
+
+    async def __aenter__(self) -> None:
+        if self._waiting or self._in_progress >= UNQUEUED or self._must_yield():
+            if not self._waiting:
+                self._releasing = asyncio.create_task(self._release())
+            released = asyncio.get_running_loop().create_future()
+            self._waiting.append((self._clock.monotonic(), released))
+            await released
+        self._in_progress += 1
+
+    async def __aexit__(self, *_: object) -> None:
+        self._in_progress -= 1
+
+    async def _release(self) -> None:
+        while self._waiting:
+            await self._clock.sleep(BATCH_SECONDS)
+            newest = self._clock.monotonic() - (YIELD_SECONDS if self._must_yield() else 0.0)
+            room = BATCH - self._in_progress
+            while room > 0 and self._waiting and self._waiting[0][0] <= newest:
+                _, released = self._waiting.popleft()
+                if not released.cancelled():
+                    released.set_result(None)
+                    room -= 1
