@@ -64,7 +64,7 @@ from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.domain.auth.identity_provider import IdentityProvider
-from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
+from croncord.errors import ConfigError, CronCordError, NodeRemoved
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
 from croncord.features.backups.automatic import AutomaticBackups
@@ -94,13 +94,13 @@ from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.leader_check import PeerCheck
 from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.peers.node_reports import NodeReports
-from croncord.node.peers.reporter import Reporter
+from croncord.node.peers.reporter import Reporter, ReportReceiver
 from croncord.node.process.syntax_check import check_syntax
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.vault import SecretVault
 from croncord.node.worker.session_secrets import OrderSecrets
-from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.protocol.vitals import Vitals
 from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
@@ -556,6 +556,9 @@ class Daemon(BackgroundTasks):
         shrinking = ShrinkService(
             self._services.state_client, settings.name, self._services.membership, self._peers
         )
+        receiver = ReportReceiver(
+            self._replica, self._node_reports, self._dispatcher.report_arrived
+        )
         app = create_app(
             self._services,
             ENDPOINTS,
@@ -574,7 +577,8 @@ class Daemon(BackgroundTasks):
                 ),
                 clock=self._clock,
                 logs=self._logs,
-                receive_vitals=self._receive_vitals,
+                receive_vitals=receiver.receive_legacy,
+                sync_table=receiver.receive,
                 hand_over=self._replica.transfer_leadership,
                 freeze=freezer.freeze,
                 ledger=self._ledger,
@@ -686,13 +690,6 @@ class Daemon(BackgroundTasks):
             keeps_backups=self._settings.backups,
             backup_at=self._backups.newest_at,
         )
-
-    def _receive_vitals(self, vitals: Vitals) -> tuple[NodeReport, ...]:
-        if self._replica.status().role != "leader":
-            raise NoLeader(f"{self._settings.name} is not the leader")
-        table = self._node_reports.record(vitals)
-        self._dispatcher.report_arrived()
-        return table
 
     def _other_addresses(self) -> dict[str, str]:
         state, own = self._replica.state, self._settings.name

@@ -81,10 +81,14 @@ class Peers(ABC):
 
     clock = PeerCall[[], ClockReading]("GET", "clock")
     status = PeerCall[[], PeerStatus]("GET", "status")
-    send_vitals = PeerCall[[Vitals], tuple[NodeReport, ...]](
-        "POST", "vitals", body="node status report"
+    sync_table = PeerCall[[bytes], bytes](
+        "POST", "node-table", body="node status report", response_bytes_max=16 * _MIB
     )
-    """Send this node's vitals to the leader and return its reports on all nodes."""
+    """Send a packed `MemberReport` to the leader and return its packed `TableChanges`."""
+    send_vitals = PeerCall[[Vitals], tuple[NodeReport, ...]](
+        "POST", "vitals", body="node status report", response_bytes_max=16 * _MIB
+    )
+    """The exchange with releases up to 0.5.0, which returns the whole table."""
     hand_over = PeerCall[[], None]("POST", "hand-over", read_seconds=_SLOW_SECONDS)
     """Ask the leader to transfer leadership, and wait until it has stepped down."""
     freeze = PeerCall[[FreezeOrder], None]("POST", "freeze", body="freeze request")

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from datetime import datetime
+from functools import lru_cache
 
 import msgspec
 
@@ -29,7 +30,7 @@ OffPeriods = tuple[tuple[int, int], ...]
 OFF_PERIODS_MAX = 8
 
 
-class Vitals(msgspec.Struct, frozen=True, kw_only=True):
+class Vitals(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The heartbeat that a node sends to the leader about once a second."""
 
     name: str
@@ -89,6 +90,42 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """Workers only: the member that it is connected to."""
     workers: tuple["Vitals", ...] = ()
     """Members only: the vitals received from its workers since the last report."""
+
+
+NO_GAUGES = dict.fromkeys(
+    (
+        "at",
+        "cpu_percent",
+        "load_1m",
+        "memory_bytes",
+        "disk_bytes",
+        "uptime_seconds",
+        "clock_offset_ms",
+    )
+)
+"""Replacements for the fields of `Vitals` that differ in every report."""
+_EMPTY: dict[str, object] = {}
+
+
+@lru_cache(maxsize=128)
+def _shared(value: object) -> object:
+    return value
+
+
+def compact(vitals: Vitals) -> Vitals:
+    """Return equal vitals that share the values which most nodes have in common."""
+    return msgspec.structs.replace(
+        vitals,
+        member=_shared(vitals.member),
+        version=_shared(vitals.version),
+        groups_lack=_shared(vitals.groups_lack),
+        daemon_user=_shared(vitals.daemon_user),
+        users=_shared(vitals.users),
+        progress=vitals.progress or _EMPTY,
+        script_seconds=vitals.script_seconds or _EMPTY,
+        problems=vitals.problems or _EMPTY,
+        faults=vitals.faults or _EMPTY,
+    )
 
 
 class RunningScripts(msgspec.Struct, frozen=True, kw_only=True):

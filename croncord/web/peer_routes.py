@@ -9,6 +9,7 @@ import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from inspect import isawaitable
 from typing import Final
 
@@ -30,6 +31,7 @@ from croncord.errors import (
 )
 from croncord.net.peer_auth import PeerVerifier, body_digest
 from croncord.protocol.host_requests import HostReply, HostRequest
+from croncord.protocol.node_table import MESSAGE_BYTES_MAX, MemberReport, TableChanges, pack, unpack
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, PREFIX, P, PeerCall, Peers, R
 from croncord.protocol.ports import (
@@ -73,8 +75,6 @@ async def _join(request: web.Request) -> web.Response:
 
 
 BODY_BYTES_MAX: Final = 64 * 1024
-VITALS_BYTES_MAX: Final = 1024 * 1024
-"""A member's status report includes the reports of its connected workers."""
 PAUSE_SECONDS: Final = 5.0
 """Interval for checking that the client of an idle log stream is still connected."""
 
@@ -90,6 +90,7 @@ def peer_routes(
     clock: ClusterClock,
     logs: RunLogs,
     receive_vitals: Callable[[Vitals], Sequence[NodeReport]],
+    sync_table: Callable[[MemberReport], TableChanges],
     hand_over: Callable[[], Awaitable[None]],
     freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
     ledger: HistoryPages | None = None,
@@ -108,8 +109,8 @@ def peer_routes(
 
     - `verifier` is None on a node without a cluster secret.
     - `wants_certificate` requires a client certificate from the cluster's CA.
-    - `receive_vitals` stores a node's status report and returns the reports of all nodes. It raises
-      NoLeader unless this node is the leader.
+    - `sync_table` stores a member's status report, and `receive_vitals` that of a release up to
+      0.5.0. They raise NoLeader unless this node is the leader.
     - `hand_over` transfers leadership to another node.
     - `freeze` suspends this node for a failover drill.
     - `status` reports the leader as this node knows it.
@@ -131,6 +132,7 @@ def peer_routes(
         web.get(f"{PREFIX}/{LOG_PATH}", calls.log, allow_head=False),
         _route(Peers.clock, calls.clock),
         _route(Peers.status, calls.status),
+        _route(Peers.sync_table, partial(calls.node_table, sync_table)),
         _route(Peers.send_vitals, calls.vitals),
         calls.route(Peers.hand_over, hand_over),
         calls.route(Peers.log_status, calls.log_status),
@@ -218,12 +220,18 @@ class _Calls:
         )
         return await self._workers.serve_with_secret(request, _certified_names(request))
 
+    async def node_table(
+        self, sync: Callable[[MemberReport], TableChanges], request: web.Request
+    ) -> web.StreamResponse:
+        body = await self._signed_body(request, at_most=MESSAGE_BYTES_MAX)
+        report = unpack(_decoded(body, bytes, Peers.sync_table.body), MemberReport)
+        _check_certified(request, report.vitals.name)
+        return _msgpack_response(pack(sync(report)))
+
     async def vitals(self, request: web.Request) -> web.StreamResponse:
-        body = await self._signed_body(request, at_most=VITALS_BYTES_MAX)
+        body = await self._signed_body(request, at_most=MESSAGE_BYTES_MAX)
         vitals = _decoded(body, Vitals, Peers.send_vitals.body)
-        proved = _certified_names(request)
-        if proved is not None and vitals.name not in proved:
-            raise Forbidden(f"the client certificate was not issued for {vitals.name}")
+        _check_certified(request, vitals.name)
         return _msgpack_response(self._receive_vitals(vitals))
 
     async def status(self, request: web.Request) -> web.StreamResponse:
@@ -327,6 +335,12 @@ async def with_pauses(stream: AsyncIterator[bytes], seconds: float) -> AsyncGene
             await asyncio.wait({waiting})
         if isinstance(stream, AsyncGenerator):
             await stream.aclose()
+
+
+def _check_certified(request: web.Request, name: str) -> None:
+    proved = _certified_names(request)
+    if proved is not None and name not in proved:
+        raise Forbidden(f"the client certificate was not issued for {name}")
 
 
 def _certified_names(request: web.Request) -> frozenset[str] | None:

@@ -22,7 +22,8 @@ from croncord.logs.history.run_sync import RunHistorySync
 from croncord.node.agent.agent import Agent
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.node_reports import NodeReports
-from croncord.node.peers.reporter import Reporter
+from croncord.node.peers.reporter import Reporter, ReportReceiver
+from croncord.protocol.node_table import MemberReport, pack, unpack
 from croncord.protocol.vitals import Vitals
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
@@ -128,8 +129,8 @@ class SimulatedPeers:
         self._world = world
         self._name = name
 
-    async def send_vitals(self, leader_http: str, vitals: Vitals):
-        return await self._ask(leader_http, lambda node: node.receive_vitals(vitals))
+    async def sync_table(self, leader_http: str, report: bytes):
+        return await self._ask(leader_http, lambda node: node.sync_table(report))
 
     async def clock(self, node_http: str) -> ClockReading:
         return await self._ask(node_http, lambda node: node.clock.read())
@@ -352,12 +353,9 @@ class SimulatedNode:
             version="1",
         )
 
-    def receive_vitals(self, vitals: Vitals):
-        if self.member.status().role != "leader":
-            raise NoLeader(f"{self.name} does not lead")
-        table = self.book.record(vitals)
-        self.dispatcher.report_arrived()
-        return table
+    def sync_table(self, report: bytes):
+        receiver = ReportReceiver(self.member, self.book, self.dispatcher.report_arrived)
+        return pack(receiver.receive(unpack(report, MemberReport)))
 
     def kill(self) -> None:
         """SIGKILL to the daemon; scripts go on."""

@@ -1,19 +1,28 @@
 """Node heartbeats: each node's latest vitals, their age and its clock offset.
 
-The leader records each report and responds with the whole table, so every node shows the same
+The leader records each report and responds with the table's changes, so every node shows the same
 vitals, at most one report old. Nothing here is replicated.
 """
 
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
+from itertools import count, takewhile
 from typing import Final
 
 import msgspec
 
 from croncord.clock import Clock
+from croncord.protocol.node_table import Cursor, TableChanges, first_page
 from croncord.protocol.unix_users import UnixUsers
-from croncord.protocol.vitals import NodeReport, OffPeriods, RunningScripts, Vitals, users_by_node
+from croncord.protocol.vitals import (
+    NodeReport,
+    OffPeriods,
+    RunningScripts,
+    Vitals,
+    compact,
+    users_by_node,
+)
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000
@@ -30,6 +39,10 @@ class NodeReports:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._latest: dict[str, tuple[float, NodeReport]] = {}
+        self._revisions: dict[str, int] = {}
+        """The revision at which each report last changed, in ascending order."""
+        self._next_revision = count(1)
+        self._new_progress: dict[str, float] = {}
         self._offsets_ms: dict[str, deque[tuple[float, int]]] = {}
         """Recent (monotonic time, offset) samples for each node that reported here."""
         self._newest: deque[tuple[float, int]] = deque(maxlen=_INDEXES)
@@ -43,21 +56,44 @@ class NodeReports:
         """Call `listener` with the changed progress percentages by run ID."""
         self._on_progress = listener
 
-    def record(self, vitals: Vitals) -> tuple[NodeReport, ...]:
-        """Record a report on the leader; return the table for the response."""
-        before = self._progress()
+    def record(self, vitals: Vitals) -> None:
+        """Record the report of a member and its workers on the leader."""
+        now = self._clock.monotonic()
         for worker in vitals.workers:
-            self._note(worker)
-        self._note(msgspec.structs.replace(vitals, workers=()) if vitals.workers else vitals)
-        self._notify_progress(before)
-        return self.table()
+            if self.has(worker):
+                self._note_heartbeat(worker.name, now)
+            else:
+                self._note(worker, now)
+        self._note(msgspec.structs.replace(vitals, workers=()), now)
+        self._notify_progress()
+
+    def has(self, vitals: Vitals) -> bool:
+        known = self._latest.get(vitals.name)
+        return known is not None and known[1].vitals == vitals
+
+    def heard_at(self, name: str) -> float:
+        """Return the monotonic time of a node's last heartbeat, or 0."""
+        return self._latest[name][0] if name in self._latest else 0.0
+
+    def record_heartbeats(self, unchanged: Mapping[str, datetime]) -> list[str]:
+        """Record that the vitals from these times still hold; return the nodes with other vitals."""
+        now, unknown = self._clock.monotonic(), []
+        for name, at in unchanged.items():
+            if name in self._latest and self._latest[name][1].vitals.at == at:
+                self._note_heartbeat(name, now)
+            else:
+                unknown.append(name)
+        return unknown
+
+    def _note_heartbeat(self, name: str, now: float) -> None:
+        self._latest[name] = now, self._latest[name][1]
+        self._scripts.pop(name, None)
 
     def record_registration(self, name: str) -> None:
         """Count a registration as a heartbeat, since it can precede the node's first report."""
         self._registered_at[name] = self._clock.monotonic()
 
-    def _note(self, vitals: Vitals) -> None:
-        heard_at = self._clock.monotonic()
+    def _note(self, vitals: Vitals, heard_at: float) -> None:
         offset_ms = vitals.clock_offset_ms
         if offset_ms is None:
             offset_ms = self._estimated_offset_ms(vitals, heard_at)
@@ -75,7 +111,17 @@ class NodeReports:
             clock_offset_ms=offset_ms,
             behind_seconds=self._behind_seconds(vitals.applied_index, heard_at),
         )
-        self._latest[vitals.name] = (heard_at, report)
+        self._store(report, heard_at)
+
+    def _store(self, report: NodeReport, heard_at: float) -> None:
+        vitals = compact(report.vitals)
+        name = vitals.name
+        if vitals.progress:
+            before = self._latest[name][1].vitals.progress if name in self._latest else {}
+            self._new_progress.update(vitals.progress.items() - before.items())
+        self._latest[name] = heard_at, msgspec.structs.replace(report, vitals=vitals)
+        self._revisions.pop(name, None)
+        self._revisions[name] = next(self._next_revision)
 
     def _estimated_offset_ms(self, vitals: Vitals, heard_at: float) -> int:
         """Estimate the clock offset of a node on an older release, which does not measure it.
@@ -101,16 +147,37 @@ class NodeReports:
             self._newest[-1] = (self._newest[-1][0], index)
         return next((now - at for at, newest in self._newest if newest > index), 0.0)
 
+    def changes(self, cursor: Cursor, term: int, unknown: list[str]) -> TableChanges:
+        """Return the leader's response to a member that has the table up to `cursor`."""
+        now, revisions = self._clock.monotonic(), self._revisions
+        known = cursor[1] if cursor[0] == term else 0
+        changed = list(takewhile(lambda name: revisions[name] > known, reversed(revisions)))
+        page = first_page(self._latest[name][1] for name in reversed(changed))
+        return TableChanges(
+            reports=page,
+            ages_ms={name: int((now - at) * 1000) for name, (at, _) in self._latest.items()},
+            cursor=(term, revisions[page[-1].vitals.name] if page else known),
+            has_more=len(page) < len(changed),
+            unknown=unknown,
+        )
+
     def adopt(self, table: Sequence[NodeReport]) -> None:
         """Replace the local table with the leader's."""
+        self.apply(table, {it.vitals.name: it.age_seconds * 1000 for it in table})
+
+    def apply(self, reports: Sequence[NodeReport], ages_ms: Mapping[str, float]) -> None:
+        """Store the leader's changed reports, and keep only the nodes in `ages_ms`."""
         now = self._clock.monotonic()
         self._offsets_ms.clear()
         self._newest.clear()
         self._scripts.clear()
         self._registered_at.clear()
-        before = self._progress()
-        self._latest = {report.vitals.name: (now - report.age_seconds, report) for report in table}
-        self._notify_progress(before)
+        for report in reports:
+            self._store(report, now)
+        self.forget_others(ages_ms)
+        for name, (_, report) in self._latest.items():
+            self._latest[name] = now - ages_ms[name] / 1000, report
+        self._notify_progress()
 
     def table(self) -> tuple[NodeReport, ...]:
         """Return all reports with their current ages."""
@@ -123,20 +190,14 @@ class NodeReports:
     def forget_others(self, names: Collection[str]) -> None:
         """Discard the reports of removed nodes, keeping only those in `names`."""
         for gone in self._latest.keys() - names:
-            del self._latest[gone]
+            del self._latest[gone], self._revisions[gone]
             self._offsets_ms.pop(gone, None)
             self._scripts.pop(gone, None)
         for gone in self._registered_at.keys() - names:
             del self._registered_at[gone]
 
-    def _progress(self) -> dict[str, float]:
-        by_key: dict[str, float] = {}
-        for _, report in self._latest.values():
-            by_key |= report.vitals.progress
-        return by_key
-
-    def _notify_progress(self, before: dict[str, float]) -> None:
-        changed = dict(self._progress().items() - before.items())
+    def _notify_progress(self) -> None:
+        changed, self._new_progress = self._new_progress, {}
         if changed and self._on_progress is not None:
             self._on_progress(changed)
 

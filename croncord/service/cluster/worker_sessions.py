@@ -72,6 +72,7 @@ from croncord.scheduler.file_watches import WatchFeed
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
 from croncord.service.cluster.worker_queues import RequestQueue, StartBurst
+from croncord.service.cluster.worker_reports import ReportFilter
 from croncord.service.cluster.worker_token import without_reserved_labels
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
 from croncord.state.cluster.nodes import PutNode
@@ -98,8 +99,7 @@ BATCH_SECONDS: Final = 0.01
 PIECES_BYTES: Final = 256 * 1024
 PROBLEM_CHARACTERS_MAX: Final = 1000
 
-_USER_LISTS_BYTES_MAX: Final = 128 * 1024
-"""For all workers of a member, whose reports must fit in one message."""
+_REFUSALS_SHOWN: Final = 20
 DUPLICATE_SECONDS: Final = 8.0
 """A process rejected for this long is a duplicate: a rebooted worker is marked down sooner."""
 DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
@@ -213,11 +213,17 @@ class WorkerSessions:
     def _duplicates(self) -> tuple[HealthCheck, ...]:
         oldest = self.clock.monotonic() - DUPLICATE_FORGOTTEN_SECONDS
         self._rejected = {name: it for name, it in self._rejected.items() if it.last_at > oldest}
-        return tuple(
-            self._refusal_check(name, it.address)
-            for name, it in sorted(self._rejected.items())
+        refused = sorted(
+            (name, it.address)
+            for name, it in self._rejected.items()
             if it.last_at - it.first_at >= DUPLICATE_SECONDS
         )
+        checks = [self._refusal_check(*it) for it in refused[:_REFUSALS_SHOWN]]
+        if len(refused) > len(checks):
+            text = f"refusing {len(refused)} workers in total"
+            advice = "Fix the listed workers to see the others."
+            checks.append(HealthCheck("worker keys", "warning", text, advice))
+        return tuple(checks)
 
     def _refusal_check(self, name: str, address: str) -> HealthCheck:
         node = self.replica.state.nodes.get(name)
@@ -245,11 +251,7 @@ class WorkerSessions:
     def _take_vitals(self) -> tuple[Vitals, ...]:
         """Return and clear the status reports received since the last call."""
         taken, self._vitals = self._vitals, {}
-        size = _USER_LISTS_BYTES_MAX // max(1, len(taken), len(self.reporting))
-        return tuple(
-            msgspec.structs.replace(it, users=it.users and it.users.bounded(size))
-            for it in taken.values()
-        )
+        return tuple(taken.values())
 
     def added_to(self, measure: Callable[[int, int], Vitals]) -> Callable[[int, int], Vitals]:
         """Wrap `measure` so that this node's status report includes those of its workers."""
@@ -300,6 +302,7 @@ class ConnectedWorker:
         self._order_tracker = OrderTracker(greeting.name, greeting.in_hand, sessions.ended_run)
         self._news = asyncio.Event()
         """Set while the worker's orders may be outdated."""
+        self._reports = ReportFilter(greeting.name)
         self._send_lock = asyncio.Lock()
         self._question_numbers = itertools.count(1)
         self._questions: dict[int, asyncio.Queue[WorkerRequest | None]] = {}
@@ -490,15 +493,9 @@ class ConnectedWorker:
         match question:
             case Report():
                 self._sessions.reporting[self._name] = self
-                vitals = own_vitals(
-                    question.vitals, self._sessions.replica.state, self._name, self._sessions.now()
-                )
+                node_count = len(self._sessions.replica.state.nodes)
                 self._sessions.note(
-                    msgspec.structs.replace(
-                        vitals,
-                        member=self._sessions.name,
-                        certificate_expires_at=self._peer.certificate_end,
-                    )
+                    self._reports.accept(question.vitals, node_count, self._validated)
                 )
                 if not self._sessions.replica.status().has_quorum:
                     raise NoLeader(f"{self._sessions.name} cannot reach a leader")
@@ -519,6 +516,14 @@ class ConnectedWorker:
                 return None
             case _:
                 return await self._dispatch_log_request(question)
+
+    def _validated(self, vitals: Vitals) -> Vitals:
+        sessions = self._sessions
+        return msgspec.structs.replace(
+            own_vitals(vitals, sessions.replica.state, self._name, sessions.now()),
+            member=sessions.name,
+            certificate_expires_at=self._peer.certificate_end,
+        )
 
     async def _next_key(self) -> NextKey:
         key = await self._sessions.keys.next_key(self._name, self._peer.key_id)

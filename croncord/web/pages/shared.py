@@ -15,6 +15,7 @@ from markupsafe import escape
 
 from croncord.clock.pacing import checkpoint
 from croncord.errors import CronCordError
+from croncord.protocol.vitals import NO_GAUGES
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
@@ -40,18 +41,6 @@ SHARED_ROUTES: Final = _WITH_SAVED_VIEWS | {
     "/workflows/{job}",
 }
 _WITH_GAUGES: Final = frozenset({"/nodes", "/cluster"})
-_GAUGES: Final = dict.fromkeys(
-    (
-        "at",
-        "cpu_percent",
-        "load_1m",
-        "memory_bytes",
-        "disk_bytes",
-        "uptime_seconds",
-        "clock_offset_ms",
-    )
-)
-"""These differ in every report of a node."""
 _AGE_STEP_SECONDS: Final = 3
 """Ages stay below this in a healthy cluster, where they would otherwise prevent all sharing."""
 _NOW: Final = re.compile(rb'data-now="\d+"')
@@ -125,7 +114,7 @@ class SharedPages:
         return "page", request.path_qs, anyone, choices, drawn_in, visit_of(request)
 
     def _stamp(self, request: web.Request) -> object:
-        services, ignored = self._services, {} if request.path in _WITH_GAUGES else _GAUGES
+        services, ignored = self._services, {} if request.path in _WITH_GAUGES else NO_GAUGES
         status, reports = services.replica.status(), services.state_client.node_reports()
         age = status.contact_age_seconds // _AGE_STEP_SECONDS
         return (

@@ -53,7 +53,8 @@ async def test_progress_of_a_running_run_is_told_and_shown_as_its_node_reports_i
     backend.services.watch(events.append)
 
     for percent in (10, 40, 40):
-        backend.node_reports = book.record(vitals(backend, **{run: percent, "somebody-else": 5}))
+        book.record(vitals(backend, **{run: percent, "somebody-else": 5}))
+    backend.node_reports = book.table()
     told = [(e["kind"], e["id"], e["percent"]) for e in events]
     assert told == [("progress", run, 10), ("progress", run, 40)]
     shown = await backend.services.runs.get(VIEWER, run)
@@ -71,5 +72,7 @@ async def test_progress_of_a_running_run_is_told_and_shown_as_its_node_reports_i
 async def test_the_progress_of_a_run_that_has_ended_is_that_of_its_result(backend):
     await backend.job()
     run = await backend.ran()
-    backend.node_reports = NodeReports(backend.clock).record(vitals(backend, **{run: 40}))
+    reports = NodeReports(backend.clock)
+    reports.record(vitals(backend, **{run: 40}))
+    backend.node_reports = reports.table()
     assert (await backend.services.runs.get(VIEWER, run)).messages.progress is None

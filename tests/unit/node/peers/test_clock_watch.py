@@ -9,7 +9,8 @@ from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import NotFound, Unreachable
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.node_reports import NodeReports
-from tests.support.builders import node
+from croncord.protocol.vitals import NodeReport
+from tests.support.builders import node, vitals
 from tests.support.manual_clock import ManualClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
@@ -73,13 +74,7 @@ async def test_the_offset_to_the_leader_is_measured_both_ways(others):
 async def test_of_a_leader_with_an_older_release_its_own_estimate_is_taken(others):
     others.trouble = {node("n2").http: NotFound("no such call")}
     await others.watch.look()
-    others.book.adopt(
-        [
-            SimpleNamespace(
-                vitals=SimpleNamespace(name="n1", progress={}), age_seconds=0, clock_offset_ms=-7
-            )
-        ]
-    )
+    others.book.adopt([NodeReport(vitals=vitals("n1", NOON), age_seconds=0, clock_offset_ms=-7)])
     assert others.watch.ahead_of_leader_ms() == -7
 
 

@@ -60,7 +60,8 @@ async def test_how_long_a_node_has_lacked_what_others_had_applied():
 
     def behind(name, index):
         told = msgspec.structs.replace(vitals(name, clock.now()), applied_index=index)
-        table = {it.vitals.name: it.behind_seconds for it in book.record(told)}
+        book.record(told)
+        table = {it.vitals.name: it.behind_seconds for it in book.table()}
         return table[name]
 
     for second in range(20):

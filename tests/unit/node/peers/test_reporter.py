@@ -12,12 +12,15 @@ from croncord.domain.model import JobSpec
 from croncord.errors import Unreachable
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
+from croncord.protocol.node_table import pack
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.jobs import PutJob
 from croncord.state.runs.manual import TriggerRun
 from tests.support.backend.solo_replica import SoloReplica
 from tests.support.builders import NOON, node, vitals
 from tests.support.waiting import HANG_SECONDS
+
+NO_CHANGES = pack(NodeReports(SystemClock()).changes((0, 0), 1, []))
 
 
 class Follower:
@@ -48,11 +51,11 @@ class Mailbox:
         self.dead = dead
         self.asked = asyncio.Queue()
 
-    async def send_vitals(self, leader_http, _vitals):
+    async def sync_table(self, leader_http, _vitals):
         self.asked.put_nowait(leader_http)
         if leader_http == self.dead:
             await asyncio.Event().wait()
-        return ()
+        return NO_CHANGES
 
 
 def measure(_runs, _index):
@@ -91,11 +94,11 @@ async def test_a_new_leader_is_told_at_once_and_the_old_one_is_not_waited_for(mo
 async def reports_in_six_periods(replica, *, each_period=None, is_reachable=True):
     sent, periods = [], iter(range(6))
 
-    async def send_vitals(_leader_http, report):
+    async def sync_table(_leader_http, report):
         sent.append(report)
         if not is_reachable:
             raise Unreachable("n1 is not responding")
-        return ()
+        return NO_CHANGES
 
     async def next_period(_monotonic):
         if next(periods) == 5:
@@ -111,7 +114,7 @@ async def reports_in_six_periods(replica, *, each_period=None, is_reachable=True
         replica=follower,
         clock=clock,
         book=NodeReports(clock),
-        peers=SimpleNamespace(send_vitals=send_vitals),
+        peers=SimpleNamespace(sync_table=sync_table),
         measure=measure,
         is_caught_up=lambda: True,
     )

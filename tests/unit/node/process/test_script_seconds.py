@@ -30,7 +30,8 @@ def test_the_leader_keeps_the_scripts_in_its_own_time_and_does_not_pass_them_on(
     report = msgspec.structs.replace(
         vitals("n2", at(1)), clock_offset_ms=3000, script_seconds={"run": 5.0}
     )
-    (passed_on,) = reports.record(report)
+    reports.record(report)
+    (passed_on,) = reports.table()
     assert passed_on.vitals.script_seconds == {}
     assert reports.scripts() == {"n2": RunningScripts(at=at(-2), seconds={"run": 5.0})}
     reports.record(vitals("n2", NOON))

@@ -21,7 +21,6 @@ from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
-from croncord.web.peer_routes import VITALS_BYTES_MAX
 from tests.support.backend.member_and_worker import DISK, ME, Site
 from tests.support.backend.scripted_runner import Play
 from tests.support.waiting import eventually
@@ -116,18 +115,19 @@ async def test_the_leader_can_record_any_status_report(site, at):
     await site.link.ask(Report(vitals=vitals), int)
     forwarded = site.desk.added_to(lambda *_: site.vitals(name="n1"))(0, 0)
     assert len(msgspec.msgpack.encode(forwarded)) < 2000
-    worker, member = NodeReports(site.clock).record(forwarded)
+    reports = NodeReports(site.clock)
+    reports.record(forwarded)
+    worker, member = reports.table()
     assert (worker.vitals.name, member.vitals.name) == (ME, "n1")
     assert all(math.isfinite(getattr(worker.vitals, name)) for name in numbers)
 
 
-async def test_the_user_lists_of_many_workers_fit_in_one_report(site):
+async def test_the_user_lists_of_many_workers_are_forwarded(site):
     users = UnixUsers(own="root", can_switch=True, usable="ada " * 2000)
     for number in range(500):
         site.desk.note(site.vitals(name=f"w{number}", users=users))
     forwarded = site.desk.added_to(lambda *_: site.vitals(name="n1"))(0, 0)
-    assert len(msgspec.msgpack.encode(forwarded)) < VITALS_BYTES_MAX
-    assert not any(it.users.fault("ada") for it in forwarded.workers)
+    assert [it.users for it in forwarded.workers if it.name != ME] == [users] * 499
 
 
 async def test_oversized_commands_do_not_reach_the_raft_log(site):
