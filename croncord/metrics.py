@@ -39,6 +39,8 @@ class Family:
     kind: Kind
     about: str
     samples: Sequence[Sample]
+    texts: Sequence[str] = ()
+    """More samples, as their `Sample.text`, which takes a fraction of the memory."""
 
 
 Measure = Callable[[], Iterable[Family]]
@@ -99,6 +101,7 @@ def exposition(families: Iterable[Family]) -> Iterator[str]:
         yield f"# HELP {family.name} {about}"
         yield f"# TYPE {family.name} {family.kind}"
         yield from [family.name + sample.text for sample in family.samples]
+        yield from [family.name + text for text in family.texts]
 
 
 def _number(value: float) -> str:

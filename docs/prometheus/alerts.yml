@@ -4,6 +4,9 @@
 # cluster or use only the leader's value. The `job` label is the Prometheus scrape job (one per
 # cluster). The name of a CronCord job is in the `job_name` label.
 #
+# Beyond the 1,000 oldest jobs, a per-job series is absent while its value is 0. Compare its value, as the
+# rules below do: `increase` and `changes` miss a series that appears with the failure.
+#
 # `increase` needs two samples, so it ignores events that a node counted before its first scrape, such
 # as runs that were missed while all nodes were down. The `unless … process_start_time_seconds` clauses
 # cover these events.

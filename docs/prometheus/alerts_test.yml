@@ -146,3 +146,29 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: c, instance: a}
             exp_annotations: {summary: a gave up leadership because its event loop stalled}
+
+  # Jobs beyond the 1,000 oldest have a series only while its value is not 0.
+  - interval: 1m
+    input_series:
+      - {series: 'croncord_job_consecutive_failures{job="c", job_name="new"}', values: _x10 3x5 stale}
+      - {series: 'croncord_job_open_failures{job="c", job_name="new"}', values: _x10 1x1600}
+      - {series: 'croncord_job_last_success_timestamp_seconds{job="c", job_name="backup-a"}', values: 0x1620}
+      - {series: 'croncord_job_last_success_timestamp_seconds{job="c", job_name="backup-b"}', values: 0x1620}
+      - {series: 'croncord_job_paused{job="c", job_name="backup-b"}', values: _x10 1x1610}
+    alert_rule_test:
+      - alertname: CronCordJobFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, job_name: new}
+            exp_annotations: {summary: Job new failed 3 times in a row}
+      - {alertname: CronCordJobFailing, eval_time: 16m, exp_alerts: []}
+      - alertname: CronCordOpenFailures
+        eval_time: 24h10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, job_name: new}
+            exp_annotations: {summary: Job new has had open failures for a day}
+      - alertname: CronCordNoSuccess
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, job_name: backup-a}
+            exp_annotations: {summary: Job backup-a last succeeded 1d 3h 0m 0s ago}

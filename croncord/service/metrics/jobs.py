@@ -1,11 +1,11 @@
-"""Per-job metrics about recent runs, for a limited number of jobs."""
+"""Per-job metrics about recent runs."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Hashable, Sequence
 from datetime import datetime
 from itertools import islice
 from typing import Final, NamedTuple
 
-from croncord.clock.pacing import paced
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
@@ -20,13 +20,24 @@ from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000
-"""Maximum jobs with their own series, oldest first. The others are only counted."""
+"""How many jobs have all series, oldest first. The others have those that alert rules need."""
 _SAMPLES_BYTES: Final = 1600
+_BATCH: Final = 50
+
+
+class _Alerting(NamedTuple):
+    """The texts of a job's samples; empty for a value of 0."""
+
+    stamp: int
+    succeeded_at: str
+    failures: str
+    open_failures: str
+    is_paused: str
 
 
 class _Samples(NamedTuple):
-    succeeded_at: Sample | None
     duration: Sample | None
+    succeeded_at: Sample | None
     failures: Sample | None
     open_failures: Sample | None
     is_paused: Sample | None
@@ -38,13 +49,14 @@ class JobMetrics:
     def __init__(self, ledger: RunHistory, cache: Cache) -> None:
         self._ledger = ledger
         self._cache = cache
+        self._alerting_rows: dict[str, _Alerting] = {}
 
     async def families(self, state: ClusterState, caller: Caller) -> AsyncIterator[Family]:
         """Yield the metrics of the jobs that the caller can see."""
         job_ids = visible_job_ids(state, caller)
         oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
         shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
-        omitted = len(oldest_first) - len(shown)
+        others = await self._alerting(state, list(islice(oldest_first, JOBS_MAX, None)))
         rows = [self._kept(state, job, {"job_name": job.name}) async for job in paced(shown)]
         yield Family(
             "croncord_job_last_success_timestamp_seconds",
@@ -52,6 +64,7 @@ class JobMetrics:
             "Unix time at which the job last finished successfully on all of its nodes; absent until "
             "the first success",
             [it.succeeded_at for it in rows if it.succeeded_at],
+            [it.succeeded_at for it in others if it.succeeded_at],
         )
         yield Family(
             "croncord_job_last_duration_seconds",
@@ -65,56 +78,75 @@ class JobMetrics:
             "Number of consecutive unsuccessful runs of the job, up to its latest run; at least the "
             "number of nodes on which its latest run failed",
             [it.failures for it in rows if it.failures],
+            [it.failures for it in others if it.failures],
         )
         yield Family(
             "croncord_job_open_failures",
             "gauge",
             "Number of the job's failures that are neither fixed nor acknowledged",
             [it.open_failures for it in rows if it.open_failures],
+            [it.open_failures for it in others if it.open_failures],
         )
         yield Family(
             "croncord_job_paused",
             "gauge",
             "1 if the job is paused",
             [it.is_paused for it in rows if it.is_paused],
+            [it.is_paused for it in others if it.is_paused],
         )
         yield gauge(
             "croncord_jobs_omitted",
-            f"Number of jobs left out of the per-job metrics, which cover at most {JOBS_MAX} jobs",
-            omitted,
+            f"Number of jobs beyond the {JOBS_MAX} oldest; they have no duration series, and their "
+            "other series are absent while the value is 0",
+            len(others),
         )
 
-    def _kept(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
-        key, open_failures = ("metrics", job.id), unacknowledged_count(state, job)
-        stamp = (
-            job,
-            open_failures,
-            state.level,
-            state.nodes.digest,
-            state.secrets.digest,
+    async def _alerting(self, state: ClusterState, job_ids: Sequence[str]) -> list[_Alerting]:
+        known = self._alerting_rows
+        for deleted in known.keys() - state.jobs:
+            del known[deleted]
+        rows = []
+        for start in range(0, len(job_ids), _BATCH):
+            await checkpoint()
+            shared = _shared_stamp(state)
+            for job in filter(None, map(state.jobs.get, job_ids[start : start + _BATCH])):
+                row, stamp = known.get(job.id), hash((shared, self._stamp(state, job)))
+                if row is None or row.stamp != stamp:
+                    labels = {"job_name": job.name}
+                    texts = (
+                        Sample(it, labels).text if it else "" for it in self._values(state, job)
+                    )
+                    row = known[job.id] = _Alerting(stamp, *texts)
+                rows.append(row)
+        return rows
+
+    def _stamp(self, state: ClusterState, job: Job) -> Hashable:
+        return (
+            state.jobs.stamp(job.id),
+            unacknowledged_count(state, job),
             state.results.stamp(job.id),
             state.recent.stamp(job.id),
             state.watches.stamp(job.id),
             self._ledger.revision(job.id),
         )
+
+    def _kept(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
+        key, stamp = ("metrics", job.id), (job, _shared_stamp(state), self._stamp(state, job))
         samples: _Samples | None = self._cache.find(key, stamp)
         if samples is None:
-            samples = self._samples(state, job, labels, open_failures)
+            values = (_duration(state.recent.get(job.id, ())), *self._values(state, job))
+            samples = _Samples(*(None if it is None else Sample(it, labels) for it in values))
             self._cache.put(key, stamp, samples, _SAMPLES_BYTES)
         return samples
 
-    def _samples(
-        self, state: ClusterState, job: Job, labels: Labels, open_failures: int
-    ) -> _Samples:
+    def _values(self, state: ClusterState, job: Job) -> tuple[float | None, int, int, bool]:
         result = state.result_of(job.id)
-        values = (
+        return (
             _timestamp(result.succeeded_at or self._earlier_success(state, job.id)),
-            _duration(state.recent.get(job.id, ())),
             max(job.failures, _failed(result.failures(job, state))),
-            open_failures,
+            unacknowledged_count(state, job),
             job.spec.paused,
         )
-        return _Samples(*(None if value is None else Sample(value, labels) for value in values))
 
     def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:
         """Return a last success from before feature level 4, which the job's result may lack."""
@@ -133,6 +165,10 @@ class JobMetrics:
         if rows and not good:
             good = self._ledger.page(RunFilter(job_id=job_id, state=RunState.SUCCEEDED), limit=1)
         return good[-1] if good else None
+
+
+def _shared_stamp(state: ClusterState) -> Hashable:
+    return state.level, state.nodes.digest, state.secrets.digest
 
 
 def _failed(failures: Sequence[RunEntry]) -> int:

@@ -3,6 +3,7 @@
 import pytest
 
 from croncord.domain.auth.credentials import Grant
+from croncord.metrics import exposition
 from croncord.service import Caller
 from croncord.service.metrics import jobs
 from tests.support.backend.services import ADMIN
@@ -75,12 +76,29 @@ async def test_a_scrape_reads_only_the_jobs_that_have_changed(backend, monkeypat
     assert [it.job_id for it in asked] == [backend.replica.state.job_named("two").id]
 
 
-async def test_jobs_above_the_limit_are_counted_and_not_named(backend, monkeypatch):
-    monkeypatch.setattr(jobs, "JOBS_MAX", 2)
-    for name in ("first", "second", "third"):
+async def job_lines(backend, caller=ADMIN):
+    lines = exposition(await backend.services.metrics.families(caller))
+    return {it for it in lines if "job_name=" in it}
+
+
+async def test_jobs_above_the_limit_lack_only_durations_and_zeros(backend, monkeypatch):
+    names = ("first", "second", "third")
+    for name in names:
         await backend.job(name)
-    assert {job for _, job in await figures(backend)} == {"first", "second"}
-    assert await value(backend, "croncord_jobs_omitted") == 1
+    await backend.job("idle", paused=True, tags=["team-a"])
+    for state in ("failed", "succeeded", "failed", "failed", "succeeded"):
+        for name in names:
+            await backend.ran(name, state=state)
+        monkeypatch.setattr(jobs, "JOBS_MAX", 4)
+        lines = await job_lines(backend)
+        monkeypatch.setattr(jobs, "JOBS_MAX", 1)
+        omitted = {it for it in lines if "duration" in it or it.endswith(" 0")}
+        assert await job_lines(backend) == lines - {it for it in omitted if "first" not in it}
+    assert await value(backend, "croncord_jobs_omitted") == 3
+
+    monkeypatch.setattr(jobs, "JOBS_MAX", 0)
+    limited = Caller("token:x", "viewer", "", grants=(Grant(role="viewer", tags=("team-a",)),))
+    assert await job_lines(backend, limited) == {'croncord_job_paused{job_name="idle"} 1'}
 
 
 @pytest.mark.parametrize("role", ["viewer", "admin"])
