@@ -26,6 +26,7 @@ from croncord.state.runs.holds import EDITED
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 from tests.simulation.cluster_descriptions import told
+from tests.support.woken_workers import WokenWorkers
 
 LATE_AFTER_SECONDS = 30.0
 PLANNED_SECONDS = 12.0
@@ -441,7 +442,20 @@ class OtherNode(Watch):
                 yield "placement", f"again on {run.node}, not on {others}: {told(run)}"
 
 
+class Orders(Watch):
+    """A command wakes every worker whose orders it changes."""
+
+    def __init__(self, account) -> None:
+        super().__init__(account)
+        self._workers = WokenWorkers()
+
+    def after(self, command: Command, _outcome) -> Found:
+        for name in self._workers.overlooked(self.state):
+            yield "wake-up", f"{type(command).__name__} changed the orders of {name} unnoticed"
+
+
 WATCHES = (
+    Orders,
     Locks,
     Room,
     Backfills,

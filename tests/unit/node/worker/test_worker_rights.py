@@ -29,6 +29,7 @@ from croncord.protocol.worker import (
     RenewKey,
     Report,
     SecretChecked,
+    StoreOutput,
 )
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -52,6 +53,7 @@ WRITES = {
     OpenOutput: lambda key, now: OpenOutput(key=key, started_at=now),
     AppendOutput: lambda key, _: AppendOutput(key=key, offset=0, frames=b""),
     CloseOutput: lambda key, _: CloseOutput(key=key),
+    StoreOutput: lambda key, now: StoreOutput(key=key, started_at=now, frames=b""),
     DeleteOutput: lambda key, _: DeleteOutput(keys=(key,)),
 }
 OWN_COMMANDS = {

@@ -1,0 +1,103 @@
+"""Under load, a member serves claims first, and logs and results do not starve."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from croncord.domain.model import Target
+from croncord.service.cluster.worker_queues import (
+    BATCH,
+    BATCH_SECONDS,
+    BURST_BACKLOG,
+    UNQUEUED,
+    YIELD_SECONDS,
+    RequestQueue,
+    StartBurst,
+)
+from croncord.state.apply import apply
+from tests.simulation.cluster_loop import simulate
+from tests.support.builders import Cluster
+
+CLOCK = SimpleNamespace(monotonic=lambda: asyncio.get_running_loop().time(), sleep=asyncio.sleep)
+
+
+def served_after(count, *, starts_until=0.0, seconds=0.01, cancelled=0):
+    """Return how long each of `count` simultaneous requests waits."""
+
+    async def main():
+        began = CLOCK.monotonic()
+        queue = RequestQueue(CLOCK, lambda: CLOCK.monotonic() - began < starts_until)
+
+        async def request():
+            async with queue:
+                waited = CLOCK.monotonic() - began
+                await asyncio.sleep(seconds)
+            return waited
+
+        tasks = [asyncio.create_task(request()) for _ in range(count)]
+        await asyncio.sleep(0)
+        for task in tasks[:cancelled]:
+            task.cancel()
+        return await asyncio.gather(*tasks[cancelled:])
+
+    return simulate(main())
+
+
+def test_requests_wait_only_under_load():
+    assert served_after(UNQUEUED + 2) == pytest.approx([0] * UNQUEUED + [BATCH_SECONDS] * 2)
+
+
+def test_requests_in_progress_are_limited_and_keep_their_order():
+    waits = served_after(3 * BATCH, seconds=1)
+    assert waits == sorted(waits)
+    assert sum(it < 1 for it in waits) == BATCH
+
+
+@pytest.mark.parametrize(("starts_until", "waited"), [(0.7, 0.7), (3600, YIELD_SECONDS)])
+def test_requests_wait_for_starts_but_not_for_ever(starts_until, waited):
+    waits = served_after(3, starts_until=starts_until)
+    assert waits == pytest.approx([waited] * 3, abs=2 * BATCH_SECONDS)
+
+
+def test_requests_of_closed_connections_take_no_places():
+    assert served_after(2 * BATCH + 1, cancelled=2 * BATCH) == pytest.approx([BATCH_SECONDS])
+
+
+class Fleet(Cluster):
+    seconds = 0.0
+    listeners = ()
+
+    def do(self, command):
+        outcome = apply(self.state, command)
+        for listener in self.listeners:
+            listener(0, command, outcome)
+        return outcome
+
+    def subscribe(self, listener):
+        self.listeners += (listener,)
+
+    def monotonic(self):
+        return self.seconds
+
+
+@pytest.fixture
+def fleet():
+    it = Fleet(*(f"n{number}" for number in range(120)))
+    it.burst = StartBurst(it, it, lambda: it.now)
+    it.trigger(it.add_job("all", "@manual", target=Target(every_node=True)))
+    assert not it.burst.is_active()
+    it.decide()
+    assert it.burst.is_active()
+    return it
+
+
+def test_a_burst_ends_when_few_claims_are_left(fleet):
+    for run in [*fleet.state.open_runs.values()][BURST_BACKLOG - 1 :]:
+        fleet.claim(run)
+    assert not fleet.burst.is_active()
+
+
+def test_workers_that_claim_nothing_do_not_delay_the_results_of_others(fleet):
+    fleet.seconds += 2
+    assert not fleet.burst.is_active()
