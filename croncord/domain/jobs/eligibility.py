@@ -19,7 +19,7 @@ from croncord.domain.capabilities import (
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, Target, join_names
 from croncord.domain.node_model import Node
-from croncord.domain.runs.placement import matches
+from croncord.domain.runs.placement import matches, named_nodes
 
 
 class EligibilityTables(Protocol):
@@ -65,7 +65,7 @@ def is_expected(job: Job, node: Node, tables: EligibilityTables) -> bool:
 
 def expected_nodes(job: Job, tables: EligibilityTables) -> list[Node]:
     """Return the nodes that get a run of an every-node job, by name; none if none is eligible."""
-    nodes = [it for it in tables.nodes.values() if not is_leaving(it)]
+    nodes = [it for it in named_nodes(job.spec.target, tables.nodes) if not is_leaving(it)]
     if not any(may_run(job, it, tables.secrets) for it in nodes):
         return []
     return sorted((it for it in nodes if is_expected(job, it, tables)), key=lambda it: it.name)

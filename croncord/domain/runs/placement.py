@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Node selection: the nodes that match a job's target, and the choice among them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from croncord.domain.model import JobSpec, Strategy, Target
 from croncord.domain.node_model import Node
@@ -24,6 +24,13 @@ def cleared_scopes(spec: JobSpec, node_name: str) -> set[str]:
 
 def is_in_target(target: Target, nodes: Mapping[str, Node], name: str) -> bool:
     return name in nodes and matches(target, nodes[name])
+
+
+def named_nodes(target: Target, nodes: Mapping[str, Node]) -> Iterable[Node]:
+    """Return the nodes that can match: those that the target names, or all if it names none."""
+    if not target.nodes:
+        return nodes.values()
+    return [nodes[name] for name in dict.fromkeys(target.nodes) if name in nodes]
 
 
 def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:
@@ -51,6 +58,8 @@ def choose_node(
     run ID. For `least_loaded`, the load is the number of assigned runs; for `spread`, see
     `spread_loads`.
     """
+    if len(candidates) == 1:
+        return candidates[0]
     if strategy == "hash":
         return max(candidates, key=lambda name: stable_hash(key, name))
     if strategy != "random":

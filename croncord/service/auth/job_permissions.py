@@ -65,7 +65,7 @@ def denied_reservation(state: ClusterState, caller: Caller, spec: JobSpec) -> st
     """
     if not caller.grants:
         return ""
-    reservations = {node.only_for for node in state.nodes.values()}
+    reservations = set(state.nodes.index.reservations)
     reservations |= {token.only_for for token in state.join_tokens.values()}
     for only_for in sorted(reservations):
         tags = tuple(tag for tag in spec.tags if tag in only_for)
