@@ -529,7 +529,7 @@ class Daemon(BackgroundTasks):
             ledger=self._ledger,
             logs=self._logs,
             peers=self._peers,
-            node_reports=self._node_reports.table,
+            node_reports=self._node_reports.indexed,
             admin_token_sha256=sha256(self._admin_token),
             check_syntax=check_syntax,
             invitations=Invitations(self._place.secret, partial(current_worker_token, settings)),

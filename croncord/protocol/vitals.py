@@ -1,6 +1,5 @@
 """Node vitals: heartbeats with resource usage and health, which are never replicated."""
 
-from collections.abc import Iterable
 from datetime import datetime
 from functools import lru_cache
 
@@ -9,7 +8,7 @@ import msgspec
 from croncord.domain.expiry import Expiry
 from croncord.domain.health import HealthCheck
 from croncord.protocol.file_checks import FileStatuses
-from croncord.protocol.unix_users import ROOT_NAMES, UnixUsers
+from croncord.protocol.unix_users import UnixUsers
 
 
 class NodeProblem(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,12 +146,3 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """The node's system clock minus the leader's time."""
     behind_seconds: float = 0.0
     """Replication lag: how long committed entries have been waiting to be applied on the node."""
-
-
-def users_by_node(reports: Iterable[NodeReport]) -> dict[str, UnixUsers]:
-    """Return the known users of the nodes. Release 0.4.0 reports only the daemon's user."""
-    return {
-        it.name: it.users or UnixUsers(own=it.daemon_user, can_switch=it.daemon_user in ROOT_NAMES)
-        for it in (report.vitals for report in reports)
-        if it.users or it.daemon_user
-    }

@@ -3,19 +3,22 @@
 The planner acts on these rules. `croncord.scheduler.obstacles` explains their results.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Final, Self
 
 import msgspec
 
-from croncord.domain.capabilities import NO_CAPABILITIES, owner_tags, required_capabilities
+from croncord.domain.capabilities import NO_CAPABILITIES, required_capabilities
 from croncord.domain.jobs.eligibility import accepts, exclusions, missing_settings
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.placement import matches
+from croncord.domain.runs.placement import matches, named_nodes
+from croncord.protocol.report_index import index_of
 from croncord.protocol.unix_users import UnixUsers, UserFault
-from croncord.protocol.vitals import NodeReport, users_by_node
+from croncord.protocol.vitals import NodeReport
 from croncord.state.cluster.reservations import tags_of
 from croncord.state.state import ClusterState
 
@@ -107,10 +110,10 @@ def check_pressure(node: Node, _needs: Requirements, nodes: "Admission") -> Bloc
 
 def check_capacity(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
     """Apply `max_runs` and the label limits. `ClusterState.has_room` checks again on commit."""
-    if node.max_runs and nodes.loads[node.name] >= node.max_runs:
+    if node.max_runs and nodes.load_of(node.name) >= node.max_runs:
         return _AT_RUN_LIMIT
-    for label in _labels(node) if nodes.label_slots else ():
-        if nodes.label_slots.get(label, 1) <= 0:
+    for label in nodes.limited_labels(node):
+        if nodes.label_loads[label] >= nodes.state.label_limits[label]:
             return Blocked(Reason.NO_CAPACITY, f"at the run limit of the label {label}")
     return None
 
@@ -135,44 +138,51 @@ class Admission:
 
     def __init__(self, state: ClusterState, known: Conditions) -> None:
         self.known = known
-        self.reserved_tags = frozenset(
-            tag
-            for node in state.nodes.values()
-            for tag in (*node.only_for, *owner_tags(node.capabilities))
-        )
-        self.loads = dict.fromkeys(state.nodes, 0)
-        self.label_slots = dict(state.label_limits.items())
-        """How many more runs each label with a concurrency limit allows."""
+        self.reserved_tags = state.nodes.index.reserved_tags
         self.state = state
         self.explanations: dict[tuple[object, ...], str] = {}
         """By `key`, why no node takes such a run. The load only grows, so they stay true."""
         self._eligible: dict[tuple[object, ...], list[Node]] = {}
         self._candidates: dict[tuple[object, ...], list[Node] | Blocked] = {}
-        for node in filter(None, map(state.nodes.get, state.nodes_with_runs())):
-            self.add_load(node, state.load_of(node.name))
+        self._added = Counter[str]()
 
     @classmethod
     def from_reports(
         cls, state: ClusterState, reports: Sequence[NodeReport] = (), leader: str = ""
     ) -> Self:
         """Use what any member knows. A node without a report passes the rules that need one."""
-        vitals = [report.vitals for report in reports]
+        reported = index_of(reports)
         known = Conditions(
-            down={node.name for node in state.nodes.values() if not node.up},
-            without_cpu_limits={it.name for it in vitals if not it.holds_cpu},
-            pressure={it.name: it.pressure for it in vitals if it.pressure},
+            down=state.nodes.index.down,
+            without_cpu_limits=reported.without_cpu_limits,
+            pressure=reported.pressed,
             leader=leader,
-            clock_offsets_ms={it.vitals.name: it.clock_offset_ms for it in reports},
-            users=users_by_node(reports),
-            faults={it.name: it.faults for it in vitals if it.faults},
+            clock_offsets_ms=reported.offsets_ms,
+            users=reported.users,
+            faults=reported.faults,
         )
         return cls(state, known)
 
-    def add_load(self, node: Node, runs: int = 1) -> None:
-        self.loads[node.name] += runs
-        for label in _labels(node) if self.label_slots else ():
-            if label in self.label_slots:
-                self.label_slots[label] -= runs
+    def add_load(self, node: Node) -> None:
+        self._added[node.name] += 1
+        for label in self.limited_labels(node):
+            self.label_loads[label] += 1
+
+    def load_of(self, name: str) -> int:
+        return self.state.load_of(name) + self._added[name]
+
+    def limited_labels(self, node: Node) -> list[str]:
+        """Return the node's labels that have a concurrency limit."""
+        limits = self.state.label_limits
+        return [it for it in _labels(node) if it in limits] if limits else []
+
+    @cached_property
+    def label_loads(self) -> Counter[str]:
+        state, loads = self.state, Counter[str]()
+        for node in filter(None, map(state.nodes.get, state.nodes_with_runs())):
+            for label in self.limited_labels(node):
+                loads[label] += state.load_of(node.name)
+        return loads
 
     def eligible(self, needs: Requirements) -> list[Node]:
         """Return the nodes that pass the first rule, up or not, in name order."""
@@ -234,10 +244,10 @@ class Admission:
             needs.spec.target, needs.tags, needs.capabilities, self._nodes(needs)
         )
 
-    def _nodes(self, needs: Requirements) -> list[Node]:
+    def _nodes(self, needs: Requirements) -> Iterable[Node]:
         if needs.node:
             return [node] if (node := self.state.nodes.get(needs.node)) else []
-        return list(self.state.nodes.values())
+        return named_nodes(needs.spec.target, self.state.nodes)
 
     def key(self, needs: Requirements) -> tuple[object, ...]:
         """Return all that the rules read of the requirements."""

@@ -18,7 +18,7 @@ from croncord.domain.feature_level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.scheduler.planner import assign_along, early_claims, plan
+from croncord.scheduler.planner import IdlePlan, assign_along, early_claims, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.state.cluster.clock import RescheduleJobs
@@ -44,6 +44,11 @@ SLOW_COMMIT_SECONDS = 0.1
 OWN_CLAIM_COMMITS = 4
 """A run is urgent if it is due within this many commit times. From an assignment until its node
 learns that its own claim is committed, seven messages travel one after the other; a commit has two."""
+LIVENESS_SECONDS = 1.0
+"""Minimum interval between two passes over all nodes."""
+SLOW_PLAN_SECONDS = 0.005
+PAUSE_SECONDS_MAX = 0.1
+"""After a slow plan without commands, the loop pauses for three times as long, up to this limit."""
 
 _BATCH_FIELDS = {DecideTicks: "jobs", AssignRuns: "assignments", ConcludeRuns: "conclusions"}
 """Commands that carry independent decisions, and the field that holds them."""
@@ -82,16 +87,23 @@ class Dispatcher:
         self._postponed_until = 0.0
         self._node_waits = NodeWaits()
         self._commit_seconds = deque([0.0], maxlen=3)
+        self._idle: IdlePlan | None = None
+        """Set while the last plan had no commands, and only commands have arrived since."""
+        self._suspects: frozenset[str] = frozenset()
+        """The nodes that are down, or can be quiet before the next pass over all nodes."""
+        self._suspects_until = 0.0
+        self._suspects_basis: object = None
 
     async def run(self) -> None:
         """Run the scheduler loop until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
-        unwatch = self._replica.on_status_change(lambda _: self._wakeup.set())
+        unwatch = self._replica.on_status_change(lambda _: self._replan())
         self._replica.set_follow_up_planner(self._assign_along)
         try:
             while True:
                 await self._round()
         finally:
+            self._drop_idle_plan()
             unsubscribe()
             unwatch()
             self._replica.set_follow_up_planner(no_follow_ups)
@@ -100,15 +112,28 @@ class Dispatcher:
         """Wake the loop if a node's report can change a decision before the next regular plan."""
         state = self._replica.state
         is_new_leader = self._term != self._replica.status().term
-        if is_new_leader or state.open_runs or not all(it.up for it in state.nodes.values()):
-            self._wakeup.set()
+        is_awaited = state.nodes.index.down or state.queues.runs or state.held_by_leader
+        is_at_risk = state.open_runs and (self._suspects or self._node_reports.index.pressed)
+        if is_new_leader or is_awaited or is_at_risk:
+            self._replan()
+
+    def _replan(self) -> None:
+        self._drop_idle_plan()
+        self._wakeup.set()
+
+    def _drop_idle_plan(self) -> None:
+        if self._idle is not None:
+            self._idle.close()
+            self._idle = None
 
     async def _round(self) -> None:
+        self._drop_idle_plan()
         self._wakeup.clear()
         status = self._replica.status()
         if status.role != "leader":
             await self._wakeup.wait()
             return
+        began = self._clock.monotonic()
         try:
             wait_seconds = await self._decide(status)
         except CronCordError as error:
@@ -120,7 +145,15 @@ class Dispatcher:
             # Not wait_for: before Python 3.12 it loses a cancellation that coincides with the
             # event.
             async with asyncio.timeout(max(0.0, wait_seconds)):
-                await self._wakeup.wait()
+                await self._wait_for_change(plan_seconds=self._clock.monotonic() - began)
+
+    async def _wait_for_change(self, plan_seconds: float) -> None:
+        if self._idle is not None and plan_seconds > SLOW_PLAN_SECONDS:
+            await asyncio.sleep(min(3 * plan_seconds, PAUSE_SECONDS_MAX))
+        await self._wakeup.wait()
+        while self._idle is not None and self._idle.stands(self._replica.state):
+            self._wakeup.clear()
+            await self._wakeup.wait()
 
     async def _decide(self, status: ReplicaStatus) -> float:
         """Plan and propose all current decisions. Return the seconds until the next round."""
@@ -134,7 +167,6 @@ class Dispatcher:
             await self._wait_for_reports()
             self._term = status.term
         state = self._replica.state
-        self._node_reports.forget_others({*state.nodes, *state.nodes_with_runs()})
         occasion = (status.term, state.level, self._clock.times_set_back)
         if occasion != self._clock_checked_for:
             self._set_back_at = self._set_back_at or self._clock.now()
@@ -149,8 +181,10 @@ class Dispatcher:
         accepted = [await self._propose_and_claim(command, status) for command in decided.commands]
         if any(accepted) or self._postponed != facts.postponed:
             return 0.0
-        wait_seconds = (decided.wake_at - self._clock.now()).total_seconds()
-        return RETRY_SECONDS if decided.commands else wait_seconds
+        if decided.commands:
+            return RETRY_SECONDS
+        self._idle = IdlePlan(state, decided.wake_at)
+        return (decided.wake_at - self._clock.now()).total_seconds()
 
     async def _propose_and_claim(self, command: Command, status: ReplicaStatus) -> bool:
         """Propose a command; if commits are slow, add its claims to the same Raft round."""
@@ -213,9 +247,21 @@ class Dispatcher:
             extra={"action": "decide_failed"},
         )
 
+    def _maybe_silent(self) -> list[str]:
+        """Return the nodes whose liveness a plan must check. The others have reported recently."""
+        state, now, limits = self._replica.state, self._clock.monotonic(), self._limits
+        basis = self._elected_at, state.nodes.digest
+        if now >= self._suspects_until or basis != self._suspects_basis:
+            names = {*state.nodes, *state.nodes_with_runs()}
+            self._node_reports.forget_others(names)
+            after = min(limits.quiet_after_seconds, limits.node_timeout_seconds) - LIVENESS_SECONDS
+            quiet = self._node_reports.quiet([*names], since=self._elected_at, after=after)
+            self._suspects = quiet.union(state.nodes.index.down)
+            self._suspects_until, self._suspects_basis = now + LIVENESS_SECONDS, basis
+        return sorted(self._suspects)
+
     def _facts(self, status: ReplicaStatus) -> PlannerInput:
-        state, now = self._replica.state, self._clock.now()
-        names = sorted({*state.nodes, *state.nodes_with_runs()})
+        names, now, reported = self._maybe_silent(), self._clock.now(), self._node_reports.index
         led_for = self._clock.machine.boottime() - self._elected_boottime
         return PlannerInput(
             now=now,
@@ -223,14 +269,14 @@ class Dispatcher:
             leader=self._name,
             silent_seconds=self._node_reports.silent_seconds(names, since=self._elected_at),
             quiet=self._quiet(names),
-            offsets_ms=self._node_reports.offsets_ms(),
-            pressed=self._node_reports.pressed(),
-            users=self._node_reports.users(),
-            faults=self._node_reports.faults(),
-            off_periods=self._node_reports.off_periods(),
-            holding_cpu=self._node_reports.holding_cpu(),
+            offsets_ms=reported.offsets_ms,
+            pressed=reported.pressed,
+            users=reported.users,
+            faults=reported.faults,
+            off_periods=reported.off_periods,
+            holding_cpu=reported.holding_cpu,
             scripts=self._node_reports.scripts(),
-            members_of_workers=self._node_reports.members_of_workers(),
+            members_of_workers=reported.members_of_workers,
             led_since=now - timedelta(seconds=led_for),
             passed_over=self._clock.passed_over,
             set_back_at=self._set_back_at,
@@ -250,8 +296,9 @@ class Dispatcher:
     def _facts_for_claims(self, status: ReplicaStatus) -> PlannerInput:
         facts = self._facts(status)
         # The last report of a quiet node may be from before its reboot.
-        ready = self._node_reports.caught_up() - facts.quiet
-        return msgspec.structs.replace(facts, answering=self._replica.answering() & ready)
+        ready = self._node_reports.index.caught_up
+        answering = frozenset(it for it in self._replica.answering() - facts.quiet if it in ready)
+        return msgspec.structs.replace(facts, answering=answering)
 
     async def _wait_for_reports(self) -> None:
         """Wait briefly for node reports, so that a dead former leader gets no runs."""
@@ -269,5 +316,6 @@ class Dispatcher:
     def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if isinstance(command, PutNode) and outcome.refusal is None:
             self._node_reports.record_registration(command.node.name)
+            self._replan()
         if not isinstance(command, LeaderCommand):
             self._wakeup.set()

@@ -27,13 +27,13 @@ def deregistrations(state: ClusterState, facts: PlannerInput) -> Iterator[Remove
     """Yield removals for the workers that have been unreachable for their whole timeout."""
     if facts.led_since is not None and facts.now - facts.led_since < RECONNECT_TIME:
         return
-    expired = (node.name for node in state.nodes.values() if _has_expired(node, facts))
+    expired = (node.name for node in state.nodes.index.down.values() if _has_expired(node, facts))
     for name in islice(expired, _BATCH_SIZE):
         yield RemoveNode(at=facts.now, by=facts.by, name=name, deregisters=True)
 
 
 def _has_expired(node: Node, facts: PlannerInput) -> bool:
-    if node.up or not node.ephemeral_seconds:
+    if not node.ephemeral_seconds:
         return False
     down_seconds = (facts.now - node.changed_at).total_seconds()
     timeout = max(node.ephemeral_seconds, FIRST_CONNECTION_SECONDS if node.joining else 0)

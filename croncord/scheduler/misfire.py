@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from itertools import islice, takewhile, tee
 from typing import Final
 
@@ -236,13 +237,9 @@ class HostCatchUps:
         state = self._state
         if not MISSED_TIMES.of(state):
             return
-        away = {
-            name
-            for name, it in state.nodes.items()
-            if not it.up or it.draining or name in self._facts.pressed or not self._has_report(name)
-        }
+        is_away = cache(self._is_away)
         for job_id, missed in MISSED_TIMES.of(state).items():
-            if missed.node in away:
+            if is_away(missed.node):
                 continue
             job, decision = state.jobs.get(job_id), None
             if job and missed.node in state.nodes and catch_up_host(job.spec) == missed.node:
@@ -254,6 +251,12 @@ class HostCatchUps:
                     continue
             version = job.version if job else 0
             yield CatchUp(job_id=job_id, job_version=version, missed=missed, decision=decision)
+
+    def _is_away(self, name: str) -> bool:
+        it = self._state.nodes.get(name)
+        if it is None:
+            return False
+        return not it.up or it.draining or name in self._facts.pressed or not self._has_report(name)
 
     def _will_start(self, job: Job) -> bool:
         """Whether the job has a pending run that may stand for its missed times."""

@@ -37,7 +37,7 @@ class NodeWaits(msgspec.Struct, frozen=True, kw_only=True):
     shortages: Mapping[Needs, _Shortage] = {}
     """The queues that found no node."""
     held_back: frozenset[LineKey | str] = frozenset()
-    """The lines that wait for their turn, and the IDs of assigned but unclaimed runs."""
+    """The lines that wait for their turn, and the IDs in `AssignedRuns.may_queue`."""
     released: Mapping[LineKey | str, datetime] = {}
     """When each of those stopped being held back."""
     assigned: Mapping[str, datetime] = {}
@@ -53,9 +53,7 @@ class NodeWaitClock:
         self._now = now
         self._shortages: dict[Needs, _Shortage] = {}
         self._assigned: dict[str, datetime] = {}
-        self._held_back = frozenset[LineKey | str](state.queues.without_turn).union(
-            run.id for name in state.nodes_with_runs() for run in state.unclaimed_runs(name)
-        )
+        self._held_back = frozenset(state.queues.without_turn | state.queues.assigned.may_queue)
         self._released = before.released
         if fresh := [it for it in before.held_back - self._held_back if self._is_queued(it)]:
             self._released = self._pruned() | dict.fromkeys(fresh, now)

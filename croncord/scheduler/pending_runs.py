@@ -41,6 +41,8 @@ from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.state import ClusterState
 from croncord.state.tables.run_queues import Grouping, is_in_scope
 
+_SHORTEST_WINDOW = timedelta(seconds=start_window.LATE_AFTER_SECONDS)
+
 
 class BackfillTurns:
     """Counts the active runs of each backfill, including those that this plan assigns."""
@@ -70,6 +72,49 @@ def _newest_queued(runs: list[Run]) -> str:
     queued = (it for it in runs if it.is_queued and gates_of(it).overlap != "always_queue")
     newest = max(queued, key=lambda it: (it.nominal_time, event_order(it), it.id), default=None)
     return newest.id if newest else ""
+
+
+def review_assigned(state: ClusterState, now: datetime) -> None:
+    """Update `state.queues.assigned` from the runs that have changed."""
+    notes, basis = state.queues.assigned, (state.nodes.digest, state.definitions_stamp)
+    if basis != notes.basis or now > notes.valid_until:
+        notes.reset(basis)
+        for name in state.nodes_with_runs():
+            notes.unread.update((it.id, it) for it in state.runs_of_node(name))
+    runs, notes.unread = notes.unread, {}
+    for scope in {_scope_blocked_by(state, it) for it in runs.values()}:
+        runs.update((it.id, it) for it in (state.active_runs(*scope) if scope else ()))
+    for run in runs.values():
+        assert run.node is not None, "only assigned runs are listed"
+        if run.node not in state.nodes:
+            notes.watched[run.id] = run.node
+        if run.state is not RunState.PENDING:
+            continue
+        if queues(run) or run.locks:
+            notes.may_queue.add(run.id)
+        late_at = max(run.due_at, run.assigned_at or run.due_at) + _SHORTEST_WINDOW
+        if now > late_at or _may_be_stopped(state, run):
+            notes.watched[run.id] = run.node
+        else:
+            notes.valid_until = min(notes.valid_until, late_at)
+
+
+def _scope_blocked_by(state: ClusterState, run: Run) -> tuple[str, str] | None:
+    """Return the job ID and target of the runs for which `running_beside` may name this one."""
+    job = state.job_version(run.job_id, run.job_version)
+    if job is None or len(state.versions_in_use(job.id)) > 1:
+        return run.job_id, ""
+    if run.state is RunState.PENDING or job.spec.overlap == "allow":
+        return None
+    return job.id, overlap_scope(job.spec.target, run.target)
+
+
+def _may_be_stopped(state: ClusterState, run: Run) -> bool:
+    """Whether `_give_up_unclaimed` can have a cause other than the run's age."""
+    job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
+    if job is None or node is None or job.spec.calendars or run.is_node_of_group:
+        return True
+    return was_given_to_worker(run, node) or bool(running_beside(state, run))
 
 
 class PendingRuns:
@@ -114,6 +159,7 @@ class PendingRuns:
         self._horizon = timedelta(seconds=limits.horizon_seconds)
         grouping = Grouping(placer.reserved_tags, self._lateness.after)
         state.queues.refresh(state, facts.now + self._horizon, grouping)
+        review_assigned(state, facts.now)
         self._waits = NodeWaitClock(state, facts.node_waits, facts.now)
         self._scan = QueueScan(state, self._waits, facts.now)
 
@@ -124,7 +170,7 @@ class PendingRuns:
 
     def commands(self) -> list[Command]:
         """Return the commands to propose, and set `wake_at`."""
-        for name in self._state.nodes_with_runs():
+        for name in self._nodes_to_check():
             if name in self._unreachable or name not in self._state.nodes:
                 self._rescue(name)
             else:
@@ -149,6 +195,10 @@ class PendingRuns:
             assigned = tuple(self._assignments)
             found.append(AssignRuns(at=at, by=by, term=term, assignments=assigned))
         return found
+
+    def _nodes_to_check(self) -> list[str]:
+        watched = self._state.queues.assigned.watched.values()
+        return sorted({*watched, *self._unreachable, *self._facts.pressed})
 
     def _rescue(self, name: str) -> None:
         """Reassign an unreachable node's pending runs; mark running ones lost on timeout."""

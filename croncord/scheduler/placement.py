@@ -1,6 +1,7 @@
 """Placement: selection of a run's node from those that the admission rules allow. Pure."""
 
 from collections import Counter
+from collections.abc import Container
 
 import msgspec
 
@@ -10,7 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.log_replicas import choose_replicas
-from croncord.domain.runs.placement import choose_node, overlap_scope, spread_loads
+from croncord.domain.runs.placement import choose_node, named_nodes, overlap_scope, spread_loads
 from croncord.domain.runs.record import Run
 from croncord.scheduler.admission import (
     Admission,
@@ -32,6 +33,13 @@ class Placed(msgspec.Struct, frozen=True):
     replicas: tuple[str, ...]
 
 
+class _AllExcept(msgspec.Struct, frozen=True):
+    names: Container[object]
+
+    def __contains__(self, name: object) -> bool:
+        return name not in self.names
+
+
 class Placer:
     """Places the runs of one plan, counting each placement toward the node's load."""
 
@@ -43,7 +51,7 @@ class Placer:
         self._unreachable = unreachable
         known = Conditions(
             down=unreachable,
-            without_cpu_limits=set(state.nodes) - facts.holding_cpu,
+            without_cpu_limits=_AllExcept(facts.holding_cpu),
             pressure=facts.pressed,
             leader=facts.leader,
             quiet=facts.quiet,
@@ -66,7 +74,8 @@ class Placer:
         state = self._state
         if not required_capabilities(job.spec, state.secrets):
             return []
-        expected = (it for it in state.nodes.values() if is_expected(job, it, state))
+        nodes = named_nodes(job.spec.target, state.nodes)
+        expected = (it for it in nodes if is_expected(job, it, state))
         return [it for it in expected if not may_run(job, it, state.secrets)]
 
     def obstacle_for(self, job: Job, target: str = "") -> Obstacle | None:
@@ -109,7 +118,10 @@ class Placer:
         if isinstance(free, Blocked):
             return free.reason
         strategy = job.spec.target.strategy
-        loads = self._spread(job) if strategy == "spread" else self._admission.loads
+        if strategy == "spread":
+            loads = self._spread(job)
+        else:
+            loads = {it.name: self._admission.load_of(it.name) for it in free}
         name = choose_node([node.name for node in free], strategy, loads, job.id, run_id)
         node = self._state.nodes[name]
         self._admission.add_load(node)

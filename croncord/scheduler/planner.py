@@ -8,6 +8,7 @@ marks nodes up and down, and adds assignments and claims to commands that are ab
 from collections import defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -15,6 +16,8 @@ import msgspec
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
 from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.file_watches import unpin_runs
@@ -35,6 +38,7 @@ from croncord.state.command import Command
 from croncord.state.runs.backlog import BACKLOG, RecordBacklog
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.missed_times import MISSED_TIMES
 from croncord.state.runs.scheduling import Assignment, AssignRuns, DecideTicks
 from croncord.state.state import ClusterState
 
@@ -45,6 +49,8 @@ BURST_EXTRA_SECONDS: Final = 1.0
 BURST_LOOKAHEAD_SECONDS: Final = 3.0
 
 _MANY_STARTS = 20
+_RUN_TABLES: Final = frozenset({"open_runs", "recent", "results"})
+"""The tables that the claim and the result of any run change."""
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,13 +129,54 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     )
 
 
+class IdlePlan:
+    """Tells whether a plan without commands still stands, from what has changed in the state.
+
+    It stands only if runs were claimed or have ended, and nothing can have waited for them.
+    """
+
+    def __init__(self, state: ClusterState, wake_at: datetime) -> None:
+        self._state = state
+        self._due_soon = wake_at + timedelta(seconds=BURST_LOOKAHEAD_SECONDS)
+        self._tables = [it for name, it in state.tables().items() if name not in _RUN_TABLES]
+        self._basis = self._current_basis()
+        self._changes = state.queues.changes = list[Run]()
+        self._stands = True
+
+    def stands(self, state: ClusterState) -> bool:
+        self._stands = (
+            self._stands
+            and state.queues.changes is self._changes  # not after a snapshot was restored
+            and self._basis == self._current_basis()
+            and not any(map(self._matters, self._changes))
+        )
+        self._changes.clear()
+        return self._stands
+
+    def close(self) -> None:
+        self._state.queues.changes = None
+
+    def _current_basis(self) -> object:
+        return self._state.paused, self._state.level, [it.digest for it in self._tables]
+
+    def _matters(self, run: Run) -> bool:
+        """Whether this form of a run, from before or after a change, can affect a decision."""
+        state = self._state
+        job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
+        if job is None or node is None or not node.up or run.locks or run.group:
+            return True
+        if node.max_runs or state.label_limits or BACKLOG.of(state):
+            return True
+        if job.id in MISSED_TIMES.of(state) or (job.next_due and job.next_due <= self._due_soon):
+            return True
+        return state.has_run(job.id, lambda it: it.state is not RunState.RUNNING)
+
+
 def _has_time(state: ClusterState, now: datetime) -> bool:
     """Whether to write old records. While a burst of runs starts, they get one second in ten."""
     since = now - timedelta(minutes=1)
-    starting = sum(
-        bool(it.assigned_at and it.assigned_at > since) for it in state.open_runs.values()
-    )
-    return starting < _MANY_STARTS or now.second % 10 == 0
+    starting = (it for it in state.open_runs.values() if it.assigned_at and it.assigned_at > since)
+    return now.second % 10 == 0 or not any(islice(starting, _MANY_STARTS - 1, None))
 
 
 def _horizon(
@@ -189,11 +236,11 @@ def _unreachable(
 def _mark_nodes(
     state: ClusterState, facts: PlannerInput, unreachable: frozenset[str]
 ) -> Iterator[MarkNodes]:
-    down = tuple(n.name for n in state.nodes.values() if n.up and n.name in unreachable)
+    down = tuple(n.name for n in map(state.nodes.get, sorted(unreachable)) if n and n.up)
     # A new leader gives every node time to report. That does not show that a node is back.
     unheard = unreachable | (facts.quiet - {facts.leader})
     up = tuple(
-        n.name for n in state.nodes.values() if not n.up and not n.joining and n.name not in unheard
+        n.name for n in state.nodes.index.down.values() if not n.joining and n.name not in unheard
     )
     if down or up:
         yield MarkNodes(at=facts.now, by=facts.by, term=facts.term, up=up, down=down)

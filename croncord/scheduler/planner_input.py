@@ -40,7 +40,7 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     term: int
     leader: str
     silent_seconds: Mapping[str, float]
-    """Time since each node last reported, or since the election if it never has."""
+    """Time since the last report, or since the election, for at least the quiet and down nodes."""
     quiet: frozenset[str] = frozenset()
     """Nodes that have not reported to this leader yet, or not for a while: they may be dead."""
     offsets_ms: Mapping[str, int] = {}
@@ -51,7 +51,7 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     faults: Mapping[str, Collection[str]] = {}
     """By node, the capabilities that fail their health check."""
     off_periods: Mapping[str, OffPeriods] = {}
-    holding_cpu: frozenset[str] = frozenset()
+    holding_cpu: Collection[str] = frozenset()
     """Nodes that have reported that they can enforce `limits.cpu_percent`."""
     answering: frozenset[str] = frozenset()
     """Members that have just responded and have finished starting up."""

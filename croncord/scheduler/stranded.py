@@ -51,7 +51,11 @@ class StrandedRuns:
     def _stranded(self, old: Job, job: Job) -> Iterator[Run]:
         """Yield the stranded runs of a version, without reading a queue that has its nodes."""
         state = self._state
-        for target in {"", *state.nodes, *state.queued_by_target(), *state.nodes_with_runs()}:
+        if state.count_runs(job.id) < len(state.nodes):
+            targets = {it.target for it in state.runs_of_job(job.id)}
+        else:
+            targets = {"", *state.nodes, *state.queued_by_target(), *state.nodes_with_runs()}
+        for target in targets:
             if state.count_runs(job.id, target) and self._is_left_behind(old, job, target):
                 runs = state.runs_of_job(job.id, target)
                 yield from (

@@ -86,5 +86,5 @@ class ClockWatch:
         elif (reported := self._clock.time_of(leader)) is not None:
             leaders = reported
         else:  # a leader on an older release measures the offset for us
-            return self._reports.offsets_ms().get(self._name, 0)
+            return self._reports.index.offsets_ms.get(self._name, 0)
         return round((self._clock.machine.now() - leaders).total_seconds() * 1000)

@@ -14,15 +14,8 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.protocol.node_table import Cursor, TableChanges, first_page
-from croncord.protocol.unix_users import UnixUsers
-from croncord.protocol.vitals import (
-    NodeReport,
-    OffPeriods,
-    RunningScripts,
-    Vitals,
-    compact,
-    users_by_node,
-)
+from croncord.protocol.report_index import IndexedReports, ReportIndex
+from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals, compact
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000
@@ -39,6 +32,7 @@ class NodeReports:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._latest: dict[str, tuple[float, NodeReport]] = {}
+        self.index = ReportIndex()
         self._revisions: dict[str, int] = {}
         """The revision at which each report last changed, in ascending order."""
         self._next_revision = count(1)
@@ -120,6 +114,7 @@ class NodeReports:
             before = self._latest[name][1].vitals.progress if name in self._latest else {}
             self._new_progress.update(vitals.progress.items() - before.items())
         self._latest[name] = heard_at, msgspec.structs.replace(report, vitals=vitals)
+        self.index.put(self._latest[name][1])
         self._revisions.pop(name, None)
         self._revisions[name] = next(self._next_revision)
 
@@ -187,10 +182,14 @@ class NodeReports:
             for heard_at, report in self._latest.values()
         )
 
+    def indexed(self) -> IndexedReports:
+        return IndexedReports(self.index, self.table)
+
     def forget_others(self, names: Collection[str]) -> None:
         """Discard the reports of removed nodes, keeping only those in `names`."""
         for gone in self._latest.keys() - names:
             del self._latest[gone], self._revisions[gone]
+            self.index.remove(gone)
             self._offsets_ms.pop(gone, None)
             self._scripts.pop(gone, None)
         for gone in self._registered_at.keys() - names:
@@ -208,10 +207,10 @@ class NodeReports:
         is marked as down before it could report.
         """
         now = self._clock.monotonic()
-        heard = {name: heard_at for name, (heard_at, _) in self._latest.items()}
-        for name, registered_at in self._registered_at.items():
-            heard[name] = max(registered_at, heard.get(name, since))
-        return {name: max(0.0, now - max(since, heard.get(name, since))) for name in names}
+        return {
+            name: max(0.0, now - max(since, self.heard_at(name), self._registered_at.get(name, 0)))
+            for name in names
+        }
 
     def quiet(self, names: Sequence[str], *, since: float, after: float) -> frozenset[str]:
         """Return the nodes that have not reported since `since`, or for `after` seconds."""
@@ -223,41 +222,3 @@ class NodeReports:
     def scripts(self) -> Mapping[str, RunningScripts]:
         """Return the scripts that each node last reported as running."""
         return self._scripts
-
-    def pressed(self) -> dict[str, str]:
-        """Return the nodes under resource pressure, each with its shortage."""
-        by_key = {name: seen.vitals.pressure for name, (_, seen) in self._latest.items()}
-        return {name: pressure for name, pressure in by_key.items() if pressure}
-
-    def faults(self) -> dict[str, Collection[str]]:
-        """Return, by node, the capabilities that fail their health check."""
-        return {
-            name: seen.vitals.faults
-            for name, (_, seen) in self._latest.items()
-            if seen.vitals.faults
-        }
-
-    def off_periods(self) -> dict[str, OffPeriods]:
-        return {name: seen.vitals.off_periods for name, (_, seen) in self._latest.items()}
-
-    def users(self) -> dict[str, UnixUsers]:
-        return users_by_node(seen for _, seen in self._latest.values())
-
-    def holding_cpu(self) -> frozenset[str]:
-        """Return the nodes that can enforce `limits.cpu_percent`."""
-        return frozenset(name for name, (_, seen) in self._latest.items() if seen.vitals.holds_cpu)
-
-    def caught_up(self) -> frozenset[str]:
-        """Return the nodes that have reported that the leader may claim runs for them."""
-        return frozenset(
-            name for name, (_, seen) in self._latest.items() if seen.vitals.is_caught_up
-        )
-
-    def members_of_workers(self) -> dict[str, str]:
-        """Return the member that each worker is connected to."""
-        seen = {name: report.vitals.member for name, (_, report) in self._latest.items()}
-        return {name: member for name, member in seen.items() if member}
-
-    def offsets_ms(self) -> dict[str, int]:
-        """Return each host's clock minus the leader's time, in milliseconds."""
-        return {name: seen.clock_offset_ms for name, (_, seen) in self._latest.items()}

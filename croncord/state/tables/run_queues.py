@@ -19,6 +19,7 @@ from croncord.domain.runs.gates import GATES, Source, gates_of, queues, source_o
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.state.tables.assigned_runs import AssignedRuns
 from croncord.state.tables.table import Table
 
 Position = tuple[datetime, datetime, str]
@@ -137,6 +138,9 @@ class RunQueues:
 
     def __init__(self) -> None:
         self.runs: dict[str, Run] = {}
+        self.assigned = AssignedRuns()
+        self.changes: list[Run] | None = None
+        """If a reader has set a list, each active run before and after every change since then."""
         self._grouping: Grouping | None = None
         self._secrets_digest = 0
         self._references: dict[str, str] = {}
@@ -163,6 +167,7 @@ class RunQueues:
     def add(self, run: Run) -> None:
         """Index an active run."""
         self._maybe_edited.add(run.job_id)
+        self.assigned.add(run)
         if run.is_queued:
             self.runs[run.id] = run
             self.not_due.add((run.due_at, run.id))
@@ -171,6 +176,7 @@ class RunQueues:
     def remove(self, run: Run) -> None:
         """Remove a run, which must be unchanged since it was added."""
         self._mark(run)
+        self.assigned.remove(run)
         if self.runs.pop(run.id, None) is None:
             return
         line = self.line_of.pop(run.id, None)
@@ -235,6 +241,8 @@ class RunQueues:
         self._secrets_digest, self._references = secrets.digest, references
 
     def _mark(self, run: Run) -> None:
+        if self.changes is not None:
+            self.changes.append(run)
         if run.job_id in self._lines:
             self._changed.update(self.lines_beside(run))
 

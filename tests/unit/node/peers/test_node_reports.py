@@ -22,7 +22,7 @@ async def offsets_after(reports):
     for seconds, behind_seconds in reports:
         await clock.advance(seconds)
         book.record(told_at(clock.now() - timedelta(seconds=behind_seconds)))
-        believed.append(book.offsets_ms()["n1"])
+        believed.append(book.index.offsets_ms.get("n1", 0))
     return believed
 
 

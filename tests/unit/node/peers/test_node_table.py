@@ -166,7 +166,7 @@ async def test_one_report_recovers_from_a_lost_reply_a_restart_and_an_election(l
         fleet.start(restarted)
     await fleet.second()
     assert [it.age_seconds for it in fleet.seen().values()] == [0] * 5
-    assert fleet.tables[leader].pressed() == {"w0": "low on memory"}
+    assert fleet.tables[leader].index.pressed == {"w0": "low on memory"}
     assert fleet.tables[leader].scripts().keys() == {"w1"}
 
 
