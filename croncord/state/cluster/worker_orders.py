@@ -4,7 +4,7 @@ The worker rebuilds it into a `ClusterState`, which its agent reads like a membe
 only the worker, its runs and what those need.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
@@ -199,16 +199,18 @@ def _remove(index: dict[str, set[OrderTracker]], key: str, tracker: OrderTracker
         del index[key]
 
 
-def _nodes_blocked_by(state: ClusterState, run: Run) -> Iterable[str]:
-    """Return the nodes with a run that may have to be withheld because of this one."""
+def _nodes_blocked_by(state: ClusterState, run: Run) -> Iterator[str]:
+    """Yield the nodes with a run that may have to be withheld because of this one."""
     if run.state is not RunState.RUNNING:
-        return ()
+        return
     if run.reconnected is not None:  # its locks and its turn may have been given to any run
-        return state.nodes_with_unclaimed_runs()
-    job = state.jobs.get(run.job_id)
-    if job is None or job.spec.overlap == "allow" or state.count_runs(job.id) == 1:
-        return ()
-    return (it.node for it in overlapping_active_runs(state, job, run.id, run.target) if it.node)
+        yield from state.nodes_with_unclaimed_runs()
+    elif state.count_runs(run.job_id) > 1:
+        for version in state.versions_in_use(run.job_id):  # each has its own concurrency scope
+            job = state.job_version(run.job_id, version)
+            if job is not None and job.spec.overlap != "allow":
+                others = overlapping_active_runs(state, job, run.id, run.target)
+                yield from (it.node for it in others if it.node)
 
 
 def _may_be_taken(state: ClusterState, run: Run) -> bool:
