@@ -2,7 +2,7 @@
 
 import shlex
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import get_args
 
@@ -10,10 +10,26 @@ from croncord.domain.model import Job
 from croncord.domain.runs.explanation import when
 from croncord.metrics import Family, gauges
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees
+from croncord.service.auth.visibility import sees, visible_job_ids
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import ADOPTIONS, Adoption, Phase, scheduler_of
 from croncord.state.state import ClusterState
+
+_unsettled: dict[object, list[Adoption]] = {}
+
+
+def unsettled_adoptions(state: ClusterState) -> Sequence[Adoption]:
+    """Return those that are moving, or that have lost their job or node. Caches the last result."""
+    table = ADOPTIONS.of(state)
+    stamp = table.digest, state.nodes.digest, state.definitions_stamp
+    if stamp not in _unsettled:
+        _unsettled.clear()
+        _unsettled[stamp] = [
+            it
+            for key, it in table.items()
+            if it.is_moving or it.node not in state.nodes or key not in state.jobs
+        ]
+    return _unsettled[stamp]
 
 
 def adoption_metrics(state: ClusterState, caller: Caller) -> Family:
@@ -25,12 +41,16 @@ def adoption_metrics(state: ClusterState, caller: Caller) -> Family:
     )
 
 
-def _visible(state: ClusterState, caller: Caller) -> Iterator[Adoption]:
-    is_admin = caller.may("admin")
-    for key, adoption in ADOPTIONS.of(state).items():
-        job = notified_job(state, key)
-        if is_admin or (job is not None and sees(caller, job)):
-            yield adoption
+def _visible(state: ClusterState, caller: Caller) -> Iterable[Adoption]:
+    table = ADOPTIONS.of(state)
+    if caller.may("admin"):
+        return table.values()
+    ids = visible_job_ids(state, caller)
+    keys = {*(state.jobs if ids is None else ids)}
+    for it in unsettled_adoptions(state):
+        if (job := notified_job(state, it.key)) and sees(caller, job):
+            keys.add(it.key)
+    return (it for key, it in table.items() if key in keys)
 
 
 def deletion_warnings(state: ClusterState, job: Job) -> Iterator[str]:

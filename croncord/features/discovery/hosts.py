@@ -46,9 +46,7 @@ class Hosts:
     async def scan(self, nodes: Sequence[Node], scan: Scan) -> dict[str, Inventory | NoReply]:
         """Ask all of these nodes at once."""
         await checkpoint()
-        reports = self._services.state_client.node_reports()
-        member_of = {it.vitals.name: it.vitals.member or it.vitals.name for it in reports}
-        member_of |= dict.fromkeys(self.nearby(), self._services.name)
+        member_of = self._members_of(nodes)
         found: dict[str, Inventory | NoReply] = {}
         by_member = defaultdict(list)
         for node in nodes:
@@ -69,6 +67,14 @@ class Hosts:
                 for start in range(0, len(names), NODES_MAX):
                     tasks.create_task(ask(member, names[start : start + NODES_MAX]))
         return found
+
+    def _members_of(self, nodes: Sequence[Node]) -> dict[str, str]:
+        """Skip the node table if all nodes are nearby, as in each node's periodic check."""
+        own, workers = self._services.name, self._services.workers
+        connected = workers.reporting if workers else {}
+        nearby = {it.name: own for it in nodes if it.name == own or it.name in connected}
+        reports = self._services.state_client.node_reports() if len(nearby) < len(nodes) else ()
+        return {it.vitals.name: it.vitals.member or it.vitals.name for it in reports} | nearby
 
     def _encoded(self, request: Scan | Move) -> bytes:
         level = self._services.replica.state.level

@@ -22,6 +22,7 @@ from croncord.features.discovery.messages import Inventory, Result, Scan
 from croncord.features.discovery.ownership import HostEntries, adoptions_by_node
 from croncord.features.discovery.steps import Steps, as_released, order_for
 from croncord.service import Services
+from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.state_client import error_of
 from croncord.service.supervisor import Tasks, report_failure
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
@@ -68,9 +69,15 @@ class NodeHandover:
         self._check_at = 0.0
         self._retry_at: dict[tuple[str, str], float] = {}
         """By the key and request of an adoption that waits."""
+        self._settled: Sequence[Adoption] = ()
+        """The last list without moving or draining adoptions. A change makes a new list."""
         self.task: asyncio.Task[None] | None = None
 
     def is_due(self, adoptions: Sequence[Adoption]) -> bool:
+        if adoptions is self._settled:
+            return bool(self._to_check(adoptions))
+        if not any(it.is_moving or it.phase == "draining" for it in adoptions):
+            self._settled = adoptions
         return bool(
             self._moving(adoptions) or self._drained(adoptions) or self._to_check(adoptions)
         )
@@ -255,12 +262,7 @@ class UnfinishedAdoptions(LeaderTask):
         await super().run_once()
 
     async def step(self, _status: ReplicaStatus) -> None:
-        state = self._replica.state
-        unsettled = [
-            it
-            for key, it in ADOPTIONS.of(state).items()
-            if it.is_moving or it.node not in state.nodes or key not in state.jobs
-        ]
+        unsettled = unsettled_adoptions(self._replica.state)
         changes = [change async for it in paced(unsettled) if (change := self._change(it))]
         await _commit(self._services, changes)
 

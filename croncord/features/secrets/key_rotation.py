@@ -57,6 +57,8 @@ class WorkerKeyRotation(LeaderTask):
         super().__init__(state_client.replica, state_client.clock)
         self._state_client = state_client
         self._vault = vault
+        self._current_digest: int | None = None
+        """The digest of the workers when none had an outdated key."""
 
     def log_failure(self, error: CronCordError) -> None:
         log.warning("could not re-encrypt the worker keys yet: %s", error.message)
@@ -69,13 +71,17 @@ class WorkerKeyRotation(LeaderTask):
         await _reseal_values(self._state_client, self._vault, by, self._outdated())
 
     def _outdated(self) -> list[SealedValue]:
-        vault = self._vault
-        return [
+        vault, workers = self._vault, self._replica.state.workers
+        if workers.digest == self._current_digest:
+            return []
+        found = [
             SealedValue(seal_name(worker.name, key.id), key.sealed, key.key_id)
-            for worker in self._replica.state.workers.values()
+            for worker in workers.values()
             for key in worker.all_keys().values()
             if key.key_id != vault.key_id and vault.opens(key.key_id)
         ]
+        self._current_digest = None if found else workers.digest
+        return found
 
 
 async def _reseal_values(

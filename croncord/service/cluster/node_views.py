@@ -5,8 +5,10 @@ counts as up if this node or the leader can reach it. Otherwise the view gives t
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
+
+from msgspec.structs import replace
 
 from croncord.clock import to_milliseconds
 from croncord.domain.node_model import Node
@@ -44,19 +46,47 @@ class NodeWatch:
         self._answers = answers
         self._adopted: tuple[int | None, Counter[str]] = None, Counter()
         """The digest of the adoptions, and their number by node."""
+        self._idle_workers: dict[str, tuple[object, NodeView]] = {}
+        """Their views, each with its inputs. Health checks read all views every few seconds."""
 
-    def views(self) -> list[NodeView]:
-        """Return all nodes, sorted by name."""
-        status = self._state_client.replica.status()
-        node_reports = self._node_reports()
+    def views(self, only: Callable[[Node], object] | None = None) -> list[NodeView]:
+        """Return the nodes, sorted by name."""
+        state, status = self._state_client.state, self._state_client.replica.status()
+        node_reports, now = self._node_reports(), self._state_client.clock.now()
         reports_by_name = {report.vitals.name: report for report in node_reports}
-        newest_age = min((report.age_seconds for report in node_reports), default=0.0)
+        ages = {report.age_seconds for report in node_reports}
+        newest_age = min(ages, default=0.0)
+        seen_at = {it: iso_utc(to_milliseconds(now - timedelta(seconds=it))) for it in ages}
+        adopted = self._adopted_entries()
         views = []
-        for node in self._nodes(status):
-            seen = reports_by_name.get(node.name)
+        for node in sorted(filter(only, self._nodes(status)), key=lambda node: node.name):
+            name, seen = node.name, reports_by_name.get(node.name)
             problem = self._problem(node, seen, status, newest_age)
-            views.append(self._view(node, seen, status, problem))
+            if (
+                seen
+                and is_worker(node)
+                and not (problem or node.log_level_until or state.runs_of_node(name))
+            ):
+                stamp = (
+                    node,
+                    seen.vitals,
+                    seen.clock_offset_ms,
+                    state.workers.stamp(name),
+                    adopted.get(name),
+                )
+                known = self._idle_workers.get(name)
+                if known is None or known[0] != stamp:
+                    known = self._idle_workers[name] = stamp, self._view(node, seen, status, None)
+                view = known[1]
+            else:
+                view = self._view(node, seen, status, problem)
+            views.append(replace(view, last_seen=seen_at[seen.age_seconds]) if seen else view)
+        for gone in self._idle_workers.keys() - reports_by_name.keys():
+            del self._idle_workers[gone]
         return views
+
+    def view(self, name: str) -> NodeView | None:
+        return next(iter(self.views(lambda node: node.name == name)), None)
 
     def elsewhere(self) -> Elsewhere | None:
         """Return a peer that reports a leader, if this node has none."""
@@ -69,7 +99,7 @@ class NodeWatch:
         name = min(led, key=lambda name: (led[name] is None, name))
         return Elsewhere(node=name, leader=led[name])
 
-    def _nodes(self, status: ReplicaStatus) -> list[Node]:
+    def _nodes(self, status: ReplicaStatus) -> Iterable[Node]:
         """Return the registered nodes and, without a leader, also unregistered voters."""
         nodes = dict(self._state_client.state.nodes.items())
         now = self._state_client.now()
@@ -78,7 +108,7 @@ class NodeWatch:
                 nodes[name] = Node(
                     name=name, http="", raft="", joining=True, joined_at=now, changed_at=now
                 )
-        return sorted(nodes.values(), key=lambda node: node.name)
+        return nodes.values()
 
     def _problem(
         self,
@@ -110,11 +140,6 @@ class NodeWatch:
         self, node: Node, seen: NodeReport | None, status: ReplicaStatus, problem: str | None
     ) -> NodeView:
         vitals = seen.vitals if seen else None
-        last_seen = None
-        if seen is not None:
-            last_seen = to_milliseconds(
-                self._state_client.clock.now() - timedelta(seconds=seen.age_seconds)
-            )
         runs = self._state_client.state.runs_of_node(node.name)
         until = node.log_level_until
         is_over = until is not None and until <= self._state_client.now()
@@ -134,7 +159,7 @@ class NodeWatch:
             max_runs=node.max_runs,
             joined_at=iso_utc(node.joined_at),
             changed_at=iso_utc(node.changed_at),
-            last_seen=iso_or_none(last_seen),
+            last_seen=None,
             clock_offset_ms=seen.clock_offset_ms if seen else None,
             cpu_percent=vitals.cpu_percent if vitals else None,
             load_1m=vitals.load_1m if vitals else None,
@@ -162,14 +187,14 @@ class NodeWatch:
             ephemeral_seconds=node.ephemeral_seconds,
             runs_jobs=node.runs_jobs,
             capabilities=node.capabilities,
-            adopted_entries=self._adopted_entries(node.name),
+            adopted_entries=self._adopted_entries()[node.name],
         )
 
-    def _adopted_entries(self, name: str) -> int:
+    def _adopted_entries(self) -> Counter[str]:
         table = ADOPTIONS.of(self._state_client.state)
         if self._adopted[0] != table.digest:
             self._adopted = table.digest, Counter(it.node for it in table.values() if it.is_owned)
-        return self._adopted[1][name]
+        return self._adopted[1]
 
     def _state(self, node: Node, problem: str | None, vitals: Vitals | None) -> str:
         answer = self._answers().get(node.name)

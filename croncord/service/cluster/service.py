@@ -272,7 +272,8 @@ class ClusterService:
         return await self.node(given.name, stale=bool(given.stale))
 
     async def node(self, name: str, *, stale: bool = False) -> NodeView:
-        found = next((n for n in await self.nodes(stale=stale) if n.name == name), None)
+        await self._state_client.read(stale=stale)
+        found = self._watch.view(name)
         if found is None:
             raise NotFound(
                 f"node {name[:128]!r} not found", hint="List nodes with `croncord node list`."
@@ -406,7 +407,7 @@ class ClusterService:
         status = self._state_client.replica.status()
         if status.refusal or not self.freshness().has_leader:
             return _why_no_leader(status)
-        own = next((node for node in self._watch.views() if node.name == self._name), None)
+        own = self._watch.view(self._name)
         if status.commit_index - status.applied_index > LAG_MAX:
             return (
                 f"catching up: applied {status.applied_index} of {status.commit_index} Raft log "
@@ -475,7 +476,8 @@ class ClusterService:
 
     def peers(self) -> list[Peer]:
         """Return the URL and reachability of each member. Does not block."""
-        return [Peer(it.name, it.http, it.state != "down") for it in self._watch.views() if it.http]
+        members = self._watch.views(lambda node: node.http)
+        return [Peer(it.name, it.http, it.state != "down") for it in members]
 
     async def _set_draining(self, caller: Caller, name: str, *, draining: bool) -> NodeView:
         caller.require("admin")

@@ -25,13 +25,14 @@ from croncord.domain.notifications.routing import (
 )
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.status import status
+from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
 from croncord.service.jobs.heartbeats import next_ping
 from croncord.service.problems.expiries import is_lapsed_token
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import Adoption
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
@@ -284,10 +285,10 @@ def _adoption(alert: Notice) -> Problem:
 
 def _unowned_entries(state: ClusterState, _now: datetime) -> Iterator[Problem]:
     """Yield the adopted entries that nothing may run. A user caused that, so it sends no alert."""
-    for key, it in ADOPTIONS.of(state).items():
-        if it.alert or (key in state.jobs and it.node in state.nodes):
+    for it in unsettled_adoptions(state):
+        if it.alert or (it.key in state.jobs and it.node in state.nodes):
             continue
-        if (job := notified_job(state, key)) and (problem := _unowned_entry(state, it, job)):
+        if (job := notified_job(state, it.key)) and (problem := _unowned_entry(state, it, job)):
             yield problem
 
 
