@@ -87,7 +87,7 @@ def _hold_command(at: datetime, what: str, by: str) -> PutView:
 
 def next_level(state: ClusterState) -> int:
     """Return the highest feature level that the cluster can use now."""
-    if held_by(state) or not state.nodes:
+    if state.level >= LEVEL or held_by(state) or not state.nodes:
         return state.level
     return max(state.level, min(LEVEL, *map(known_level, state.nodes.values())))
 
