@@ -62,6 +62,12 @@ class Row(NamedTuple):
         return "met" if figure <= self.aim else "MISSED"
 
 
+def number_text(value: float | None) -> str:
+    if value is None:
+        return ""
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
 class Member(NamedTuple):
     """A running member with a year of history."""
 

@@ -31,7 +31,7 @@ import growth_rows
 import process_rows
 import read_rows
 import start_rows
-from comparing import Row, Setup, UnavailableError
+from comparing import Row, Setup, UnavailableError, number_text
 from harness import machine
 
 GROUPS: dict[str, Callable[[Setup], Iterable[Row]]] = {
@@ -55,16 +55,10 @@ YEAR_OLD_GROUPS = ("mix", "again", "lists", "tab")
 
 
 def _line(group: str, row: Row) -> str:
-    values = f"{_number(row.value):>8} {_number(row.control):>8} {row.unit:<7}"
-    ratio = _number(row.ratio)
+    values = f"{number_text(row.value):>8} {number_text(row.control):>8} {row.unit:<7}"
+    ratio = number_text(row.ratio)
     text = f"{group:<10} {row.what:<72} {values} {ratio:>6} {row.aim_text:>7} {row.verdict}"
     return text.rstrip() + (f"\n{'':<13}{row.note}" if row.note else "")
-
-
-def _number(value: float | None) -> str:
-    if value is None:
-        return ""
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def _measure(group: str, setup: Setup, *, as_json: bool) -> list[str]:

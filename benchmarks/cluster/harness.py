@@ -9,6 +9,7 @@ import http.client
 import json
 import math
 import os
+import ssl
 import statistics
 import sys
 import tempfile
@@ -46,8 +47,11 @@ class Client:
     """One kept-alive connection to one node, as a browser or a program has."""
 
     def __init__(self, node: FleetNode, headers: Mapping[str, str] = AS_ADMIN) -> None:
-        self._host = node.url.removeprefix("http://")
+        scheme, _, self._host = node.url.partition("://")
         self._connection = http.client.HTTPConnection(self._host, timeout=60)
+        if scheme == "https":
+            trust = ssl.create_default_context(cafile=node.ca)
+            self._connection = http.client.HTTPSConnection(self._host, timeout=60, context=trust)
         self._headers = {**headers, "Content-Type": "application/json"}
 
     def raw(self, method: str, path: str, body: object = None) -> bytes:

@@ -1,8 +1,8 @@
 """How long it takes to list and adopt the cron jobs of many workers, and whether that delays runs.
 
-    python benchmarks/cluster/discovery.py [--workers 200] [--entries 50] [--adopt 10000] [--seconds 60]
+    python benchmarks/fleet/discovery.py [--workers 200] [--entries 50] [--adopt 10000] [--seconds 60]
 
-Three real members, and workers that share one thread of this program: see `simulated_workers.py`.
+Three real members, and workers that share one thread of this program: see `sample_hosts.py`.
 Real workers would all scan at once on their own hosts. Here that would only measure this machine, so
 each reply comes from a real scan that was made beforehand, and one scan in its subprocess is timed
 separately. Add at most that time to each request without a cache. (The members have discovery off,
@@ -23,12 +23,16 @@ import asyncio
 import multiprocessing
 import resource
 import statistics
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "cluster"))
 
 import msgspec
 from harness import (
@@ -46,7 +50,7 @@ from harness import (
     tell,
     wait_for,
 )
-from simulated_workers import SampleHost, SimulatedWorkers
+from sample_hosts import SampleHost, SimulatedWorkers
 
 from croncord.config.settings import Settings
 from croncord.features.discovery.host_process import HostProcess
@@ -259,7 +263,7 @@ def main() -> None:
         echo(f"{wanted.workers} workers with {wanted.entries} entries each ({machine()})")
         heading("requests")
         time_real_scan(hosts[0])
-        with SimulatedWorkers(nodes.nodes, hosts, processes):
+        with SimulatedWorkers(nodes, hosts, processes):
             wait_for(lambda: _are_all_up(nodes, len(nodes.nodes) + len(hosts)), what="the workers")
             measure(nodes, hosts, processes, wanted)
 
