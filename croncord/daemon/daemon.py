@@ -84,7 +84,7 @@ from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.execution import build_execution
 from croncord.node.host.capability_checks import checks_for, watch_capabilities
-from croncord.node.host.daemon_process import OwnProcess
+from croncord.node.host.daemon_process import OwnProcess, open_file_checks
 from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
 from croncord.node.host.instance import instance_id
@@ -467,6 +467,7 @@ class Daemon(BackgroundTasks):
                 *outputs.health.checks(),
                 *identity.checks(),
                 *programs.checks(),
+                *open_file_checks(len(replica.state.nodes)),
                 *self._supervisor.checks(),
             ),
             counts=lambda: replica.status().counts,

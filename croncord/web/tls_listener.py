@@ -6,6 +6,7 @@ closed. A plain HTTP client gets an error that asks for HTTPS, unless TLS is opt
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import socket
 from collections.abc import Callable
@@ -22,6 +23,9 @@ _SHUTDOWN_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.02
 _ACCEPT_RETRY_SECONDS: Final = 0.2
 BACKLOG: Final = 128
+"""When all workers reconnect at once, a longer queue fills with connections that have timed out."""
+ACCEPTS_AT_ONCE: Final = 16
+"""Per iteration of the event loop, which is long on a member with many workers."""
 _REJECTION_BODY: Final = (
     b'{"type":"about:blank","title":"This port speaks HTTPS","status":400,'
     b'"detail":"the request used plain HTTP, but this port speaks HTTPS only",'
@@ -86,7 +90,7 @@ class TlsListener:
 
     async def _accept(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
-        while True:
+        for number in itertools.count(1):
             try:
                 sock, _address = await loop.sock_accept(listener)
             except OSError:
@@ -100,7 +104,8 @@ class TlsListener:
             task = asyncio.create_task(self._handshake(sock))
             self._handshakes[task] = None
             task.add_done_callback(lambda done: self._handshakes.pop(done, None))
-            await asyncio.sleep(0)  # sock_accept does not yield if a connection is waiting
+            if number % ACCEPTS_AT_ONCE == 0 or len(self._handshakes) >= HANDSHAKES_MAX // 2:
+                await asyncio.sleep(0)  # sock_accept does not yield if a connection is waiting
 
     async def _handshake(self, sock: socket.socket) -> None:
         handed_over = False
@@ -152,10 +157,10 @@ async def _first_bytes(sock: socket.socket) -> ConnectionKind | None:
 
 async def _readable(sock: socket.socket) -> None:
     loop = asyncio.get_running_loop()
-    is_readable: asyncio.Future[None] = loop.create_future()
-    loop.add_reader(sock, is_readable.set_result, None)
+    is_readable = asyncio.Event()
+    loop.add_reader(sock, is_readable.set)
     try:
-        await is_readable
+        await is_readable.wait()
     finally:
         loop.remove_reader(sock)
 

@@ -8,10 +8,13 @@ from typing import Final
 
 import psutil
 
+from croncord.domain.health import HealthCheck
 from croncord.metrics import Family, counter, gauge
 
 log = logging.getLogger(__name__)
 
+_OWN_FILES: Final = 768
+_FILES_PER_NODE: Final = 4
 _OPEN_FILES: Final = resource.getrlimit(resource.RLIMIT_NOFILE)
 """The soft and hard limits at process start."""
 _INIT_PROGRAMS = ("docker-init", "podman-init", "catatonit", "tini", "tini-static", "dumb-init")
@@ -38,6 +41,19 @@ def raise_open_files() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     except (OSError, ValueError) as error:  # Python reports EPERM as a ValueError
         log.warning("cannot raise the open file limit above %d: %s", soft, error)
+
+
+def open_file_checks(node_count: int) -> Iterable[HealthCheck]:
+    """Warn if this member could not serve all workers, each with a connection and a running job."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    needed = _OWN_FILES + _FILES_PER_NODE * node_count
+    if 0 <= limit < needed:
+        yield HealthCheck(
+            "open files",
+            "warning",
+            f"the open file limit is {limit}, but a member of this cluster can need {needed}",
+            "Raise the hard limit, with LimitNOFILE in the systemd unit or --ulimit nofile for a container, and restart the node.",
+        )
 
 
 def restore_open_files(pid: int) -> None:

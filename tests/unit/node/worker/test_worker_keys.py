@@ -11,6 +11,7 @@ from croncord.errors import NoLeader, Unauthenticated
 from croncord.node.worker import connection
 from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
 from croncord.service.cluster import worker_sessions
+from croncord.service.cluster.worker_sessions import _Rejections
 from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
 from croncord.state.cluster.workers import (
     ConfirmWorkerKey,
@@ -51,6 +52,13 @@ async def is_using_own_key(site, other_than=None):
 def duplicates(site):
     measure = site.desk.added_to(lambda *_: site.vitals())
     return [check.message for check in measure(0, 0).checks]
+
+
+async def test_many_refused_workers_do_not_inflate_the_status_report(site):
+    now = site.clock.monotonic()
+    for number in range(3000):
+        site.desk._rejected[f"w{number}"] = _Rejections(now - 60, now + 3600, "192.0.2.1")
+    assert duplicates(site)[20:] == ["refusing 3000 workers in total"]
 
 
 async def test_a_worker_exchanges_the_cluster_secret_for_a_key(site):
