@@ -18,7 +18,7 @@ from croncord.domain.feature_level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.scheduler.planner import IdlePlan, assign_along, early_claims, plan
+from croncord.scheduler.planner import IdlePlan, Plan, assign_along, early_claims, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.state.cluster.clock import RescheduleJobs
@@ -87,6 +87,7 @@ class Dispatcher:
         self._postponed_until = 0.0
         self._node_waits = NodeWaits()
         self._commit_seconds = deque([0.0], maxlen=3)
+        self._plan_seconds = 0.0
         self._idle: IdlePlan | None = None
         """Set while the last plan had no commands, and only commands have arrived since."""
         self._suspects: frozenset[str] = frozenset()
@@ -133,7 +134,6 @@ class Dispatcher:
         if status.role != "leader":
             await self._wakeup.wait()
             return
-        began = self._clock.monotonic()
         try:
             wait_seconds = await self._decide(status)
         except CronCordError as error:
@@ -145,11 +145,11 @@ class Dispatcher:
             # Not wait_for: before Python 3.12 it loses a cancellation that coincides with the
             # event.
             async with asyncio.timeout(max(0.0, wait_seconds)):
-                await self._wait_for_change(plan_seconds=self._clock.monotonic() - began)
+                await self._wait_for_change()
 
-    async def _wait_for_change(self, plan_seconds: float) -> None:
-        if self._idle is not None and plan_seconds > SLOW_PLAN_SECONDS:
-            await asyncio.sleep(min(3 * plan_seconds, PAUSE_SECONDS_MAX))
+    async def _wait_for_change(self) -> None:
+        if self._idle is not None and self._plan_seconds > SLOW_PLAN_SECONDS:
+            await asyncio.sleep(min(3 * self._plan_seconds, PAUSE_SECONDS_MAX))
         await self._wakeup.wait()
         while self._idle is not None and self._idle.stands(self._replica.state):
             self._wakeup.clear()
@@ -173,7 +173,7 @@ class Dispatcher:
         if self._clock.monotonic() >= self._postponed_until:
             self._postponed = frozenset()
         facts = self._facts(status)
-        decided = plan(state, facts, self._limits)
+        decided = self._plan(facts)
         self._node_waits = decided.node_waits
         if facts.knows_time and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
             self._clock_checked_for, self._set_back_at = occasion, None
@@ -185,6 +185,12 @@ class Dispatcher:
             return RETRY_SECONDS
         self._idle = IdlePlan(state, decided.wake_at)
         return (decided.wake_at - self._clock.now()).total_seconds()
+
+    def _plan(self, facts: PlannerInput) -> Plan:
+        began = self._clock.monotonic()
+        decided = plan(self._replica.state, facts, self._limits)
+        self._plan_seconds = self._clock.monotonic() - began
+        return decided
 
     async def _propose_and_claim(self, command: Command, status: ReplicaStatus) -> bool:
         """Propose a command; if commits are slow, add its claims to the same Raft round."""

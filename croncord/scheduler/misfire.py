@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import cache
-from itertools import islice, takewhile, tee
+from itertools import chain, islice, takewhile, tee
 from typing import Final
 
 import msgspec
@@ -19,7 +19,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.start_window import catch_up_host
 from croncord.errors import ScheduleError
 from croncord.scheduler.placement import Placer
-from croncord.scheduler.planner_input import PlannerInput
+from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.cluster.retention import retention_limits
 from croncord.state.command import Command
 from croncord.state.runs.missed_times import MISSED_TIMES, MissedTimes
@@ -60,6 +60,15 @@ class Lateness(msgspec.Struct, frozen=True, kw_only=True):
                 led_since -= until - since  # on the clock before the jump
         had_no_leader = led_since is not None and tick < led_since
         return (Reason.NO_QUORUM if had_no_leader else Reason.LATE), ""
+
+
+def current_and_late_jobs(
+    state: ClusterState, lateness: Lateness, limit: int
+) -> tuple[Iterator[Job], Iterator[Job]]:
+    """Return the jobs that one plan considers: up to `limit` of each kind."""
+    border = (lateness.now - lateness.after, "")
+    current, late = state.jobs_by_tick(border), state.jobs_by_tick(border, descending=True)
+    return islice(current, limit), islice(late, limit)
 
 
 def caught_up(
@@ -168,10 +177,13 @@ class HostCatchUps:
         self._facts = facts
         self._placer = placer
 
-    def ends(self, until: datetime, limit: int) -> list[Command]:
+    def ends(self, lateness: Lateness, until: datetime, limits: PlannerTimeouts) -> list[Command]:
         """Return what has to be committed before the ticks up to `until` are decided."""
         facts = self._facts
-        ends = tuple(islice(self._superseded(until), limit)) if facts.knows_time else ()
+        limit = limits.batch + len(facts.postponed)
+        current, late = current_and_late_jobs(self._state, lateness, limit)
+        due = chain(late, takewhile(lambda it: _is_due(it, until), current))
+        ends = tuple(islice(self._superseded(due), limits.records)) if facts.knows_time else ()
         command = ConcludeRuns(at=facts.now, by=facts.by, term=facts.term, conclusions=ends)
         return [command] if ends else []
 
@@ -215,9 +227,9 @@ class HostCatchUps:
     def _unstarted(self, job: Job) -> Iterator[Run]:
         return filter(_is_unstarted, self._state.runs_of_job(job.id))
 
-    def _superseded(self, until: datetime) -> Iterator[Conclusion]:
+    def _superseded(self, due: Iterable[Job]) -> Iterator[Conclusion]:
         """End the runs that still wait for their node when their job is due again."""
-        for job in takewhile(lambda it: _is_due(it, until), self._state.jobs_by_tick()):
+        for job in due:
             if not self._state.count_runs(job.id) or not catch_up_host(job.spec):
                 continue
             for run in self._unstarted(job):

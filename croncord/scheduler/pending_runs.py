@@ -26,6 +26,7 @@ from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.queue_scan import QueueScan
 from croncord.scheduler.ticks import skip_cause
 from croncord.state.cluster.worker_orders import was_given_to_worker
+from croncord.state.cluster.zone_rules import zone_revision
 from croncord.state.command import Command
 from croncord.state.runs.concurrency import (
     overlapping_active_runs,
@@ -74,29 +75,28 @@ def _newest_queued(runs: list[Run]) -> str:
     return newest.id if newest else ""
 
 
-def review_assigned(state: ClusterState, now: datetime) -> None:
+def review_assigned(state: ClusterState, holds: Holds, now: datetime) -> None:
     """Update `state.queues.assigned` from the runs that have changed."""
-    notes, basis = state.queues.assigned, (state.nodes.digest, state.definitions_stamp)
+    notes, calendars = state.queues.assigned, (state.calendars.digest, zone_revision(state))
+    basis = state.level, state.nodes.digest, state.definitions_stamp, calendars
     if basis != notes.basis or now > notes.valid_until:
         notes.reset(basis)
         for name in state.nodes_with_runs():
-            notes.unread.update((it.id, it) for it in state.runs_of_node(name))
+            runs_of = state.unclaimed_runs if name in state.nodes else state.runs_of_node
+            notes.unread.update((it.id, it) for it in runs_of(name))
     runs, notes.unread = notes.unread, {}
-    for scope in {_scope_blocked_by(state, it) for it in runs.values()}:
-        runs.update((it.id, it) for it in (state.active_runs(*scope) if scope else ()))
+    for scope in filter(None, {_scope_blocked_by(state, it) for it in runs.values()}):
+        runs.update((it.id, it) for it in state.active_runs(*scope))
     for run in runs.values():
         assert run.node is not None, "only assigned runs are listed"
-        if run.node not in state.nodes:
-            notes.watched[run.id] = run.node
-        if run.state is not RunState.PENDING:
-            continue
-        if queues(run) or run.locks:
+        if run.state is RunState.PENDING and (queues(run) or run.locks):
             notes.may_queue.add(run.id)
-        late_at = max(run.due_at, run.assigned_at or run.due_at) + _SHORTEST_WINDOW
-        if now > late_at or _may_be_stopped(state, run):
-            notes.watched[run.id] = run.node
-        else:
-            notes.valid_until = min(notes.valid_until, late_at)
+        if run.state is RunState.PENDING or run.node not in state.nodes:
+            until = _undisturbed_until(state, holds, run)
+            if until is None or now > until:
+                notes.watched[run.id] = run.node
+            else:
+                notes.valid_until = min(notes.valid_until, until)
 
 
 def _scope_blocked_by(state: ClusterState, run: Run) -> tuple[str, str] | None:
@@ -109,12 +109,16 @@ def _scope_blocked_by(state: ClusterState, run: Run) -> tuple[str, str] | None:
     return job.id, overlap_scope(job.spec.target, run.target)
 
 
-def _may_be_stopped(state: ClusterState, run: Run) -> bool:
-    """Whether `_give_up_unclaimed` can have a cause other than the run's age."""
+def _undisturbed_until(state: ClusterState, holds: Holds, run: Run) -> datetime | None:
+    """Return until when `_give_up_unclaimed` has no cause to act; None if it may have one now."""
     job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
-    if job is None or node is None or job.spec.calendars or run.is_node_of_group:
-        return True
-    return was_given_to_worker(run, node) or bool(running_beside(state, run))
+    if job is None or node is None or run.is_node_of_group:
+        return None
+    if was_given_to_worker(run, node) or running_beside(state, run):
+        return None
+    if job.spec.calendars:
+        return None if holds.cause_of(run) else run.due_at
+    return max(run.due_at, run.assigned_at or run.due_at) + _SHORTEST_WINDOW
 
 
 class PendingRuns:
@@ -159,7 +163,7 @@ class PendingRuns:
         self._horizon = timedelta(seconds=limits.horizon_seconds)
         grouping = Grouping(placer.reserved_tags, self._lateness.after)
         state.queues.refresh(state, facts.now + self._horizon, grouping)
-        review_assigned(state, facts.now)
+        review_assigned(state, self._holds, facts.now)
         self._waits = NodeWaitClock(state, facts.node_waits, facts.now)
         self._scan = QueueScan(state, self._waits, facts.now)
 

@@ -47,6 +47,9 @@ BURST_RUNS: Final = 80
 BURST_EXTRA_SECONDS: Final = 1.0
 """Nodes claim a run at most two seconds ahead."""
 BURST_LOOKAHEAD_SECONDS: Final = 3.0
+LARGE_BURST_JOBS: Final = 1000
+LARGE_BURST_HORIZON: Final = timedelta(seconds=4)
+"""More jobs are decided before their nodes begin to claim, so each node claims its runs together."""
 
 _MANY_STARTS = 20
 _RUN_TABLES: Final = frozenset({"open_runs", "recent", "results"})
@@ -79,9 +82,15 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         return Plan(commands=(*commands, unpin), wake_at=facts.now, node_waits=facts.node_waits)
     placer = Placer(state, facts, unreachable)
     horizon = _horizon(state, placer, facts.now, limits)
+    lateness = Lateness(
+        now=facts.now,
+        after=timedelta(seconds=limits.late_after_seconds),
+        led_since=facts.led_since,
+        passed_over=facts.passed_over,
+    )
     catch_ups = HostCatchUps(state, facts, placer)
     first = StrandedRuns(state, facts, placer).commands(limits.batch)
-    first = first or catch_ups.ends(facts.now + horizon, limits.records)
+    first = first or catch_ups.ends(lateness, facts.now + horizon, limits)
     if first:  # before those runs block others
         return Plan(commands=(*commands, *first), wake_at=facts.now, node_waits=facts.node_waits)
     locks = LockQueue(state)
@@ -89,12 +98,6 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect
     pending = PendingRuns(state, facts, limits, placer=placer, locks=locks, unreachable=unreachable)
     commands += pending.commands()
-    lateness = Lateness(
-        now=facts.now,
-        after=timedelta(seconds=limits.late_after_seconds),
-        led_since=facts.led_since,
-        passed_over=facts.passed_over,
-    )
     wakes = [facts.now + timedelta(seconds=limits.idle_seconds), pending.wake_at, deferrals.wake_at]
     failures: dict[str, str] = {}
     if facts.knows_time:
@@ -137,21 +140,20 @@ class IdlePlan:
 
     def __init__(self, state: ClusterState, wake_at: datetime) -> None:
         self._state = state
-        self._due_soon = wake_at + timedelta(seconds=BURST_LOOKAHEAD_SECONDS)
+        self._due_soon = wake_at + LARGE_BURST_HORIZON
         self._tables = [it for name, it in state.tables().items() if name not in _RUN_TABLES]
         self._basis = self._current_basis()
         self._changes = state.queues.changes = list[Run]()
-        self._stands = True
 
     def stands(self, state: ClusterState) -> bool:
-        self._stands = (
-            self._stands
-            and state.queues.changes is self._changes  # not after a snapshot was restored
+        """Check the changes since the previous call."""
+        stands = (
+            state.queues.changes is self._changes  # not after a snapshot was restored
             and self._basis == self._current_basis()
             and not any(map(self._matters, self._changes))
         )
         self._changes.clear()
-        return self._stands
+        return stands
 
     def close(self) -> None:
         self._state.queues.changes = None

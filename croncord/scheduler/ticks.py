@@ -5,10 +5,10 @@ locks, node availability.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import date, datetime, timedelta
 from enum import Enum, auto
-from itertools import count, islice
+from itertools import count
 from typing import NamedTuple
 
 import msgspec
@@ -37,6 +37,7 @@ from croncord.scheduler.due_ticks import TICKS_PER_JOB, DueTicks, due_ticks, may
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
+    current_and_late_jobs,
     starts,
     waits_for_its_turn,
     was_caught_up,
@@ -103,10 +104,13 @@ def decide_due(
     Current and late ticks each have `limits.records`, so that neither waits for the other.
     """
     now = lateness.now
+    normal_until = now + timedelta(seconds=limits.horizon_seconds)
     wakes: list[datetime] = []
     selected: list[DueTicks] = []
     failures: dict[str, str] = {}
-    for jobs in _current_and_late_jobs(state, lateness, limits.batch + len(postponed)):
+    current, late = current_and_late_jobs(state, lateness, limits.batch + len(postponed))
+    # Late jobs that can run soonest come first.
+    for jobs in current, sorted(late, key=lambda job: not may_use_backlog(state, job)):
         room = limits.records
         for job in jobs:
             assert job.next_due is not None, "only jobs with a next tick are listed"
@@ -116,6 +120,8 @@ def decide_due(
             if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
                 continue
             until = now if _depends_on_active_runs(state, job) else now + horizon
+            if job.spec.overlap != "allow":  # before a burst, its next runs would block each other
+                until = min(until, max(job.next_due, normal_until))
             until = decidable_until(state, job, until)
             if job.next_due > until:
                 wakes += [job.next_due] if job.next_due > now else []
@@ -141,18 +147,6 @@ def decide_due(
         except ScheduleError as error:  # the same for a calendar's time zone
             failures[due.timetable.job.id] = error.message
     return DueDecisions(jobs=tuple(decided), wake_at=min(wakes, default=None), failures=failures)
-
-
-def _current_and_late_jobs(
-    state: ClusterState, lateness: Lateness, limit: int
-) -> tuple[Iterable[Job], Iterable[Job]]:
-    """Return up to `limit` jobs of each kind. Late jobs that can run soonest come first."""
-    border = (lateness.now - lateness.after, "")
-    late = islice(state.jobs_by_tick(border, descending=True), limit)
-    return (
-        islice(state.jobs_by_tick(border), limit),
-        sorted(late, key=lambda job: not may_use_backlog(state, job)),
-    )
 
 
 def _depends_on_active_runs(state: ClusterState, job: Job) -> bool:

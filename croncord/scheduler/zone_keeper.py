@@ -79,6 +79,8 @@ class ZoneKeeper:
         self._lock = asyncio.Lock()
         self._has_shared = False
         self._unreadable: set[str] = set()
+        self._job_zones: set[str] = set()
+        self._job_zones_stamp: object = None
 
     async def run(self) -> None:
         with contextlib.ExitStack() as subscriptions:
@@ -110,7 +112,7 @@ class ZoneKeeper:
             return
         async with self._lock:
             state = self._replica.state
-            zones = {*ZONE_RULES.of(state), *_zones_in_use(state)}
+            zones = {*ZONE_RULES.of(state), *self._zones_in_use(state)}
             # Record the rules that the stored times come from, before newer ones replace them.
             await self._propose(zones.difference(ZONE_RULES.of(state)))
             RULES.use_host(await asyncio.to_thread(newer_host_release))
@@ -118,6 +120,15 @@ class ZoneKeeper:
             me = self._replica.state.nodes.get(self._name)
             if me is not None and not me.joining and me.tzdata != tzdata_version():
                 await self._commit(())
+
+    def _zones_in_use(self, state: ClusterState) -> set[str]:
+        if self._job_zones_stamp is not state.definitions_stamp:
+            self._job_zones = {zone for job in state.jobs.values() for zone in zones_in(job.spec)}
+            self._job_zones_stamp = state.definitions_stamp
+        zones = self._job_zones | {it.spec.timezone for it in state.calendars.values()}
+        if report := state.notify_rule.report:
+            zones.add(report.timezone)
+        return zones - UTC_NAMES
 
     def _is_supported(self) -> bool:
         return self._replica.state.has(Rule.SHARED_ZONE_RULES)
@@ -181,12 +192,3 @@ def _supersedes(new: ZoneRules, old: ZoneRules) -> bool:
     # The member may have read the file while the package was being installed.
     is_correction = (new.version, new.node) == (old.version, old.node) and new.data != old.data
     return new.version > old.version or is_correction
-
-
-def _zones_in_use(state: ClusterState) -> set[str]:
-    zones = {it.spec.timezone for it in state.calendars.values()}
-    if report := state.notify_rule.report:
-        zones.add(report.timezone)
-    for job in state.jobs.values():
-        zones |= zones_in(job.spec)
-    return zones - UTC_NAMES

@@ -25,11 +25,11 @@ from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter, ReportReceiver
 from croncord.protocol.node_table import MemberReport, pack, unpack
 from croncord.protocol.vitals import Vitals
-from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import InitCluster
+from tests.simulation.checked_dispatcher import CheckedDispatcher
 from tests.simulation.cluster_commit_log import Account
 from tests.simulation.cluster_descriptions import EPOCH
 from tests.simulation.cluster_loop import Life, LifeState
@@ -232,7 +232,7 @@ class SimulatedNode:
         self.clock_watch = ClockWatch(
             name=self.name, replica=self.member, clock=self.clock, book=self.book, ask=peers.clock
         )
-        self.dispatcher = Dispatcher(
+        self.dispatcher = CheckedDispatcher(
             name=self.name,
             replica=self.member,
             clock=self.clock,
