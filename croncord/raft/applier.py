@@ -32,10 +32,10 @@ _log = logging.getLogger(__name__)
 SNAPSHOT_ENTRIES = 2_500
 """Low, because a restart serves nothing while it replays the entries after the snapshot. Each run
 that an entry finishes counts as another entry, because one entry can finish hundreds."""
-SNAPSHOT_SHARE = 4
-"""A snapshot writes every row of every table, so it is due only after one entry per four rows.
-Snapshots then cost an eighth of the apply time at any state size, and a restart spends about as
-long replaying entries as reading the snapshot."""
+SNAPSHOT_SHARE = 3
+"""A snapshot writes every row of every table, so it is due only after one entry per three rows.
+Its cost per entry is then the same at any state size, and a restart spends about as long replaying
+entries as reading the snapshot."""
 DIGEST_EVERY = 64
 _DIGESTS_KEPT = 256
 _DIGEST_FORMAT = "2"
@@ -64,6 +64,7 @@ class Applier:
         self.last_digest: tuple[int, str] | None = None
         """Index and value of the latest state digest, for comparison with other nodes."""
         self._runs_since_snapshot = 0
+        self._counted_rows = 0
         self._digests: dict[int, str] = {}
         self._expected: dict[int, str] = {}
         self._requests = AppliedRequests()
@@ -267,7 +268,10 @@ class Applier:
     def is_snapshot_due(self, index: int) -> bool:
         """Check whether enough entries were applied since the snapshot at `index`."""
         entries = self.applied_index - index + self._runs_since_snapshot
-        return entries >= SNAPSHOT_ENTRIES and entries * SNAPSHOT_SHARE >= self.state.rows()
+        if entries < SNAPSHOT_ENTRIES or entries * SNAPSHOT_SHARE < self._counted_rows:
+            return False
+        self._counted_rows = self.state.rows()
+        return entries * SNAPSHOT_SHARE >= self._counted_rows
 
     def capture(self) -> Callable[[], Iterable[bytes]]:
         """Copy the state for a snapshot. Return a function that encodes it on any thread."""

@@ -8,19 +8,20 @@ that object. Equal values then have identical bytes on all nodes, and their dige
 
 import enum
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import inspect
 
 from croncord.domain.feature_level import structs_in
-from croncord.domain.model import Job
+from croncord.domain.model import Job, JobSpec
 
 T = TypeVar("T")
 
 _INTERNED: Final = range(-5, 257)
 """Integers that Python interns, like None, booleans, enum members and empty values."""
+_SHARED_CHARACTERS_MAX: Final = 256
 
 
 _Field = tuple[str, Any, bool]
@@ -30,7 +31,7 @@ _Field = tuple[str, Any, bool]
 def share_defaults(value: T, previous: T | None = None) -> T:
     """Return an equal value in which each field that equals its default is that object.
 
-    `previous` is an earlier result. Items that a tuple shares with it are not examined again.
+    `previous` is an earlier result. Items and fields that are shared with it are not examined again.
     """
     if isinstance(value, tuple):
         known = set(map(id, previous)) if isinstance(previous, tuple) else ()
@@ -41,7 +42,7 @@ def share_defaults(value: T, previous: T | None = None) -> T:
     kind: type = type(value)
     for name, default, holds_structs in _fields(kind):
         held = getattr(value, name)
-        if held is default:
+        if held is default or held is getattr(previous, name, default):
             continue
         shared = default if held == default else held
         if shared is held and holds_structs:
@@ -70,6 +71,39 @@ def _is_interned(default: object) -> bool:
     return isinstance(default, str | bytes | tuple) and not default
 
 
+def with_shared_text(spec: JobSpec) -> JobSpec:
+    """Return an equal definition that shares its common strings with recently stored ones."""
+    origin = spec.origin
+    if origin.imported:
+        origin = msgspec.structs.replace(
+            origin, crontab=_shared(origin.crontab), imported=_shared_items(origin.imported)
+        )
+    spec = msgspec.structs.replace(
+        spec,
+        schedule=tuple(map(_shared, spec.schedule)),
+        tags=tuple(map(_shared, spec.tags)),
+        timezone=_shared(spec.timezone),
+        user=_shared(spec.user),
+        working_directory=_shared(spec.working_directory),
+        environment=_shared_items(spec.environment),
+        origin=origin,
+    )
+    return share_defaults(spec)
+
+
+def _shared_items(items: Mapping[str, str]) -> dict[str, str]:
+    return {_shared(key): _shared(value) for key, value in items.items()}
+
+
+def _shared(text: str) -> str:
+    return _first_seen(text) if len(text) <= _SHARED_CHARACTERS_MAX else text
+
+
+@lru_cache(maxsize=4096)  # `sys.intern` never frees a string in Python 3.12
+def _first_seen(text: str) -> str:
+    return text
+
+
 class SharedParts:
     """Removes the duplicates that decoding a snapshot creates."""
 
@@ -89,9 +123,7 @@ class SharedParts:
         return value
 
     def _with_shared_strings(self, job: Job) -> Job:
-        spec = job.spec
-        if spec.tags:
-            spec = msgspec.structs.replace(spec, tags=tuple(map(self.string, spec.tags)))
+        spec = with_shared_text(job.spec)
         return msgspec.structs.replace(
             job, id=self.string(job.id), spec=spec, updated_by=self.string(job.updated_by)
         )

@@ -28,6 +28,7 @@ from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.deleted_jobs import bring_back, forget_job, job_event, keep_deleted
 from croncord.state.failures.recording import close_for_former_nodes
+from croncord.state.interning import with_shared_text
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
 from croncord.state.quiet.table import (
     audit_detail,
@@ -157,7 +158,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         job = Job(
             id=self.job_id,
             version=old.version + 1 if old else 1,
-            spec=spec,
+            spec=with_shared_text(spec),
             created_at=old.created_at if old else self.at,
             updated_at=self.at,
             updated_by=self.by,

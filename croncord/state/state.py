@@ -6,6 +6,7 @@ of its subject.
 """
 
 import hashlib
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
@@ -146,6 +147,8 @@ class ClusterState(OpenRuns):
         """Likewise, of the jobs that name it in `wait_for`."""
         self._due: SortedList[tuple[datetime, str]] = SortedList()
         self.paused_jobs: set[str] = set()
+        self.host_event_jobs: set[str] = set()
+        """The IDs of the jobs with `on_join` or `on_boot`."""
         self.tagged = TagIndex()
         for declared in _feature_tables():
             if hasattr(self, declared.name):
@@ -214,7 +217,9 @@ class ClusterState(OpenRuns):
 
     def jobs_after(self, name: str) -> list[Job]:
         """Return the jobs that the named job triggers, sorted by ID."""
-        jobs = (self.jobs[job_id] for job_id in sorted(self._after.get(name, ())))
+        if name not in self._after:
+            return []
+        jobs = (self.jobs[job_id] for job_id in sorted(self._after[name]))
         return [job for job in jobs if name not in job.rights.suspended]
 
     def has_waiters(self, name: str) -> bool:
@@ -238,6 +243,8 @@ class ClusterState(OpenRuns):
             return True  # the node is unknown, so the run will be reassigned
         if node.max_runs and self.load_of(name, without=run_id) >= node.max_runs:
             return False
+        if not self.label_limits:
+            return True
         labels = {f"{key}={value}" for key, value in node.labels.items()}
         return all(
             self._load_of_label(label, run_id) < self.label_limits[label]
@@ -246,9 +253,18 @@ class ClusterState(OpenRuns):
 
     def _load_of_label(self, label: str, without: str) -> int:
         key, _, value = label.partition("=")
-        busy = filter(None, map(self.nodes.get, self.nodes_with_runs()))
-        names = (node.name for node in busy if node.labels.get(key) == value)
-        return sum(self.load_of(name, without=without) for name in names)
+        index, own = self.nodes.index, self.open_runs.get(without)
+        if index.label_loads is None:
+            index.label_loads = self._count_label_loads()
+        return index.label_loads[key, value] - ((key, value) in self._labels_of(own))
+
+    def _count_label_loads(self) -> Counter[tuple[str, str]]:
+        runs = (run for name in self.nodes_with_runs() for run in self.runs_of_node(name))
+        return Counter(label for run in runs for label in self._labels_of(run))
+
+    def _labels_of(self, run: Run | None) -> list[tuple[str, str]]:
+        node = self.nodes.get(run.node) if run and run.node else None
+        return [*node.labels.items()] if node else []
 
     def run(self, run_id: str) -> Run | None:
         """Return a run that is active, lost or recently finished."""
@@ -262,10 +278,7 @@ class ClusterState(OpenRuns):
 
     def has_row(self, job_id: str, run_id: str) -> bool:
         """Check whether the job's run is active, lost or recently finished."""
-        if run_id in self.open_runs or run_id in self.lost:
-            return True
-        rows = self.recent.get(job_id, ()) if run_id in self._filed else ()
-        return any(row.id == run_id for row in rows)
+        return run_id in self.open_runs or run_id in self.lost or self._filed.get(run_id) == job_id
 
     def unclosed_outputs(self) -> Iterator[tuple[Run, int, tuple[str, ...]]]:
         """Yield the run, attempt number and replicas of each lost attempt with unfinalized logs."""
@@ -321,6 +334,18 @@ class ClusterState(OpenRuns):
     def put_job(self, job: Job) -> None:
         """Store a job and update the indexes."""
         old = self.jobs.get(job.id)
+        self.jobs[job.id] = job
+        if old is None or old.spec is not job.spec or old.rights is not job.rights:
+            self._index_definition(job, old)
+        was_due = None if old is None else old.next_due
+        if was_due != job.next_due:
+            self.waits.mark(job.id, min(filter(None, (was_due, job.next_due))))
+            if was_due is not None:
+                self._due.remove((was_due, job.id))
+            if job.next_due is not None:
+                self._due.add((job.next_due, job.id))
+
+    def _index_definition(self, job: Job, old: Job | None) -> None:
         if old is None:
             self.definitions_stamp = object()
         else:
@@ -333,19 +358,11 @@ class ClusterState(OpenRuns):
             for resumed in map(self.job_named, old.rights.suspended):
                 if resumed is not None and resumed.name not in job.rights.suspended:
                     self.waits.mark(resumed.id)
-        self.jobs[job.id] = job
         self._names[job.name] = job.id
         self._link(job)
         if old is None or _dependencies(old) != _dependencies(job):
             self._mark_dependencies(job)
         self.tagged.put(job, old)
-        was_due = None if old is None else old.next_due
-        if was_due != job.next_due:
-            self.waits.mark(job.id, min(filter(None, (was_due, job.next_due))))
-            if was_due is not None:
-                self._due.remove((was_due, job.id))
-            if job.next_due is not None:
-                self._due.add((job.next_due, job.id))
 
     def remove_job(self, job: Job) -> None:
         """Remove a job and its recent runs. See `prune_versions` for its versions."""
@@ -374,9 +391,16 @@ class ClusterState(OpenRuns):
 
     def put_run(self, run: Run) -> None:
         """Store an active run."""
-        self._unindex(self.open_runs.get(run.id))
+        old = self.open_runs.get(run.id)
+        self._unindex(old)
         self.open_runs[run.id] = run
         self._index(run)
+        self._move_label_load(old, run)
+
+    def _move_label_load(self, old: Run | None, new: Run | None) -> None:
+        if (loads := self.nodes.index.label_loads) is not None:
+            loads.subtract(self._labels_of(old))
+            loads.update(self._labels_of(new))
 
     def reopen_run(self, run: Run) -> None:
         """Store a lost or queued run as active again."""
@@ -389,6 +413,7 @@ class ClusterState(OpenRuns):
         """Move a finished run from the active runs to its job's recent runs."""
         was_open = self.open_runs.pop(run.id, None)
         self._unindex(was_open)
+        self._move_label_load(was_open, None)
         self.lost.pop(run.id, None)
         if run.state == "lost":
             self.lost[run.id] = run
@@ -442,12 +467,14 @@ class ClusterState(OpenRuns):
         """Derive every index from the tables, after they were restored from a snapshot."""
         self._names = SortedDict({job.name: job.id for job in self.jobs.values()})
         self._after, self._waiters, self.paused_jobs = {}, {}, set()
+        self.host_event_jobs = set()
         self.tagged = TagIndex(self.jobs.values())
         for job in self.jobs.values():
             self._link(job)
         ticks = ((job.next_due, job.id) for job in self.jobs.values() if job.next_due is not None)
         self._due = SortedList(ticks)
         self._index_open_runs()
+        self.nodes.index.label_loads = None
         self._index_recent()
 
     def check(self) -> None:
@@ -471,6 +498,8 @@ class ClusterState(OpenRuns):
         assert self.by_last_state == fresh.by_last_state, "jobs are indexed by last state"
         assert self._last_state == fresh._last_state, "last states are indexed"
         self._check_open_runs()
+        assert self.nodes.index.label_loads in (None, self._count_label_loads()), "label loads"
+        assert self.host_event_jobs == fresh.host_event_jobs, "jobs for joins and boots are indexed"
         self.nodes.check()
         assert self.deleted_jobs.keys() == self.run_summaries.keys(), "deleted jobs are whole"
         assert not any(it in self.jobs for it in self.deleted_jobs), "deleted jobs are gone"
@@ -489,6 +518,8 @@ class ClusterState(OpenRuns):
     def _link(self, job: Job) -> None:
         if job.spec.paused:
             self.paused_jobs.add(job.id)
+        if job.spec.target.on_join or job.spec.target.on_boot:
+            self.host_event_jobs.add(job.id)
         for entry in job.spec.after:
             self._after.setdefault(entry.job, set()).add(job.id)
         for name in job.spec.awaited_jobs:
@@ -496,6 +527,7 @@ class ClusterState(OpenRuns):
 
     def _unlink(self, job: Job) -> None:
         self.paused_jobs.discard(job.id)
+        self.host_event_jobs.discard(job.id)
         for name in (*job.spec.upstream_jobs, *job.spec.awaited_jobs):
             for index in (self._after, self._waiters):
                 index.get(name, set()).discard(job.id)

@@ -107,6 +107,8 @@ class JobResult(Value, frozen=True, kw_only=True):
     def current(self) -> list[RunEntry]:
         """The runs that count: of several workflow runs for one due time, those of the newest."""
         entries = self.latest.values()
+        if len(entries) < 2:
+            return [*entries]
         known = [it for it in entries if it.flow]
         flow = max(known, key=lambda it: (it.order, it.id)).flow if known else ""
         return [it for it in entries if it.flow in ("", flow)]
@@ -156,6 +158,8 @@ def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
 def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
     """Return whether a workflow step has runs on only some of its nodes."""
     steps = [(it.lane.partition("/")[0], it) for it in entries if it.lane]
+    if not steps:
+        return False
     nodes = Counter(path for path, _ in {(path, it.target) for path, it in steps})
     return any(nodes[path] < it.shard_count for path, it in steps)
 

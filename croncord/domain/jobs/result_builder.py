@@ -151,8 +151,7 @@ class ResultBuilder:
         is_new_success = meaning == "success" and self._conclusive.entries.get(scope) is entry
         is_new_exemption = meaning == "exempt" and self._latest.entries.get(slot) == entry
         if (is_new_success or is_new_exemption) and self._is_complete(entry, job, tables):
-            ended = run.finished_at or run.decided_at
-            self._succeeded_at = max(ended, self._succeeded_at or ended)
+            self._succeeded_at = _last_success(run, self._succeeded_at)
 
     def ran_without_errors(self, nodes: int, job: Job, tables: EligibilityTables) -> bool:
         """Whether that many nodes have finished the newest due time, and no script went wrong."""
@@ -186,6 +185,30 @@ class ResultBuilder:
         if _concerns_job(conclusive.failed.values(), job, tables):
             return False
         return not latest.failures or not self.result().failures(job, tables)
+
+
+def replaced_by(result: JobResult, run: Run) -> JobResult | None:
+    """Return what a builder would, at a fraction of its cost, if the run replaces all entries."""
+    meaning = status(run).job
+    is_whole = not (run.target or run.is_later or run.node_left) and run.shard_count == 1
+    if not is_whole or meaning not in ("success", "failure"):
+        return None
+    if result.dropped or any(result.conclusive):
+        return None
+    entry = RunEntry.of(run)
+    for old in (*result.latest.values(), *result.conclusive.values()):
+        if old.nominal_time >= entry.nominal_time or old.flow == entry.flow:
+            return None
+    succeeded_at = result.succeeded_at
+    if meaning == "success":
+        succeeded_at = _last_success(run, succeeded_at)
+    latest = {f"{entry.flow} {run.slot}": entry}
+    return JobResult(latest=latest, conclusive={"": entry}, succeeded_at=succeeded_at)
+
+
+def _last_success(run: Run, known: datetime | None) -> datetime:
+    ended = run.finished_at or run.decided_at
+    return max(ended, known or ended)
 
 
 def _has_newer(rivals: Iterable[RunEntry], entry: RunEntry) -> bool:

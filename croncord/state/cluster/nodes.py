@@ -88,7 +88,7 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
         if old is None or old.joining:
             rows = _run_on_join(state, node, self)
         elif old.boot and node.boot not in {"", old.boot}:  # not reported below feature level 2
-            wanted = [job for job in state.jobs.values() if job.spec.target.on_boot]
+            wanted = [job for job in _host_event_jobs(state) if job.spec.target.on_boot]
             rows = _run_once(state, node, self, "boot", wanted)
         return Outcome(node, rows=tuple(rows))
 
@@ -116,8 +116,12 @@ def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome[Ne
     return None
 
 
+def _host_event_jobs(state: ClusterState) -> list[Job]:
+    return [state.jobs[job_id] for job_id in state.host_event_jobs]
+
+
 def _run_on_join(state: ClusterState, node: Node, command: PutNode) -> list[Run]:
-    wanted = [job for job in state.jobs.values() if job.spec.target.on_join]
+    wanted = [job for job in _host_event_jobs(state) if job.spec.target.on_join]
     return _run_once(state, node, command, "join", wanted)
 
 

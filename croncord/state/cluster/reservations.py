@@ -22,7 +22,8 @@ def is_accepted(state: ClusterState, name: str, job: Job | None) -> bool:
     node = state.nodes.get(name)
     if node is None or job is None:
         return True
-    return accepts(node, tags_of(state, job), required_capabilities(job.spec, state.secrets))
+    required = required_capabilities(job.spec, state.secrets)
+    return accepts(node, tags_of(state, job) if node.only_for or required else (), required)
 
 
 def unassign_refused(state: ClusterState, runs: Iterable[Run]) -> None:

@@ -288,6 +288,8 @@ def note_secrets(state: ClusterState, run: Run) -> None:
         return
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     secrets = set(job.spec.secrets if job else ())
+    if not (secrets or run.secrets or upstream_ids(run)):
+        return
     secrets |= {f"parameter {it.name} of job {run.job}" for it in run.secrets}
     for upstream in map(state.run, upstream_ids(run)):
         if upstream is None or upstream.messages.sealed_outputs:

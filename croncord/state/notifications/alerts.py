@@ -75,7 +75,7 @@ def notify_run_finished(
     `repairs`: it has closed an open failure.
     """
     job = state.jobs.get(row.job_id)
-    if job is None:
+    if job is None or _is_unwatched_success(state, job, row):
         return
     before = state.watches.get(job.id, _EMPTY_WATCH)
     wanted = kinds_of(job, state.notify_rule)
@@ -89,7 +89,7 @@ def notify_run_finished(
             watch = state.watches.get(job_id, _EMPTY_WATCH)
             store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
         before = state.watches.get(job.id, _EMPTY_WATCH)
-        others = chain(state.recent.get(job.id, ()), blocking_runs(state, job, row))
+        others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
         # A group's result covers all of its nodes.
         current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
         judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
@@ -119,6 +119,14 @@ def notify_run_finished(
             _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
         else:
             notify_job(state, job, notice, at)
+
+
+def _is_unwatched_success(state: ClusterState, job: Job, row: Run) -> bool:
+    """Whether the run, like most, can neither change an alert nor send anything."""
+    if row.state is not RunState.SUCCEEDED or row.reason or row.variant:
+        return False
+    is_watched = job.id in state.watches or job.spec.late_after_seconds is not None
+    return not is_watched and "success" not in kinds_of(job, state.notify_rule)
 
 
 def _as_problems_require(

@@ -85,7 +85,7 @@ def _meets(state: ClusterState, job: Job, success: Run, unmet: Unmet) -> bool:
 
 def has_deadline(state: ClusterState, run: Run) -> bool:
     """Whether deadlines count from the run's due time. They do not after a rerun of an old one."""
-    return gates_of(run).deadline and not is_outdated(run, state.recent.get(run.job_id, ()))
+    return gates_of(run).deadline and not is_outdated(run, state.recent.lazily(run.job_id))
 
 
 def has_success(state: ClusterState, job: Job, cause: Run, scope: str = "") -> bool:

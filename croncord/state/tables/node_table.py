@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The table of nodes, with what readers would otherwise scan it for."""
 
+from collections import Counter
 from collections.abc import Collection
 from functools import cached_property
 
@@ -14,6 +15,8 @@ class NodeIndex:
 
     def __init__(self, nodes: Collection[Node]) -> None:
         self._nodes = nodes
+        self.label_loads: Counter[tuple[str, str]] | None = None
+        """The number of assigned runs by label. `ClusterState` keeps it current once it is set."""
 
     @cached_property
     def members(self) -> tuple[str, ...]:
@@ -22,6 +25,10 @@ class NodeIndex:
     @cached_property
     def down(self) -> dict[str, Node]:
         return {it.name: it for it in self._nodes if not it.up}
+
+    @cached_property
+    def reserved(self) -> list[Node]:
+        return [it for it in self._nodes if it.only_for]
 
     @cached_property
     def reservations(self) -> frozenset[tuple[str, ...]]:

@@ -113,9 +113,15 @@ class PackedTable(BaseTable[V]):
         """Return a shallow copy, without decoding anything."""
         return PackedEntries(self._decode, self._entries.copy())
 
+    def _encoded(self, key: str) -> bytes | None:
+        entry = self._entries.get(key)
+        return _unpacked(entry) if isinstance(entry, _PACKED) else None
+
     def _packed(self, value: V) -> V | bytes | Stored:
+        return self._compressed(_encode(value))
+
+    def _compressed(self, encoded: bytes) -> bytes | Stored:
         # Encoder and compressor return a shrunk buffer. Keeping it, not a copy, fragments the heap.
-        encoded = _encode(value)
         if len(encoded) < _SMALL_BYTES:
             return bytes(memoryview(encoded))
         compressed = _compressor.compress(encoded, _compressor.FLUSH_FRAME)

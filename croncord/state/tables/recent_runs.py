@@ -17,7 +17,7 @@ from croncord.domain.jobs.result import (
     without_nodes,
     without_run,
 )
-from croncord.domain.jobs.result_builder import ResultBuilder, result_of_runs
+from croncord.domain.jobs.result_builder import ResultBuilder, replaced_by, result_of_runs
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
@@ -25,6 +25,7 @@ from croncord.domain.runs.record import Run
 from croncord.state.tables.failure_table import FailureTable
 from croncord.state.tables.notify_tables import NotifyTables
 from croncord.state.tables.packed_table import PackedTable
+from croncord.state.tables.recent_table import RecentTable, RunHead
 from croncord.state.tables.result_table import ResultTable
 from croncord.state.tables.table import Table
 
@@ -42,7 +43,7 @@ class RecentRuns(NotifyTables):
 
     def __init__(self) -> None:
         super().__init__()
-        self.recent = PackedTable(tuple[Run, ...])
+        self.recent = RecentTable()
         """The last finished runs of each job, sorted by id. For a job's state, use `result_of`.
 
         Reading an entry decodes it, which is too slow to do for all jobs in one request.
@@ -66,14 +67,14 @@ class RecentRuns(NotifyTables):
 
     def has(self, rule: Rule) -> bool:
         """Check whether the rule applies at the cluster's feature level."""
-        return rule.applies_at(self._level)
+        return self._level >= rule.level
 
     def result_of(self, job_id: str) -> JobResult:
         """Return a job's result. Before feature level 4, it covers only the runs in `recent`."""
         if (result := self.results.get(job_id)) is not None:
             return result
         job = self.jobs.get(job_id)
-        if job is None:
+        if job is None or job_id not in self.recent:
             return JobResult()
         runs = (run for run in self.recent.get(job_id, ()) if not run.group)
         return result_of_runs(runs, job, self)
@@ -149,11 +150,17 @@ class RecentRuns(NotifyTables):
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.has(Rule.JOB_RESULTS) and not run.group:
-            builder = self.result_builder(job.id)
-            builder.add(run, job, self)
-            self.results.save(job.id, builder)
-        rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
-        self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
+            self._add_to_result(job, run)
+        self._recent_changed(job.id, *self.recent.add(run, RECENT_KEPT))
+
+    def _add_to_result(self, job: Job, run: Run) -> None:
+        is_large = run.target or self.results.is_unwritten(job.id)
+        if not is_large and (result := replaced_by(self.result_of(job.id), run)):
+            self.results[job.id] = result
+            return
+        builder = self.result_builder(job.id)
+        builder.add(run, job, self)
+        self.results.save(job.id, builder)
 
     def _remove_recent(self, run: Run) -> None:
         if run.job_id in self.results:
@@ -173,18 +180,25 @@ class RecentRuns(NotifyTables):
 
     def _set_recent(self, job_id: str, rows: Sequence[Run]) -> None:
         """Replace the recent runs of a job, and update the indexes."""
-        before = self.recent.get(job_id, ())
-        for row in before:
-            del self._filed[row.id]
+        before = self.recent.heads(job_id)
+        if rows:
+            self.recent[job_id] = tuple(rows)
+        elif before:
+            del self.recent[job_id]
+        self._recent_changed(job_id, before, rows)
+
+    def _recent_changed(
+        self, job_id: str, before: Sequence[RunHead], rows: Sequence[Run | RunHead]
+    ) -> None:
+        for head in before:
+            del self._filed[head.id]
         if before:
             self._ended.remove((self._last_due.pop(job_id), job_id))
-        self._filed |= dict.fromkeys((row.id for row in rows), job_id)
+        for row in rows:
+            self._filed[row.id] = job_id
         if rows:
             self._last_due[job_id] = rows[-1].nominal_time
             self._ended.add((rows[-1].nominal_time, job_id))
-            self.recent[job_id] = tuple(rows)
-        else:
-            self.recent.pop(job_id, None)
         self._result_changed(job_id)
 
     def _result_changed(self, job_id: str) -> None:
@@ -209,7 +223,8 @@ class RecentRuns(NotifyTables):
     def _index_recent(self) -> None:
         self._filed, self._last_due, self._last_state = {}, {}, {}
         self._by_last_state = {it: set() for it in self._by_last_state}
-        for job_id, rows in self.recent.items():
+        for job_id in self.recent:
+            rows = self.recent.heads(job_id)
             self._filed |= dict.fromkeys((row.id for row in rows), job_id)
             self._last_due[job_id] = rows[-1].nominal_time
             self._index_last_state(job_id)

@@ -3,12 +3,14 @@
 
 from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, MutableMapping, ValuesView
-from typing import TypeVar
+from itertools import islice
+from typing import TYPE_CHECKING, TypeVar
 
 from croncord.state.interning import share_defaults
 from croncord.state.tables.digest import SORTED, UNSORTED, Digest
 
 V = TypeVar("V")
+_REQUIRED = object()
 
 
 class BaseTable(MutableMapping[str, V]):
@@ -63,7 +65,19 @@ class BaseTable(MutableMapping[str, V]):
     def __contains__(self, key: object) -> bool:
         return key in self._sorted.hashes
 
-    def _set_hash(self, key: str, value: V) -> None:
+    if not TYPE_CHECKING:  # the inherited methods raise and catch an exception for a missing key
+
+        def get(self, key: str, default: object = None) -> object:
+            return self[key] if key in self._sorted.hashes else default
+
+        def pop(self, key: str, default: object = _REQUIRED) -> object:
+            if default is not _REQUIRED and key not in self._sorted.hashes:
+                return default
+            value = self[key]
+            del self[key]
+            return value
+
+    def _set_hash(self, key: str, value: object) -> None:
         for changed in self._watchers:
             changed.add(key)
         self._sorted.put(key, value)
@@ -91,7 +105,7 @@ class Table(BaseTable[V]):
         return self._entries[key]
 
     def __setitem__(self, key: str, value: V) -> None:
-        value = share_defaults(value)
+        value = share_defaults(value, previous=self._entries.get(key))
         self._set_hash(key, value)
         self._entries[key] = value
 
@@ -99,9 +113,18 @@ class Table(BaseTable[V]):
         del self._entries[key]
         self._remove_hash(key)
 
+    if not TYPE_CHECKING:
+
+        def get(self, key: str, default: object = None) -> object:
+            return self._entries.get(key, default)
+
     def values(self) -> ValuesView[V]:
         """Return the dictionary's own view: the inherited one looks each key up."""
         return self._entries.values()
+
+    def newest(self, count: int) -> list[V]:
+        """Return the values of the last added keys."""
+        return [*islice(reversed(self._entries.values()), count)]
 
     def items(self) -> ItemsView[str, V]:
         return self._entries.items()

@@ -138,8 +138,8 @@ def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     return all(
         accepts(node, upstream.trusted_tags, NO_CAPABILITIES)
         == accepts(node, job.trusted_tags, NO_CAPABILITIES)
-        for node in state.nodes.values()
-        if node.only_for and matches(first, node)
+        for node in state.nodes.index.reserved
+        if matches(first, node)
     )
 
 

@@ -45,7 +45,10 @@ def joins_after(state: ClusterState, job: Job) -> list[Job]:
 
 def note_end(state: ClusterState, ended: Run) -> list[str]:
     """Record a run's result for its joins. Return the IDs of the joins that may be ready."""
-    upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, WorkflowState())
+    upstream = state.jobs.get(ended.job_id)
+    if ended.flow_id not in state.flows and not (upstream and state.jobs_after(upstream.name)):
+        return []
+    flow = state.flows.get(ended.flow_id, WorkflowState())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
     if joins and (state.has(Rule.JOIN_LANES) or status(ended).dependents != "skipped"):
         remember(state, ended.flow_id, _with_result(state, flow, ended))

@@ -50,7 +50,7 @@ def test_the_larger_the_state_the_rarer_its_snapshots(monkeypatch):
         applier.apply(index, entry(index))  # two rows: the job and its first version
         if applier.is_snapshot_due(taken[-1]):
             taken.append(index)
-    assert taken == [0, 10, 20, 40, 80]
+    assert taken == [0, 10, 30, 90]
 
 
 def test_finished_runs_count_toward_the_next_snapshot(monkeypatch):

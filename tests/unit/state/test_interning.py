@@ -1,6 +1,6 @@
 """Equal parts of many definitions take room once."""
 
-from croncord.domain.model import JobSpec, Limits, Retries
+from croncord.domain.model import JobSpec, Limits, Origin, Retries
 from croncord.state.commands import decode_command, encode_command
 from croncord.state.jobs import PutJob
 from tests.support.builders import Cluster
@@ -20,6 +20,18 @@ def test_what_is_as_usual_is_the_same_object_in_all_jobs_and_what_is_not_is_kept
     assert one.spec.limits is other.spec.limits
     assert (other.spec.retries.count, other.spec.timezone) == (3, "Asia/Tokyo")
     assert one.spec == JobSpec(name="job-1", script="true\n")
+
+
+def test_imported_jobs_share_their_common_strings():
+    cluster = Cluster()
+    origin = Origin(imported={"user": "0123abcd"})
+    for number in (1, 2):
+        put(cluster, number, origin=origin, environment={"SHELL": "/bin/sh", "PATH": "/bin"})
+    for state in (cluster.state, through_snapshot(cluster.state)):
+        one, other = (job.spec for job in state.jobs.values())
+        assert one.origin.imported["user"] is other.origin.imported["user"]
+        assert one.environment["PATH"] is other.environment["PATH"]
+        assert list(one.environment) == ["SHELL", "PATH"]
 
 
 def test_a_restored_job_and_its_newest_version_are_one_and_nothing_else_changes():

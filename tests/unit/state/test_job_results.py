@@ -1,5 +1,6 @@
 """A job's state and health come from the runs of all nodes, in the order of events."""
 
+import random
 from datetime import timedelta
 
 import msgspec
@@ -8,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from croncord.domain.jobs.result import JobResult
-from croncord.domain.jobs.result_builder import ResultBuilder
+from croncord.domain.jobs.result_builder import ResultBuilder, replaced_by
 from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.outcome import group_outcome
-from croncord.domain.runs.record import Run, run_id
+from croncord.domain.runs.record import Inherited, Run, run_id
 from croncord.features.notifications.weekly_report import not_recovered
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.failures.recording import withdraw_loss
@@ -128,6 +129,29 @@ def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
     result = builder.result()
     expected = group_outcome(run for run in runs if run.nominal_time == runs[-1].nominal_time)
     assert (result.worst.state, result.text) == (expected.state, expected.text)
+
+
+@pytest.mark.parametrize("target", [Target(), EVERY_NODE])
+def test_the_shortcut_for_a_plain_run_gives_the_result_of_the_builder(target):
+    cluster, dice, shortcuts = Cluster("n1", "n2"), random.Random(0), 0
+    job = cluster.add_job(target=target)
+    for _ in range(200):
+        builder = ResultBuilder(JobResult())
+        for step in range(6):
+            run = finished(
+                dice.choice([SUCCEEDED, SUCCEEDED, FAILED, RunState.LOST, RunState.SKIPPED]),
+                dice.choice(["", "", "", "n1"]),
+                due=step + dice.randrange(3),
+                decided=dice.randrange(3),
+                nodes=dice.choice([1, 1, 1, 2]),
+                flow=dice.choice(["", "shared"]),
+                inherited=Inherited(generation=dice.randrange(2)),
+            )
+            short = replaced_by(builder.result(), run)
+            builder.add(run, job, cluster.state)
+            assert short in (None, builder.result())
+            shortcuts += short is not None
+    assert shortcuts > 100
 
 
 def test_two_requests_for_the_same_time_do_not_add_up_to_a_success():

@@ -8,10 +8,14 @@ import msgspec
 import pytest
 
 from croncord.domain.model import Job, JobSpec, Retries
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import LogInfo, Messages, Run
 from croncord.state import image
 from croncord.state.image import decode_image, decode_nodes, encode_image
 from croncord.state.snapshot import copy_state
+from croncord.state.tables.digest import SORTED
 from croncord.state.tables.packed_table import PackedTable
+from croncord.state.tables.recent_table import RecentTable
 from croncord.state.tables.table import Table
 from tests.support.builders import NOON, Cluster, at
 
@@ -47,6 +51,43 @@ def test_values_order_digest_and_bytes_equal_those_of_a_plain_table(seed):
     assert list(packed.copy_entries().encoded_items()) == encoded
 
 
+@pytest.mark.parametrize("has_old_digest", [False, True])
+def test_adding_a_recent_run_equals_rewriting_all_and_keeps_the_order_of_outputs(has_old_digest):
+    cluster = Cluster()
+    sample = cluster.trigger(cluster.add_job())
+    dice, plain, recent = random.Random(0), Table(tuple[Run, ...]), RecentTable()
+    if has_old_digest:
+        plain.use_unsorted_digest()
+        recent.use_unsorted_digest()
+    for step in range(150):
+        run = msgspec.structs.replace(
+            sample,
+            id=f"{step + dice.randrange(20):03}",
+            job_id=dice.choice("ab"),
+            log=LogInfo(lines=dice.randrange(2)),
+            messages=Messages(outputs=dict.fromkeys(dice.sample("ABCD", dice.randrange(4)), "x")),
+        )
+        rows = {it.id: it for it in (*plain.get(run.job_id, ()), run)}
+        plain[run.job_id] = tuple(rows[it] for it in sorted(rows)[-5:])
+        if step % 10:
+            recent.add(run, 5)
+        else:
+            recent[run.job_id] = plain[run.job_id]
+        assert recent.digest == plain.digest
+        assert msgspec.json.encode(dict(recent)) == msgspec.json.encode(dict(plain))
+
+
+def test_a_plain_result_decodes_no_earlier_run(monkeypatch):
+    cluster = edited_cluster()
+    cluster.run_until(at(180))
+    first, second, *_ = cluster.claim_all()
+    monkeypatch.setattr(cluster.state, "check", lambda: None)
+    monkeypatch.setattr(cluster.state.recent, "_decode", None)
+    monkeypatch.setattr("croncord.state.tables.recent_table._decode_run", None)
+    assert cluster.finish(first) == (first.id,)
+    assert cluster.finish(second, RunState.FAILED) == (second.id,)
+
+
 def test_a_copy_does_not_follow_later_changes():
     dice, table = random.Random(0), PackedTable(tuple[Job, ...])
     table["a"] = table["b"] = before = (random_job(dice), random_job(dice))
@@ -71,7 +112,9 @@ def edited_cluster() -> Cluster:
 def test_a_snapshot_has_the_bytes_of_the_decoded_tables():
     state = edited_cluster().state
     frames = list(encode_image(copy_state(state), []))
-    bodies = [msgspec.msgpack.encode((name, dict(it))) for name, it in state.tables().items() if it]
+    tables = {name: dict(it) for name, it in state.tables().items() if it}
+    tables["recent"] = {key: msgspec.Raw(SORTED.encode(it)) for key, it in state.recent.items()}
+    bodies = map(msgspec.msgpack.encode, tables.items())
     assert frames[1:] == [struct.pack(">I", len(body)) + body for body in bodies]
 
 
