@@ -32,8 +32,10 @@ from croncord.service.supervisor import report_failure
 from croncord.state.command import Command
 from croncord.state.heartbeats import CheckExternalRuns, RecordMissedPings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.outbox import PENDING_MAX
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
+from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
 
 BATCH = 500
@@ -222,6 +224,8 @@ class Notifier:
         """
         now, ticks = self._clock.now(), self._clock.monotonic()
         wait_seconds = max(0.0, self._next_check_at - ticks)
+        backoffs = {name: self._backoff_seconds(name) for name in self._backoff}
+        wait_seconds = min([wait_seconds, *(it for it in backoffs.values() if it > 0)])
         due: dict[str, list[Delivery]] = {}
         for delivery in self._replica.state.deliveries.values():
             name = delivery.channel
@@ -231,7 +235,7 @@ class Notifier:
             if left > LONGEST_DELAY_SECONDS:
                 left = 0.0  # scheduled by a clock that has since been set back
             if not _is_new_test(delivery):
-                left = max(left, self._backoff.get(name, (0, ticks))[1] - ticks)
+                left = max(left, backoffs.get(name, 0.0))
             if left > 0:
                 wait_seconds = min(wait_seconds, left)
             else:
@@ -353,6 +357,17 @@ class Notifier:
         self._rate_limited.clear()
         self._term = 0
 
-    def _on_applied(self, _index: int, _command: Command, _outcome: Outcome) -> None:
-        if len(self._replica.state.deliveries) > self._known:
-            self._wakeup.set()
+    def _on_applied(self, _index: int, command: Command, _outcome: Outcome) -> None:
+        deliveries = self._replica.state.deliveries
+        added, self._known = len(deliveries) - self._known, len(deliveries)
+        if added <= 0 or not self._term:
+            return
+        # In a burst of results, each wakeup would scan the whole queue.
+        if isinstance(command, FinishRuns) and len(deliveries) < PENDING_MAX:
+            channels = {it.channel for it in deliveries.newest(added)}
+            if all(it in self._busy or self._backoff_seconds(it) > 0 for it in channels):
+                return
+        self._wakeup.set()
+
+    def _backoff_seconds(self, name: str) -> float:
+        return self._backoff[name][1] - self._clock.monotonic() if name in self._backoff else 0.0

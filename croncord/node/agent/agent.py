@@ -174,7 +174,7 @@ class Agent:
     async def run(self) -> None:
         """Manage this node's runs until cancelled. Scripts keep running after that."""
         self._background.start(self._results.run())
-        unsubscribe = self._replica.subscribe(lambda *_: self._wakeup.set())
+        unsubscribe = self._replica.subscribe(self._on_applied)
         ignore_snapshots = self._replica.on_restored(self._wakeup.set)
         try:
             adopted = await self._runner.start()
@@ -198,6 +198,11 @@ class Agent:
             await self._runner.stop()
             if self._stores is not None:
                 await self._stores.stop()
+
+    def _on_applied(self, *_: object) -> None:
+        has_attempts = self._launched or self._reported or self._alarm
+        if has_attempts or self._replica.state.load_of(self._name):
+            self._wakeup.set()
 
     async def drain(self, *, timeout_seconds: float) -> None:
         """Stop claiming; wait until claimed runs have started and pending results are committed.

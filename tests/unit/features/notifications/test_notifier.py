@@ -7,6 +7,7 @@ import pytest
 
 from croncord.domain.notifications.model import Notify
 from croncord.features.notifications.channels.webhook import DeliveryError
+from croncord.features.notifications.notifier import Notifier
 from croncord.state.notifications.deliveries import SendTest
 from tests.support.builders import NOON
 from tests.support.state.notifier_cluster import DOWN, HURRIED, REFUSED
@@ -24,6 +25,32 @@ async def test_a_failure_arrives_and_is_confirmed(harness):
     assert not harness.state.deliveries
     (done,) = harness.state.delivered.values()
     assert (done.state, done.attempts[0].by) == ("delivered", "node:n1")
+
+
+@pytest.mark.parametrize("obstacle", ["slow", "down"])
+async def test_results_wake_the_notifier_only_if_it_can_send(harness, monkeypatch, obstacle):
+    rounds, one_round, sink = [], Notifier._round, harness.sink
+    monkeypatch.setattr(Notifier, "_round", lambda self: rounds.append(self) or one_round(self))
+    harness.join("n1", leads=True)
+    harness.join("n2")
+    answer = asyncio.get_running_loop().create_future()
+    sink.slow, sink.fault = (answer, None) if obstacle == "slow" else (None, HURRIED)
+    await harness.channel("team")
+    await harness.job("other", notify=Notify(channels=("team",)))
+    await harness.fails()
+    await harness.settle()
+    rounds.clear()
+    for _ in range(3):
+        await harness.fails()
+        await harness.settle()
+    assert rounds == []
+    sink.slow = sink.fault = None
+    await harness.fails("other")
+    await harness.settle()
+    assert [channel for channel, *_ in sink.taken] == ["team"]
+    answer.set_result(None)
+    await harness.passes(15)
+    assert len(sink.taken) == 5
 
 
 async def test_a_follower_says_nothing(harness):

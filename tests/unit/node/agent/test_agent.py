@@ -54,6 +54,16 @@ async def test_an_end_is_told_as_it_was(world, play, spec, state, reason):
     assert run.detail == play.start_error
 
 
+async def test_commands_do_not_wake_an_agent_without_runs(world, monkeypatch):
+    await world.trigger(Play(seconds=1))
+    await world.pass_time(5)
+    wakeups = []
+    monkeypatch.setattr(world.agent, "_reconcile", lambda: wakeups.append(1))
+    await world.job(description="edited")
+    await world.pass_time(1)
+    assert wakeups == []
+
+
 async def test_a_run_that_arrives_in_a_snapshot_is_started(world, monkeypatch):
     applier = world.replica._applier
     await world.pass_time(1)
