@@ -247,11 +247,11 @@ class ClusterState(OpenRuns):
             return True
         labels = {f"{key}={value}" for key, value in node.labels.items()}
         return all(
-            self._load_of_label(label, run_id) < self.label_limits[label]
+            self.load_of_label(label, run_id) < self.label_limits[label]
             for label in labels & self.label_limits.keys()
         )
 
-    def _load_of_label(self, label: str, without: str) -> int:
+    def load_of_label(self, label: str, without: str = "") -> int:
         key, _, value = label.partition("=")
         index, own = self.nodes.index, self.open_runs.get(without)
         if index.label_loads is None:
@@ -315,6 +315,10 @@ class ClusterState(OpenRuns):
     def next_due(self) -> datetime | None:
         """Return the earliest undecided scheduled time."""
         return self._due[0][0] if self._due else None
+
+    def count_due(self, since: datetime, until: datetime) -> int:
+        """Return the number of jobs whose next scheduled time is in that period."""
+        return int(self._due.bisect_left((until, "")) - self._due.bisect_left((since, "")))
 
     def due_jobs(self, until: datetime, limit: int) -> tuple[list[Job], datetime | None]:
         """Return up to `limit` jobs that are due by `until`, earliest first.
