@@ -5,7 +5,6 @@ The planner acts on these rules. `croncord.scheduler.obstacles` explains their r
 
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
-from functools import cached_property
 from typing import Final, Self
 
 import msgspec
@@ -113,7 +112,7 @@ def check_capacity(node: Node, _needs: Requirements, nodes: "Admission") -> Bloc
     if node.max_runs and nodes.load_of(node.name) >= node.max_runs:
         return _AT_RUN_LIMIT
     for label in nodes.limited_labels(node):
-        if nodes.label_loads[label] >= nodes.state.label_limits[label]:
+        if nodes.load_of_label(label) >= nodes.state.label_limits[label]:
             return Blocked(Reason.NO_CAPACITY, f"at the run limit of the label {label}")
     return None
 
@@ -145,6 +144,7 @@ class Admission:
         self._eligible: dict[tuple[object, ...], list[Node]] = {}
         self._candidates: dict[tuple[object, ...], list[Node] | Blocked] = {}
         self._added = Counter[str]()
+        self._added_by_label = Counter[str]()
 
     @classmethod
     def from_reports(
@@ -166,7 +166,7 @@ class Admission:
     def add_load(self, node: Node) -> None:
         self._added[node.name] += 1
         for label in self.limited_labels(node):
-            self.label_loads[label] += 1
+            self._added_by_label[label] += 1
 
     def load_of(self, name: str) -> int:
         return self.state.load_of(name) + self._added[name]
@@ -176,13 +176,8 @@ class Admission:
         limits = self.state.label_limits
         return [it for it in _labels(node) if it in limits] if limits else []
 
-    @cached_property
-    def label_loads(self) -> Counter[str]:
-        state, loads = self.state, Counter[str]()
-        for node in filter(None, map(state.nodes.get, state.nodes_with_runs())):
-            for label in self.limited_labels(node):
-                loads[label] += state.load_of(node.name)
-        return loads
+    def load_of_label(self, label: str) -> int:
+        return self.state.load_of_label(label) + self._added_by_label[label]
 
     def eligible(self, needs: Requirements) -> list[Node]:
         """Return the nodes that pass the first rule, up or not, in name order."""

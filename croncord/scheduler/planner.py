@@ -113,7 +113,8 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         )
         if due.jobs:
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
-        commands += catch_ups.decisions(facts.now + horizon, limits.records)
+        if due.wake_at != facts.now:  # otherwise more ticks are due, and they come first
+            commands += catch_ups.decisions(facts.now + horizon, limits.records)
         waits = decide_waits(state, facts, limits.batch)
         commands += waits.commands
         wakes += [due.wake_at, waits.wake_at, next_end]
@@ -185,10 +186,18 @@ def _horizon(
     state: ClusterState, placer: Placer, now: datetime, limits: PlannerTimeouts
 ) -> timedelta:
     """Return how far ahead to decide: further before a burst, which takes longer to commit."""
+    next_plan = now + timedelta(seconds=limits.idle_seconds)
+    if state.count_due(now, next_plan + LARGE_BURST_HORIZON) > LARGE_BURST_JOBS:
+        return LARGE_BURST_HORIZON
     soon, _ = state.due_jobs(now + timedelta(seconds=BURST_LOOKAHEAD_SECONDS), BURST_RUNS + 1)
     runs = sum(len(placer.matching(job)) if job.spec.target.every_node else 1 for job in soon)
     earlier_seconds = BURST_EXTRA_SECONDS if runs > BURST_RUNS else 0
-    return timedelta(seconds=limits.horizon_seconds + earlier_seconds)
+    horizon = timedelta(seconds=limits.horizon_seconds + earlier_seconds)
+    if len(state.open_runs) > BURST_RUNS:  # the rest of a burst follows its first batches at once
+        newest = state.open_runs.last()
+        if is_scheduled(newest) and horizon < newest.nominal_time - now <= LARGE_BURST_HORIZON:
+            return newest.nominal_time - now
+    return horizon
 
 
 def assign_along(

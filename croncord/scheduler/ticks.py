@@ -104,7 +104,6 @@ def decide_due(
     Current and late ticks each have `limits.records`, so that neither waits for the other.
     """
     now = lateness.now
-    normal_until = now + timedelta(seconds=limits.horizon_seconds)
     wakes: list[datetime] = []
     selected: list[DueTicks] = []
     failures: dict[str, str] = {}
@@ -119,10 +118,7 @@ def decide_due(
                 break
             if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
                 continue
-            until = now if _depends_on_active_runs(state, job) else now + horizon
-            if job.spec.overlap != "allow":  # before a burst, its next runs would block each other
-                until = min(until, max(job.next_due, normal_until))
-            until = decidable_until(state, job, until)
+            until = decidable_until(state, job, now + _ahead(state, job, now, horizon, limits))
             if job.next_due > until:
                 wakes += [job.next_due] if job.next_due > now else []
                 continue
@@ -147,6 +143,18 @@ def decide_due(
         except ScheduleError as error:  # the same for a calendar's time zone
             failures[due.timetable.job.id] = error.message
     return DueDecisions(jobs=tuple(decided), wake_at=min(wakes, default=None), failures=failures)
+
+
+def _ahead(
+    state: ClusterState, job: Job, now: datetime, horizon: timedelta, limits: PlannerTimeouts
+) -> timedelta:
+    """Return how far ahead to decide a job that is due within the horizon."""
+    if _depends_on_active_runs(state, job):
+        return timedelta()
+    if job.spec.overlap == "allow" or job.next_due is None:
+        return horizon
+    # With the longer horizon before a burst, its next runs would block each other.
+    return max(job.next_due - now, timedelta(seconds=limits.horizon_seconds))
 
 
 def _depends_on_active_runs(state: ClusterState, job: Job) -> bool:
