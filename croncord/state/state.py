@@ -111,7 +111,7 @@ class ClusterState(OpenRuns):
         """Lost runs that a late result may still correct, oldest first."""
         self.unclosed = Table(Run)
         """Finished runs with an earlier lost attempt whose logs are not finalized yet."""
-        self.nodes = NodeTable()
+        self.nodes: NodeTable = NodeTable()
         self.removed = Table(RemovedNode)
         """Removed nodes by disk ID, oldest first."""
         self.join_tokens = Table(JoinToken)
