@@ -96,7 +96,6 @@ class LogMaintenance:
     def metric_families(self) -> Iterable[Family]:
         """Return the run log metrics."""
         gaps = self._local.gaps.totals
-        copying = self._replicator.fetching | self._replicator.missing
         return (
             gauge(
                 "croncord_output_copies",
@@ -106,7 +105,7 @@ class LogMaintenance:
             gauge(
                 "croncord_output_copies_missing",
                 "Number of complete run logs that this node still has to copy from other nodes",
-                len(copying) + gaps[Absence.UNREACHABLE].runs,
+                len(self._replicator.overdue) + gaps[Absence.UNREACHABLE].runs,
             ),
             Family(
                 "croncord_output_given_up",

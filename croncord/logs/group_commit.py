@@ -8,6 +8,7 @@ consecutive failure is reported.
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -18,8 +19,10 @@ from croncord.errors import StoreError
 Batch = TypeVar("Batch")
 _Result = TypeVar("_Result")
 
-WINDOW_SECONDS: Final = 0.04
+WINDOW_SECONDS: Final = 0.045
 HURRIED_WINDOW_SECONDS: Final = 0.005
+SECONDS_PER_WAITER: Final = 0.002
+"""After a commit that many waited for, the next one gathers longer, up to the commit window."""
 RETRY_SECONDS: Final = 1.0
 
 _log = logging.getLogger(__name__)
@@ -50,8 +53,11 @@ class GroupWriter(Generic[Batch]):
         self._settle = settle
         self._relieve = relieve
         self._retry_seconds = retry_seconds
-        self._wanted = asyncio.Event()
-        self._hurry = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._is_due = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._last_commit_at = -math.inf
+        self._load_seconds = 0.0
         self._closing = asyncio.Event()
         self._interrupt = asyncio.Event()
         self._waiting: list[asyncio.Future[None]] = []
@@ -61,41 +67,52 @@ class GroupWriter(Generic[Batch]):
         self.failure: StoreError | None = None
         """The current write error, if any."""
 
-    def kick(self) -> None:
-        """Schedule a commit within the commit window."""
-        self._wanted.set()
+    def kick(self, spacing_seconds: float = 0.0) -> None:
+        """Schedule a commit within the commit window, or `spacing_seconds` after the last one.
 
-    async def flush(self) -> None:
+        Spacing lets writes share a commit under load, and does not delay them on a quiet node.
+        """
+        self._schedule(WINDOW_SECONDS, spacing_seconds)
+
+    def _schedule(self, window_seconds: float, spacing_seconds: float = 0.0) -> None:
+        at = max(self._loop.time() + window_seconds, self._last_commit_at + spacing_seconds)
+        if self._timer is None or at < self._timer.when():
+            self._cancel_timer()
+            self._timer = self._loop.call_at(at, self._is_due.set)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    async def flush(self, spacing_seconds: float = 0.0) -> None:
         """Wait until all pending writes are on disk. Raises StoreError if the writer stopped."""
         if self._task.done():
             raise StoreError(f"{self._name} has stopped", hint="Restart this node.")
-        done = asyncio.get_running_loop().create_future()
+        done = self._loop.create_future()
         self._waiting.append(done)
-        self._hurry.set()
-        self._wanted.set()
+        self._schedule(HURRIED_WINDOW_SECONDS, max(spacing_seconds, self._load_seconds))
         await done
 
     async def flush_relief(self) -> None:
         """Wait until the work that `relieve` now returns is on disk. Raises like `flush`."""
         if self._task.done():
             await self.flush()
-        done = asyncio.get_running_loop().create_future()
+        done = self._loop.create_future()
         self._waiting_for_relief.append(done)
         self._interrupt.set()
-        self._hurry.set()
-        self._wanted.set()
+        self._schedule(HURRIED_WINDOW_SECONDS)
         await done
 
     async def between_batches(self, work: Callable[[], _Result]) -> _Result:
         """Run `work` once in the writer's thread. `close` waits for it."""
-        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        return await self._loop.run_in_executor(self._thread, work)
 
     async def close(self) -> None:
         """Write what is pending, retrying once on failure, and stop the thread."""
         self._closing.set()
         self._interrupt.set()
-        self._hurry.set()
-        self._wanted.set()
+        self._is_due.set()
         try:
             await self._task
         finally:
@@ -104,8 +121,7 @@ class GroupWriter(Generic[Batch]):
     async def _run(self) -> None:
         try:
             while not self._closing.is_set():
-                await self._wanted.wait()
-                await self._gather()
+                await self._is_due.wait()
                 await self._write_once()
             await self._write_once()
         except Exception as error:  # noqa: BLE001 - logged, and raised in every waiter
@@ -116,21 +132,15 @@ class GroupWriter(Generic[Batch]):
             self._resolve(self._waiting, self.failure)
             self._resolve(self._waiting_for_relief, self.failure)
 
-    async def _gather(self) -> None:
-        loop = asyncio.get_running_loop()
-        earliest = loop.time() + HURRIED_WINDOW_SECONDS
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(earliest + WINDOW_SECONDS):
-                await self._hurry.wait()
-        await asyncio.sleep(earliest - loop.time())
-
     async def _write_once(self) -> None:
-        self._wanted.clear()
-        self._hurry.clear()
+        self._cancel_timer()
+        self._is_due.clear()
         waiting, self._waiting = self._waiting, []
         relieved = list(self._waiting_for_relief)
         batch = self._collect()
         if batch is not None:
+            self._last_commit_at = self._loop.time()
+            self._load_seconds = min(WINDOW_SECONDS, len(waiting) * SECONDS_PER_WAITER)
             try:
                 await self._persist(batch)
             except BaseException:
@@ -144,11 +154,10 @@ class GroupWriter(Generic[Batch]):
         self._resolve(relieved, None)
 
     async def _persist(self, batch: Batch) -> None:
-        loop = asyncio.get_running_loop()
         has_failed = False
         while True:
             try:
-                await loop.run_in_executor(self._thread, self._commit, batch)
+                await self._loop.run_in_executor(self._thread, self._commit, batch)
             except StoreError as error:
                 if not has_failed:
                     has_failed = True
@@ -177,7 +186,7 @@ class GroupWriter(Generic[Batch]):
         work = self._relieve()
         if work is not None:
             try:
-                await asyncio.get_running_loop().run_in_executor(self._thread, work)
+                await self._loop.run_in_executor(self._thread, work)
             except StoreError as error:
                 _log.warning("%s cannot free up disk space: %s", self._name, error)
                 self._waiting_for_relief = waiting + self._waiting_for_relief

@@ -11,10 +11,11 @@ All work is done in small batches so that writers are not blocked.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Final, TypeVar
+
+from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
@@ -41,9 +42,11 @@ from croncord.state.cluster.retention import default_retention, retention_limits
 from croncord.state.state import ClusterState
 
 PASS_SECONDS: Final = 60.0
+TRIM_SECONDS: Final = 600
+TRIM_SHARE: Final = 0.01
+"""New runs may exceed a job's run limit by this share until the next multiple of `TRIM_SECONDS`.
+Deleting ten records of a job writes hardly more than deleting one."""
 JOBS_AT_ONCE: Final = 200
-FLUSH_SECONDS: Final = 1.0
-"""How long a pass waits for unwritten records. A full disk needs the pass before it can write them."""
 SOON: Final = timedelta(minutes=15)
 """Records scheduled further ahead are not counted. A clock that runs ahead creates thousands, which
 would displace real runs before they are retracted."""
@@ -79,6 +82,9 @@ class Retention:
         """Each job's settings and open failures at the last pass."""
         self._unchecked: set[str] = set()
         """Jobs with changes that no pass has handled yet."""
+        self._untrimmed: set[str] = set()
+        """Jobs that may exceed their run limit by `TRIM_SHARE`."""
+        self._trim_period = 0
         self._unchecked_days: set[str] = set()
         """Days that may have free space, or logs without a record."""
         self._given_up_days: set[str] = set()
@@ -100,12 +106,11 @@ class Retention:
 
     async def apply(self) -> None:
         """Run one retention pass. Raises StoreError."""
-        with suppress(TimeoutError, StoreError):
-            async with asyncio.timeout(FLUSH_SECONDS):
-                await self._ledger.flush()
+        await self._ledger.try_to_flush()
         try:
             await self._find_changes()
-            jobs = list(self._unchecked)
+            self._find_new_records()
+            jobs = sorted(self._unchecked)  # neighbors share index pages
             for batch in _batches(jobs, JOBS_AT_ONCE):
                 await self._by_age(self._limits(batch))
             await self._shrink_old_days()
@@ -174,7 +179,6 @@ class Retention:
     async def _find_changes(self) -> None:
         """Note the jobs and days to check: the changed ones, and once a day all."""
         state, cutoffs = self._state(), self._ledger.cutoffs
-        self._unchecked |= self._ledger.take_changed_jobs()
         before, stamps = self._job_inputs, state.failures.job_stamps
         self._job_inputs = current = {
             job.id: (job.spec.retention, stamps.get(job.id))
@@ -195,6 +199,16 @@ class Retention:
                 if job_id not in state.deleted_jobs:
                     cutoffs.forget(job_id)
             self._inputs = inputs
+
+    def _find_new_records(self) -> None:
+        """Note the jobs with new records. All members trim them in the same minute."""
+        changed = self._ledger.take_changed_jobs()
+        self._untrimmed = (self._untrimmed | changed) - self._unchecked
+        self._unchecked |= changed
+        period = int(self._clock.now().timestamp()) // TRIM_SECONDS
+        if period != self._trim_period:
+            self._unchecked |= self._untrimmed
+            self._untrimmed, self._trim_period = set(), period
 
     async def _by_age(self, limits: _Limits) -> None:
         now, needed = self._clock.now(), self._needed_since()
@@ -221,7 +235,12 @@ class Retention:
 
     async def _by_count(self, limits: _Limits) -> None:
         """Apply the limits on runs and bytes, except to what an active workflow run needs."""
-        run_ids = await self._ledger.excess(limits, self._clock.now() + SOON)
+        tolerated = {
+            job_id: replace(keep, runs_per_job=int(keep.runs_per_job * (1 + TRIM_SHARE)))
+            for job_id, keep in limits.items()
+            if job_id in self._untrimmed
+        }
+        run_ids = await self._ledger.excess({**limits, **tolerated}, self._clock.now() + SOON)
         for batch in _batches(run_ids, DELETED_AT_ONCE):
             runs = await self._records(batch)
             needed, failures = {run.flow_id for run in self._active_steps()}, self._state().failures

@@ -295,7 +295,7 @@ class RunHistory(Protocol):
         """Return the number of the last change to a job's or workflow run's records, or to any."""
 
     def put(self, rows: Sequence[Run]) -> None:
-        """Insert or replace run records by ID. They are durable within the commit window."""
+        """Insert or replace run records by ID. They are readable at once, durable after `flush`."""
 
     def get(self, run_id: str) -> Run | None:
         """Return a run record."""

@@ -11,6 +11,7 @@ import zlib
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import ClassVar, Final, Generic, Self, TypeVar
@@ -24,6 +25,9 @@ Row = TypeVar("Row")
 
 WAITING_MAX: Final = 20_000
 """Records buffered while disk writes fail: about 20 MB of run history."""
+BATCH_RECORDS: Final = 2000
+"""This many waiting records are committed without regard to the spacing."""
+FLUSH_SECONDS: Final = 1.0
 
 _log = logging.getLogger(__name__)
 
@@ -35,6 +39,8 @@ class DayStore(ABC, Generic[Row]):
     """The store's name in messages."""
     TABLE: ClassVar[str]
     """The table that holds the records. Its keys sort by time."""
+    SPACING_SECONDS: ClassVar[float] = 0.0
+    """The time between two commits that nobody waits for."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -83,6 +89,12 @@ class DayStore(ABC, Generic[Row]):
         """Wait until all pending writes are on disk. Raises StoreError if they never will be."""
         await self._writer.flush()
 
+    async def try_to_flush(self) -> None:
+        """Flush for work that reads the disk and must go on even if it is full; see `failure`."""
+        with suppress(TimeoutError, StoreError):
+            async with asyncio.timeout(FLUSH_SECONDS):
+                await self.flush()
+
     async def days(self) -> dict[str, tuple[int, int]]:
         """Return the record count and checksum on disk for each UTC day (`YYYYMMDD`)."""
         found: dict[str, tuple[int, int]] = {}
@@ -120,11 +132,11 @@ class DayStore(ABC, Generic[Row]):
         return None
 
     def _write(self, rows: Mapping[bytes, Row]) -> None:
-        """Queue records to be written within the commit window."""
+        """Queue records for the next commit."""
         if rows:
             self._waiting |= rows
             self._changed(rows)
-            self._writer.kick()
+            self._writer.kick(self.SPACING_SECONDS if len(self._waiting) < BATCH_RECORDS else 0.0)
 
     def _let_go(self) -> None:
         """Drop the records beyond `WAITING_MAX` while disk writes fail."""

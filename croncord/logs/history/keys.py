@@ -6,8 +6,11 @@ a zero byte and the run ID. Values too long for a key are replaced by their dige
 
 import base64
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+from itertools import islice
+from operator import attrgetter
 from typing import Final, TypeVar
 
 import msgspec
@@ -50,6 +53,8 @@ SKIPPING: Final = (
 
 _VALUE_BYTES_MAX = 256
 _ID_BYTES = 15
+_ID_CHARACTERS = 24
+_TIME_CHARACTERS = 10
 _AFTER_ALL = b"~"
 
 _encoder = msgspec.msgpack.Encoder()
@@ -139,7 +144,12 @@ def bounds(where: RunFilter, before: str) -> tuple[bytes, bytes]:
 
 def day_of_id(run_id: str) -> str:
     """Return the UTC day of a run's scheduled time as `YYYYMMDD`."""
-    return day_of(_pack_id(run_id))[-8:]
+    return _day_of_time(run_id[:_TIME_CHARACTERS])
+
+
+@lru_cache(maxsize=256)
+def _day_of_time(prefix: str) -> str:
+    return day_of(_pack_id(prefix.ljust(_ID_CHARACTERS, "0")))[-8:]
 
 
 def day_ids(day: str) -> tuple[str, str]:
@@ -153,6 +163,17 @@ def first_id(instant: datetime) -> bytes:
     stamp = max(0, milliseconds(instant) + bool(instant.microsecond % 1000))
     raw = stamp.to_bytes(6, "big").ljust(_ID_BYTES, b"\0")
     return base64.b32hexencode(raw).lower()
+
+
+def newest_matching(runs: Iterable[Run], where: RunFilter, limit: int, before: str) -> list[Run]:
+    """Return a page of these records. A reader may ask for each job, so cheap tests come first."""
+    if job_id := where.job_id:
+        runs = [run for run in runs if run.job_id == job_id]
+    if flow := where.flow:
+        runs = [run for run in runs if run.flow == flow]
+    low, high = (bound.decode() for bound in bounds(where, before))
+    ordered = sorted((run for run in runs if low <= run.id < high), key=attrgetter("id"))
+    return list(islice((run for run in reversed(ordered) if matches(run, where)), max(0, limit)))
 
 
 def matches(run: Run, where: RunFilter) -> bool:

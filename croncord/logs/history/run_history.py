@@ -50,7 +50,7 @@ from croncord.logs.history.keys import (
     day_of_id,
     first_id,
     index_keys,
-    matches,
+    newest_matching,
     pack_run,
     pair_key,
     unpack_run,
@@ -84,6 +84,7 @@ class RunHistoryStore(DayStore[Run | None]):
 
     NAME = "run history"
     TABLE = ROWS
+    SPACING_SECONDS = 10.0
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
@@ -121,7 +122,7 @@ class RunHistoryStore(DayStore[Run | None]):
         return self._revisions.of(key)
 
     def put(self, rows: Sequence[Run]) -> None:
-        """Insert or replace records. They are durable within the commit window."""
+        """Insert or replace records. They are readable at once, and durable after `flush`."""
         for run in rows:
             self._revisions.change(run)
         self.totals.add(rows)
@@ -152,6 +153,14 @@ class RunHistoryStore(DayStore[Run | None]):
         with self._store.read() as reading:
             value = reading.get(ROWS, key)
         return None if value is None else self._decode_or_none(value)
+
+    def get_many(self, run_ids: Sequence[str]) -> list[Run | None]:
+        """Return `get` for each ID, reading in one transaction."""
+        keys = [run_id.encode() for run_id in run_ids]
+        with self._store.read() as reading:
+            values = {key: reading.get(ROWS, key) for key in keys}
+        found = {key: self._decode_or_none(it) for key, it in values.items() if it is not None}
+        return list(map({**found, **self._in_flight, **self._waiting}.get, keys))
 
     def _decode_or_none(self, value: bytes) -> Run | None:
         """Decode a record. A corrupted one counts as missing and is fetched from another node."""
@@ -187,11 +196,7 @@ class RunHistoryStore(DayStore[Run | None]):
         """Yield the candidates for a page. No transaction is open between two batches."""
         low, high = bounds(where, before)
         recent = {**self._in_flight, **self._waiting}
-        yield [
-            run
-            for key, run in recent.items()
-            if run is not None and key < high and matches(run, where)
-        ]
+        yield newest_matching(filter(None, recent.values()), where, limit, before)
         query = Query(where, low, high, limit)
         while limit > 0 and not query.is_done:
             with self._store.read() as reading:
@@ -215,7 +220,11 @@ class RunHistoryStore(DayStore[Run | None]):
         return first.encode(), last.encode()
 
     async def days(self) -> Digests:
-        """Return the record count and checksum on disk for each UTC day (`YYYYMMDD`)."""
+        """Return the record count and checksum for each UTC day (`YYYYMMDD`).
+
+        It first writes the waiting records, so that `parts` and `rows_from` have them too.
+        """
+        await self.try_to_flush()
         stored = self._stored_digests(stored_days)
         return await super().days() if stored is None else stored
 

@@ -128,7 +128,7 @@ class LiveLogs:
 
     def is_deleted(self, raw_key: bytes) -> bool:
         """Check whether the log has a pending deletion, which overrides what is on disk."""
-        return any(raw_key in keys for keys in (self._deleted, self._forgotten, self._deleting))
+        return raw_key in self._deleted or raw_key in self._forgotten or raw_key in self._deleting
 
     def announce(self) -> None:
         """Wake the tasks that are waiting for a change to any log."""

@@ -164,7 +164,8 @@ class LocalLogs(HeldLogs):
         """Start or continue a log; return the source offset at which to append.
 
         `behind` means that other nodes have more of it, `is_own` that a process on this node writes
-        it. A corrupted log is discarded and restarts at 0.
+        it. A corrupted log is discarded and restarts at 0. A new log causes no commit until it
+        has data.
 
         Raises Conflict if the log is fenced, unless `is_own` or `repairs` is set. Raises StoreError
         if its crash recovery is still pending because the disk is full.
@@ -193,7 +194,6 @@ class LocalLogs(HeldLogs):
                 raise _fenced(key)
             live.is_fenced = False
             live.resting, live.behind, live.is_own = False, behind, is_own
-        self._writer.kick()
         return live.taken
 
     def _has_blocks(self, raw_key: bytes) -> bool:
@@ -220,7 +220,8 @@ class LocalLogs(HeldLogs):
         instead. Raises Conflict if earlier bytes are missing or the log is sealed, and NotFound if
         it was not begun.
         """
-        await checkpoint()  # producers append in a loop that rarely has to wait
+        if source:  # a log that arrives whole is sealed before a commit can find it open
+            await checkpoint()  # producers append in a loop that rarely has to wait
         while self._live.unwritten_bytes > self._room_bytes and self.failure is None:
             self._writer.kick()
             await asyncio.sleep(_ROOM_POLL_SECONDS)
@@ -284,11 +285,13 @@ class LocalLogs(HeldLogs):
         await self._flush_with_timeout(f"log {key}")
         return info
 
-    async def take_whole(self, taken: Mapping[LogKey, tuple[bytes, LogInfo]]) -> set[LogKey]:
-        """Store complete small logs, given with their committed digests; return the stored keys.
+    async def take_whole(
+        self, taken: Mapping[LogKey, tuple[bytes, LogInfo]], spacing_seconds: float = 0.0
+    ) -> set[LogKey]:
+        """Store complete logs, given with their digests; return the stored keys.
 
-        A log is skipped if its digest differs, it does not fit inline, or this node already has
-        part of it. Such logs are copied individually.
+        A log is skipped if its digest differs, or this node already has part of it. Such logs are
+        copied individually. The others are readable at once, and on disk on return.
         """
         async with self._beginning:
             held = {
@@ -297,11 +300,11 @@ class LocalLogs(HeldLogs):
                 if not self._shortage() and self._add_whole(pack(key), *taken[key])
             }
         if held:
-            await self._flush_with_timeout(f"{len(held)} log copies")
+            await self._flush_with_timeout(f"{len(held)} log copies", spacing_seconds)
         return held
 
     def _add_whole(self, raw_key: bytes, data: bytes, state: LogInfo) -> bool:
-        if len(data) > INLINE_BYTES_MAX:
+        if len(data) > INLINE_BYTES_MAX and self._has_blocks(raw_key):
             return False
         live = LiveLog(raw_key, self._live.new_row(started_ms=0), Position(), Tally())
         live.feed(0, data)
@@ -310,10 +313,10 @@ class LocalLogs(HeldLogs):
         self._live.add_whole(live)
         return True
 
-    async def _flush_with_timeout(self, what: str) -> None:
+    async def _flush_with_timeout(self, what: str, spacing_seconds: float = 0.0) -> None:
         try:
             async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
-                await self._writer.flush()
+                await self._writer.flush(spacing_seconds)
         except (TimeoutError, StoreError):
             _log.error(
                 "finished receiving %s, but could not write the data to disk yet: %s",

@@ -19,6 +19,8 @@ from croncord.protocol.ports import LogKey, LogStatus
 
 READ_BYTES: Final = 256 * 1024
 """Approximate size of one read, and thus the memory used per reader."""
+BUNDLE_BYTES: Final = 512 * 1024
+"""The framed bytes in one result of `whole`. In Base64, they fit in a response to another node."""
 
 
 def read_blocks(disk: Disk, raw_key: bytes, offset: int) -> bytes:
@@ -31,6 +33,22 @@ def read_blocks(disk: Disk, raw_key: bytes, offset: int) -> bytes:
     if skip >= len(data):
         return b""
     return from_frame(data, skip) if skip else data
+
+
+def _read_whole(disk: Disk, raw_keys: Sequence[bytes]) -> tuple[dict[bytes, bytes], list[bytes]]:
+    """Return the sealed logs that fit in a bundle, and the keys of corrupted ones."""
+    found, damaged, room = {}, [], BUNDLE_BYTES
+    for raw_key, packed in zip(raw_keys, disk.packed_rows(raw_keys), strict=True):
+        try:
+            row = None if packed is None else unpack_row(packed)
+            if row is not None and 0 < row.size <= min(room, READ_BYTES):
+                room -= row.size
+                data = unpack_inline(row) or read_blocks(disk, raw_key, 0)
+                if len(data) == row.size:
+                    found[raw_key] = data
+        except DamagedError:
+            damaged.append(raw_key)
+    return found, damaged
 
 
 def replay(disk: Disk, raw_key: bytes) -> tuple[Position, Tally]:
@@ -240,11 +258,14 @@ class HeldLogs:
 
     def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
         """Return the `status` of each log, reading the index in one transaction."""
-        rows = self._disk.packed_rows(map(pack, keys))
-        return [self._status_by(*item) for item in zip(keys, rows, strict=True)]
+        raw_keys = [pack(key) for key in keys]
+        try:
+            rows = self._disk.packed_rows(raw_keys)
+        except DamagedError:  # `status` notes which logs it affects
+            return [self.status(key) for key in keys]
+        return list(map(self._status_by, keys, raw_keys, rows))
 
-    def _status_by(self, key: LogKey, packed: bytes | None) -> LogStatus | None:
-        raw_key = pack(key)
+    def _status_by(self, key: LogKey, raw_key: bytes, packed: bytes | None) -> LogStatus | None:
         if self._live.get(raw_key) is not None:
             return self.status(key)
         if packed is None or raw_key in self._damage or self._live.is_deleted(raw_key):
@@ -256,19 +277,17 @@ class HeldLogs:
             return None
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Return the contents of each log that is stored inline, and None for the others."""
+        """Return the contents of each small, sealed log, and None for the others."""
         raw_keys = [pack(key) for key in keys]
-        packed = await self.in_thread(lambda: self._disk.packed_rows(raw_keys))
-        return [self._inline(*item) for item in zip(raw_keys, packed, strict=True)]
-
-    def _inline(self, raw_key: bytes, packed: bytes | None) -> bytes | None:
-        if packed is None or raw_key in self._damage or self._live.is_deleted(raw_key):
-            return None
-        try:
-            return unpack_inline(unpack_row(packed)) or None
-        except DamagedError:
+        found, damaged = await self.in_thread(lambda: _read_whole(self._disk, raw_keys))
+        for raw_key in damaged:
             self._damage.note(raw_key)
-            return None
+        return [
+            None
+            if raw_key in self._damage or self._live.is_deleted(raw_key)
+            else found.get(raw_key)
+            for raw_key in raw_keys
+        ]
 
     # Corruption
 

@@ -7,22 +7,34 @@ individually if it is large, or if its node does not respond or runs an older re
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
-from croncord.logs.output.disk import INLINE_BYTES_MAX
+from croncord.logs.output.counters import is_same_output
 from croncord.logs.output.local import LocalLogs
+from croncord.logs.output.local_reader import BUNDLE_BYTES
 from croncord.logs.replication.copying import CopyRequest, PeerAccess
 from croncord.protocol.ports import LogKey
 
 GATHER_SECONDS: Final = 0.1
 """How long to collect logs before sending a request."""
+SPACING_SECONDS: Final = 0.3
+"""The additional pause after a request, unless there is a backlog."""
+COMMIT_SPACING_SECONDS: Final = 1.1
+"""Copies wait this long after a commit for another to join. Runs are due at full seconds."""
+BACKLOG: Final = 100
 AT_ONCE: Final = 500
+SMALL_BYTES: Final = 32 * 1024
 
 _log = logging.getLogger(__name__)
+
+
+class _Queued(NamedTuple):
+    copy_request: CopyRequest
+    sealed: LogInfo
 
 
 class Bundles:
@@ -39,75 +51,124 @@ class Bundles:
         self._local = local
         self._reach = reach
         self._one_by_one = one_by_one
-        self._requests: dict[str, dict[LogKey, CopyRequest]] = {}
-        """Pending requests by source node. A log stays here until it is stored."""
-        self._fetch_tasks: dict[str, asyncio.Task[None]] = {}
+        self._queues: dict[str, dict[LogKey, _Queued]] = {}
+        """The logs that have not been received, by source node."""
+        self._storing: dict[LogKey, _Queued] = {}
+        """The logs that have been received and wait for their commit."""
+        self._tasks: set[asyncio.Task[None]] = set()
 
-    def take(self, key: LogKey, copy_request: CopyRequest) -> bool:
-        """Queue a log for a batch if it is eligible; return whether it is."""
-        if not _is_small(copy_request.closed) or not copy_request.sources:
+    def take(self, key: LogKey, copy_request: CopyRequest, sealed: LogInfo | None) -> bool:
+        """Queue a log for a batch if it is eligible; return whether it is.
+
+        `sealed` describes the complete log. The writer reports it before the run's end is committed.
+        """
+        if sealed is None or not _is_small(sealed) or not copy_request.sources:
             return False
+        if key in self._storing:
+            self._storing[key] = _Queued(copy_request, sealed)
+            return True
         name = copy_request.sources[0]
-        self._requests.setdefault(name, {})[key] = copy_request
-        if name not in self._fetch_tasks:
-            self._fetch_tasks[name] = asyncio.create_task(self._ask(name), name=f"bundles-{name}")
+        if name not in self._queues:
+            self._queues[name] = {}
+            self._keep(asyncio.create_task(self._ask(name), name=f"bundles-{name}"))
+        self._queues[name][key] = _Queued(copy_request, sealed)
         return True
 
     def drop(self, key: LogKey) -> None:
-        """Cancel a request. A log that is already in flight is still stored."""
-        for requests in self._requests.values():
-            requests.pop(key, None)
+        """Cancel a request. A log that has been received is still stored."""
+        for queue in (*self._queues.values(), self._storing):
+            queue.pop(key, None)
 
     @property
     def wanted(self) -> set[LogKey]:
-        """The logs that are not stored yet."""
-        return {key for requests in self._requests.values() for key in requests}
+        """The logs that are not on disk yet."""
+        return set(self._storing).union(*self._queues.values())
+
+    @property
+    def on_time(self) -> set[LogKey]:
+        """The wanted logs that only wait for the next request or commit."""
+        return set(self._storing).union(*(it for it in self._queues.values() if len(it) < BACKLOG))
 
     async def stop(self) -> None:
-        tasks = list(self._fetch_tasks.values())
-        for task in tasks:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _keep(self, task: asyncio.Task[None]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def _ask(self, name: str) -> None:
-        requests = self._requests[name]
+        queue = self._queues[name]
         try:
-            while requests:
+            while queue:
                 await asyncio.sleep(GATHER_SECONDS)
-                batch = dict(islice(requests.items(), AT_ONCE))
-                held = await self._fetch(name, batch)
-                for key, copy_request in batch.items():
-                    latest = requests.pop(key, None)
-                    if latest is not None and not (key in held and latest == copy_request):
-                        self._one_by_one(key, latest)
+                keys = _next_batch(queue)
+                has_backlog = len(queue) >= BACKLOG or len(queue) > len(keys)
+                received = self._receive(queue, keys, await self._fetch(name, keys))
+                if has_backlog:  # a slow disk must hold back the next batch
+                    await self._store(received, 0.0)
+                else:
+                    self._keep(asyncio.create_task(self._store(received, COMMIT_SPACING_SECONDS)))
+                    await asyncio.sleep(SPACING_SECONDS)
         finally:
-            del self._fetch_tasks[name], self._requests[name]
+            del self._queues[name]
 
-    async def _fetch(self, name: str, requests: Mapping[LogKey, CopyRequest]) -> set[LogKey]:
-        """Fetch these logs from a node and return the keys that were stored."""
+    async def _fetch(self, name: str, keys: Sequence[LogKey]) -> dict[LogKey, bytes | None]:
         address = self._reach.address_of(name)
         try:
-            keys = self._local.unknown(requests)
+            keys = self._local.unknown(keys)
             if address is None or not keys:
-                return set()
-            outputs = await self._reach.peers.logs_whole(address, keys)
-            return await self._local.take_whole(
-                {
-                    key: (output, state)
-                    for key, output in zip(keys, outputs, strict=False)
-                    if output is not None and (state := requests[key].closed) is not None
-                }
-            )
+                return {}
+            return dict(zip(keys, await self._reach.peers.logs_whole(address, keys), strict=False))
         except CronCordError as error:
             # The individual copies try all sources and report missing logs.
-            _log.info(
-                "could not fetch a batch of %d run logs from %s: %s", len(requests), name, error
-            )
-            return set()
+            _log.info("could not fetch a batch of %d run logs from %s: %s", len(keys), name, error)
+            return {}
+
+    def _receive(
+        self,
+        queue: dict[LogKey, _Queued],
+        keys: Sequence[LogKey],
+        outputs: Mapping[LogKey, bytes | None],
+    ) -> dict[LogKey, tuple[bytes, LogInfo]]:
+        """Take these logs off the queue, and return the ones to store."""
+        received = {}
+        for key in keys:
+            if (queued := queue.pop(key, None)) is None:
+                continue
+            if output := outputs.get(key):
+                self._storing[key] = queued
+                received[key] = output, queued.sealed
+            else:
+                self._one_by_one(key, queued.copy_request)
+        return received
+
+    async def _store(
+        self, received: Mapping[LogKey, tuple[bytes, LogInfo]], spacing_seconds: float
+    ) -> None:
+        held: set[LogKey] = set()
+        try:
+            held = await self._local.take_whole(received, spacing_seconds)
+        except CronCordError as error:
+            _log.info("could not store a batch of %d run logs: %s", len(received), error)
+        for key, (_, sealed) in received.items():
+            latest = self._storing.pop(key, None)
+            if latest is not None and not (key in held and is_same_output(sealed, latest.sealed)):
+                self._one_by_one(key, latest.copy_request)
 
 
-def _is_small(closed: LogInfo | None) -> bool:
-    """Check whether the log was closed by its writer and may fit inline in its index row."""
-    if closed is None or closed.bytes > INLINE_BYTES_MAX:
-        return False
-    return closed.complete and bool(closed.sha256) and not closed.recovered
+def _next_batch(queue: Mapping[LogKey, _Queued]) -> list[LogKey]:
+    keys, room = [], BUNDLE_BYTES // 2  # the rest is for frame headers
+    for key, queued in islice(queue.items(), AT_ONCE):
+        room -= queued.sealed.bytes
+        if room < 0:
+            break
+        keys.append(key)
+    return keys
+
+
+def _is_small(sealed: LogInfo) -> bool:
+    """Check whether the log is small and was closed by its writer."""
+    is_closed = sealed.complete and bool(sealed.sha256) and not sealed.recovered
+    return is_closed and sealed.bytes <= SMALL_BYTES

@@ -56,7 +56,7 @@ class Replicator:
             True: asyncio.Semaphore(FOLLOWING_MAX),
             False: asyncio.Semaphore(PULLING_MAX),
         }
-        self._start_poller = StartPoller(self._reach, begun=self._copy)
+        self._start_poller = StartPoller(self._reach, begun=self._fetch)
         self._bundles = Bundles(local, self._reach, one_by_one=self._copy)
         self._copying: dict[LogKey, tuple[Copying, asyncio.Task[None]]] = {}
         self._ending: dict[LogKey, asyncio.Task[None]] = {}
@@ -87,7 +87,11 @@ class Replicator:
             self._copy(key, copy_request)
         elif closed is None and copy_request.sources:
             self._start_poller.watch(key, copy_request, in_seconds=starts_in_seconds)
-        elif not self._bundles.take(key, copy_request):
+        else:
+            self._fetch(key, copy_request, closed)
+
+    def _fetch(self, key: LogKey, copy_request: CopyRequest, sealed: LogInfo | None) -> None:
+        if self._is_copied(key) or not self._bundles.take(key, copy_request, sealed):
             self._copy(key, copy_request)
 
     def _is_copied(self, key: LogKey) -> bool:
@@ -96,6 +100,7 @@ class Replicator:
 
     def _copy(self, key: LogKey, copy_request: CopyRequest) -> None:
         """Copy a log individually."""
+        self._bundles.drop(key)
         copying, task = self._copying.get(key, (None, None))
         if copying is not None and task is not None and not task.done():
             copying.change(copy_request)
@@ -136,6 +141,11 @@ class Replicator:
     def missing(self) -> set[LogKey]:
         """The closed logs that no reachable source has complete. They are retried until dropped."""
         return {key for key, (copying, _) in self._copying.items() if copying.is_missing}
+
+    @property
+    def overdue(self) -> set[LogKey]:
+        """The closed logs still to copy, except the few that a busy node always has in a batch."""
+        return (self.fetching | self.missing) - self._bundles.on_time
 
     async def stop(self) -> None:
         await self._start_poller.stop()

@@ -8,7 +8,7 @@ node in the order of the run's hash; see `croncord.domain.runs.placement`.
 This module reacts to commands and to damage as they occur. `croncord.logs.replication.survey` finds what that misses.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple, Protocol
 
@@ -28,8 +28,8 @@ from croncord.state.runs.results import ConcludeRuns, FinishRuns
 from croncord.state.state import Outcome
 from croncord.state.workflows.reruns import ContinueFlow
 
-FOLLOW_AFTER_SECONDS: Final = 0.25
-"""Most runs finish within this time after they are due, so one request fetches the whole log."""
+FOLLOW_AFTER_SECONDS: Final = 0.5
+"""Most runs finish within this time after their start, so one request fetches the whole log."""
 _ABOUT_OUTPUT = ClaimRuns | ReconnectRuns | FinishRuns | ConcludeRuns | CloseLogs | AttachPingLog
 
 
@@ -61,6 +61,9 @@ class StoredLogs(Protocol):
 
     def status(self, key: LogKey) -> LogStatus | None:
         """Return the status of the local copy; None if it is missing or corrupted."""
+
+    def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
+        """Return `status` for each key."""
 
     def is_written(self, key: LogKey) -> bool:
         """Check whether a process on this node is writing the log."""
@@ -110,7 +113,7 @@ class RequiredCopies:
         if outcome.refusal is not None:
             return
         if isinstance(command, TriggerRun | ContinueFlow) and command.given is not None:
-            self._consider(run for run in (outcome.value,) if isinstance(run, Run))
+            self._consider([run for run in (outcome.value,) if isinstance(run, Run)])
         if isinstance(command, _ABOUT_OUTPUT):
             open_runs = self._replica.state.open_runs
             touched = [open_runs[run_id] for run_id in outcome.value if run_id in open_runs]
@@ -121,33 +124,38 @@ class RequiredCopies:
         if run is not None:
             self._consider([run])
 
-    def _consider(self, runs: Iterable[Run], *, at: datetime | None = None) -> None:
+    def _consider(self, runs: Collection[Run], *, at: datetime | None = None) -> None:
         """Request these runs' missing logs. `at` is the time of the command that changed them."""
-        members = members_of(self._replica.state)
+        for _, need in self.needs(runs, members_of(self._replica.state)):
+            if not need.is_deferred:
+                self._follower.want(need.key, need.sources, need.closed)
         for run in runs:
-            for need in self.needs(run, members):
-                if not need.is_deferred:
-                    self._follower.want(need.key, need.sources, need.closed)
             if run.state is RunState.RUNNING and self._name in run.replicas[1:]:
                 self._follow(run, at)
 
     def _follow(self, run: Run, at: datetime | None) -> None:
-        wait = 0.0 if at is None else (run.due_at - at).total_seconds() + FOLLOW_AFTER_SECONDS
+        wait = 0.0
+        if at is not None:
+            wait = max(0.0, (run.due_at - at).total_seconds()) + FOLLOW_AFTER_SECONDS
         back = run.reconnected
         self._follower.want(
             LogKey(run.id, run.attempt),
             run.replicas,
             None,
-            starts_in_seconds=max(0.0, wait),
+            starts_in_seconds=wait,
             again=back is not None and back.at >= (run.claimed_at or run.due_at),
         )
 
-    def needs(self, run: Run, members: Sequence[str]) -> Iterator[MissingCopy]:
-        """Yield the closed logs and files of a run that this node must hold and lacks."""
-        for key, replicas, closed in _closed_logs(run):
+    def needs(
+        self, runs: Iterable[Run], members: Sequence[str]
+    ) -> Iterator[tuple[Run, MissingCopy]]:
+        """Yield the closed logs and files of these runs that this node must hold and lacks."""
+        logs = [(run, *log) for run in runs for log in _closed_logs(run)]
+        statuses = self._held.statuses([key for _, key, _, _ in logs]) if logs else []
+        for (run, key, replicas, closed), status in zip(logs, statuses, strict=True):
             is_own = replicas[:1] == (self._name,)
             is_repairable = bool(closed.sha256) and (closed.complete or bool(closed.recovered))
-            if (is_own and not is_repairable) or self._is_whole(key, closed):
+            if (is_own and not is_repairable) or self._is_whole(key, status, closed):
                 continue
             now = keepers(key.run_id, replicas, members)
             if self._name not in now:
@@ -158,7 +166,7 @@ class RequiredCopies:
                 # writes are not part of the log, so it is no longer a source.
                 sources = sources[1:]
             is_deferred = bool(closed.recovered) and self._may_have_more(key, is_own=is_own)
-            yield MissingCopy(key, sources, closed, is_deferred)
+            yield run, MissingCopy(key, sources, closed, is_deferred)
 
     def _may_have_more(self, key: LogKey, *, is_own: bool) -> bool:
         """Check whether the log is still being written here, or a late result may need this copy."""
@@ -168,10 +176,9 @@ class RequiredCopies:
         has_end = status is not None and status.info.complete  # a worker can upload to any member
         return (is_own or has_end) and awaits_result(self._replica.state, key.run_id, key.attempt)
 
-    def _is_whole(self, key: LogKey, closed: LogInfo) -> bool:
+    def _is_whole(self, key: LogKey, status: LogStatus | None, closed: LogInfo) -> bool:
         if self._held.is_given_up(key):
             return True
-        status = self._held.status(key)
         if status is None:
             return False
         if not closed.sha256:

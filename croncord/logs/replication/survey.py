@@ -184,10 +184,9 @@ class Survey:
     ) -> None:
         ordered = sorted(set(run_ids))
         for first in range(0, len(ordered), RUNS_AT_ONCE):
-            records = {
-                run_id: self._record(run_id)
-                async for run_id in paced(ordered[first : first + RUNS_AT_ONCE])
-            }
+            batch, open_runs = ordered[first : first + RUNS_AT_ONCE], self._replica.state.open_runs
+            stored = zip(batch, self._ledger.get_many(batch), strict=True)
+            records = {run_id: open_runs.get(run_id, run) for run_id, run in stored}
             await self._check(records, ask_again=ask_again)
 
     def _record(self, run_id: str) -> Run | None:
@@ -202,12 +201,7 @@ class Survey:
             for key, _ in gaps.get(Absence.LOST, Gap()).logs:
                 await self._local.check(key)  # the index does not show damage after a restart
         members = members_of(self._replica.state)
-        needs = [
-            (run, need)
-            async for run in paced(records.values())
-            if run is not None
-            for need in self._keeper.needs(run, members)
-        ]
+        needs = list(self._keeper.needs(filter(None, records.values()), members))
         absent = await self._absences(needs, known, ask_again)
         elsewhere = await self._held_elsewhere(needs, absent, members)
         needs = [(run, elsewhere.get(need.key, need)) for run, need in needs]

@@ -111,3 +111,15 @@ async def test_a_defect_is_told_to_who_waits_and_does_not_hang(notebook, caplog)
         await notebook.writer.flush()
     assert notebook.writer.failure is not None
     assert "ZeroDivisionError" in caplog.text
+
+
+async def test_spacing_delays_neither_the_first_commit_nor_a_flush(notebook):
+    notebook.waiting.append("a")
+    await notebook.writer.flush(3600)
+    notebook.waiting.append("b")
+    patient = asyncio.create_task(notebook.writer.flush(3600))
+    await asyncio.sleep(0)
+    notebook.waiting.append("c")
+    await notebook.writer.flush()
+    await patient
+    assert notebook.pages == [["a"], ["b", "c"]]

@@ -403,3 +403,21 @@ async def test_a_row_whose_output_was_agreed_on_later_replaces_the_one_held(ledg
         await filler.fill()
         assert ledger.get(lost.id).log == taken
     await other.stop()
+
+
+async def test_one_percent_beyond_the_run_limit_is_deleted_every_ten_minutes(store, ledger):
+    clock, limits = ManualClock(NOW), {"j1": model.Retention(runs=200)}
+    retention = retention_of(store.local, ledger, clock, overrides=lambda: limits)
+    rows = (row(0, minute=minute) for minute in range(300, 0, -1))
+
+    async def count_after(new):
+        ledger.put([next(rows) for _ in range(new)])
+        await ledger.flush()
+        await retention.apply()
+        return len(kept(ledger))
+
+    assert [await count_after(new) for new in (205, 1, 5)] == [200, 201, 202]
+    await clock.advance(600)
+    assert [await count_after(new) for new in (0, 1)] == [200, 201]
+    limits["j1"] = model.Retention(runs=199)
+    assert await count_after(1) == 199

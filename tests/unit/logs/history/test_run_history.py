@@ -13,10 +13,12 @@ from hypothesis import strategies as st
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.summary import summary_of
+from croncord.logs.history import day_store
 from croncord.logs.history.keys import PAIR, pack_run, unpack_run
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.store import Reading
 from croncord.protocol.ports import RunFilter
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.heavy
 
@@ -266,3 +268,33 @@ async def test_the_records_of_a_job_are_the_same_while_its_revision_is(tmp_path)
                 summary_of(run) for run in ledger.page(RunFilter(job_id=asked), limit=3)
             ]
     assert sum(bool(job_id) for job_id, _ in seen) < 550, "other jobs' changes keep the revision"
+
+
+async def test_records_share_a_commit_and_only_other_nodes_force_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(RunHistoryStore, "SPACING_SECONDS", 3600)
+    rows = [row(minute) for minute in range(10)]
+    async with ledger_at(tmp_path) as ledger:
+        ledger.put(rows[:1])
+        await ledger.flush()
+        before = ledger.changes.end().transaction
+        for run in rows[1:]:
+            ledger.put([run])
+            assert await ledger.paced_page(RunFilter(job_id="j1"), limit=1) == [run]
+        assert ledger.get_many([run.id for run in (*rows, row(99))]) == [*rows, None]
+        totals = await ledger.totals.by_job(START, START + timedelta(hours=1))
+        assert sum(totals["j1"].states.values()) == 10
+        assert ledger.changes.end().transaction == before
+        assert (await ledger.days())["20260501"][0] == 10
+        assert await ledger.rows_from("0", "~") == rows
+        assert ledger.changes.end().transaction == before + 1
+
+
+async def test_a_full_batch_does_not_wait_in_memory(tmp_path, monkeypatch):
+    monkeypatch.setattr(RunHistoryStore, "SPACING_SECONDS", 3600)
+    monkeypatch.setattr(day_store, "BATCH_RECORDS", 3)
+    async with ledger_at(tmp_path) as ledger:
+        ledger.put([row()])
+        await ledger.flush()
+        for minute in (1, 2, 3):
+            ledger.put([row(minute)])
+        await eventually(lambda: len(ledger.rows(b"", b"~", 10)) == 4)

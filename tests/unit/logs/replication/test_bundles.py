@@ -3,6 +3,7 @@
 import pytest
 
 from croncord.errors import NotFound
+from croncord.logs.replication import bundles
 from tests.support.backend.peer_server import members
 from tests.support.log_samples import NOMINAL, a_key, end, framed, numbered, out, write
 from tests.support.waiting import eventually
@@ -35,11 +36,11 @@ async def test_a_long_output_among_them_is_copied_by_itself(tmp_path):
     long = a_key("long")
     async with members(tmp_path) as (n1, n2):
         infos = await small_outputs(n1)
-        infos[long] = await write(n1.store, long, numbered(500), end())
+        infos[long] = await write(n1.store, long, numbered(5000), end())
         for key, info in infos.items():
             n2.replicator.want(key, ["n1", "n2"], info)
         await eventually(lambda: not n2.replicator.wanted)
-        assert await framed(n2.store, long) == numbered(500) + end()
+        assert await framed(n2.store, long) == numbered(5000) + end()
         assert len(n1.server.asked) == 2
 
 
@@ -131,7 +132,6 @@ async def test_in_a_burst_only_what_prints_and_goes_on_is_followed(tmp_path):
         await n1.store.open(silent, started_at=NOMINAL)
         at = await n1.store.open(loud, started_at=NOMINAL)
         await n1.store.append(loud, at, out("working\n"))
-        infos = await small_outputs(n1, ended)
         for key in KEYS:
             n2.replicator.want(key, ["n1", "n2"], None)
         # It is opened here a moment before it is asked for there.
@@ -140,6 +140,7 @@ async def test_in_a_burst_only_what_prints_and_goes_on_is_followed(tmp_path):
         )
         followed = {path for _, path in n1.server.asked if path != HELD[1]}
         assert followed == {f"/internal/v1/logs/{loud.run_id}/1?offset=0&follow=1"}
+        infos = await small_outputs(n1, ended)
         for key, info in infos.items():
             n2.replicator.want(key, ["n1", "n2"], info)
         await eventually(lambda: n2.replicator.wanted == {silent, loud})
@@ -161,3 +162,46 @@ async def test_what_is_held_of_many_is_what_is_held_of_each(tmp_path):
         found = n1.store.statuses(keys)
         assert found == [n1.store.status(key) for key in keys]
         assert [it and it.complete for it in found[:5]] == [False, None, None, None, True]
+
+
+@pytest.mark.full
+async def test_logs_of_several_kilobytes_are_bundled_within_the_response_limit(tmp_path):
+    keys, frames = [a_key(f"job-{n}") for n in range(40)], out("x" * 30_000) + end()
+    async with members(tmp_path) as (n1, n2):
+        infos = {key: await write(n1.store, key, frames) for key in keys}
+        assert set(await n2.peers.logs_whole(n1.server.url, keys)) == {frames, None}
+        for key, info in infos.items():
+            n2.replicator.want(key, ["n1", "n2"], info)
+        await eventually(lambda: not n2.replicator.wanted)
+        assert n1.server.asked == [WHOLE] * 6
+        await n2.restart()
+        assert {await framed(n2.store, key) for key in keys} == {frames}
+
+
+async def test_sealed_logs_are_bundled_before_their_results_are_committed(tmp_path):
+    async with members(tmp_path) as (n1, n2):
+        infos = await small_outputs(n1)
+        for key in KEYS:
+            n2.replicator.want(key, ["n1", "n2"], None)
+        await eventually(lambda: not n2.replicator.wanted)
+        assert n1.server.asked == [HELD, WHOLE]
+        assert {key: n2.store.status(key).info for key in KEYS} == infos
+
+
+async def test_copies_are_readable_while_they_wait_for_the_commit_of_a_close(tmp_path, monkeypatch):
+    monkeypatch.setattr(bundles, "COMMIT_SPACING_SECONDS", 3600)
+    monkeypatch.setattr(bundles, "SPACING_SECONDS", 0)
+    async with members(tmp_path) as (n1, n2):
+        await small_outputs(n2, KEYS[:1])
+        infos = await small_outputs(n1, KEYS[2:4])
+        for key, info in infos.items():
+            n2.replicator.want(key, ["n1", "n2"], info)
+            await eventually(lambda key=key: n2.store.status(key))
+            assert await framed(n2.store, key) == await framed(n1.store, key)
+            assert n2.store.status(key).durable_bytes == 0
+            n2.replicator.want(key, ["n1", "n2"], info)
+        assert (n2.replicator.wanted, n2.replicator.overdue) == (set(infos), set())
+        await small_outputs(n2, KEYS[1:2])
+        assert all(n2.store.status(key).complete for key in infos)
+        await eventually(lambda: not n2.replicator.wanted)
+        assert n1.server.asked == [WHOLE, WHOLE]

@@ -71,6 +71,9 @@ class Node:
     def status(self, _key):
         return self.held
 
+    def statuses(self, keys):
+        return [self.held] * len(keys)
+
     def is_given_up(self, _key):
         return self.given_up
 

@@ -54,7 +54,13 @@ class Surveyor(Member):
         self.keeper = keeper = RequiredCopies(**common, follower=self.replicator, held=local)
         keeper.start()
         needs = keeper.needs
-        keeper.needs = lambda run, members: self.checked.append(run.id) or needs(run, members)
+
+        def noting_needs(runs, members):
+            runs = list(runs)
+            self.checked += [run.id for run in runs]
+            return needs(runs, members)
+
+        keeper.needs = noting_needs
         self.survey = Survey(
             **common,
             local=local,
