@@ -25,6 +25,7 @@ from harness import machine
 from hosts import JOBS_PER_HOST, Plan, Version, progress, running
 from meters import Figures
 from phases import Phases
+from shifted_clock import slow_down
 
 from tests import ROOT
 from tests.support.releases import releases
@@ -167,6 +168,7 @@ def _options() -> argparse.Namespace:
     add("--data", type=Path, help="keep prepared fleets in this directory for the next run")
     add("--profile", type=Path, help="write CPU profiles to this directory; needs py-spy on PATH")
     add("--patience", type=float, default=120, help="seconds to wait for the runs of a burst")
+    add("--slow", type=float, default=1, metavar="N", help="run all clocks N times slower")
     add("--port", type=int, default=21000, help="the first of six loopback ports")
     add("--keep", action="store_true", help="keep the members' logs and data")
     options = parser.parse_args()
@@ -182,6 +184,7 @@ def _options() -> argparse.Namespace:
 
 def main() -> int:
     options = _options()
+    slow_down(options.slow)
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     scratch = Path(tempfile.mkdtemp(prefix="croncord-fleet-"))
@@ -195,6 +198,8 @@ def main() -> int:
         if not options.alone and not options.sizing:
             baseline = _measure(Plan(old, old, count, options.port), options, scratch)
         print(f"\n{count:,} workers, {JOBS_PER_HOST * count:,} jobs; {machine()}")
+        if options.slow != 1:
+            print(f"Delays and rates are on a clock that ran {options.slow:g} times slower.")
         _print_comparison(results[count], baseline, options.only)
     is_sound = all(_is_sound(it, options.only) for it in results.values())
     if options.sizing and is_sound:

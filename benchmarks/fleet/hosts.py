@@ -29,16 +29,16 @@ BURST_JOBS_PER_HOST = 4
 BURST_PERIOD_SECONDS = 600
 WORKERS_PER_PROCESS = 500
 TOKEN_USES = 100
-JOBS_PER_REQUEST = 500
+JOBS_PER_REQUEST = 1000
 HANG_SECONDS = 300
 _DAY_SECONDS = 86400
-_BEGAN = time.monotonic()
+_BEGAN = time.perf_counter()
 
 Job = dict[str, Any]
 
 
 def progress(text: str) -> None:
-    print(f"[{time.monotonic() - _BEGAN:4.0f} s] {text}", file=sys.stderr, flush=True)
+    print(f"[{time.perf_counter() - _BEGAN:4.0f} s] {text}", file=sys.stderr, flush=True)
 
 
 class Version(NamedTuple):
@@ -139,6 +139,8 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
             jobs = self.burst_jobs if job["schedule"][0].startswith("*") else self.daily_jobs
             jobs.append(job | {"name": f"{host}-root-task-{index}", "timezone": "UTC"})
         assert len(self.burst_jobs + self.daily_jobs) == JOBS_PER_HOST * self.plan.count
+        progress("creating the jobs")
+        self.apply(self.burst_jobs + self.daily_jobs)
         progress("joining the workers")
         for each in self.workers:
             for names in _batches(each.names, TOKEN_USES):
@@ -148,8 +150,6 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
                     names,
                     self.nodes[0].post("/api/v1/cluster/join-token", wanted)["token"],
                 )
-        progress("creating the jobs")
-        self.apply(self.burst_jobs + self.daily_jobs)
 
     def apply(self, jobs: Sequence[Job]) -> None:
         leader = self.leader()

@@ -17,7 +17,7 @@ WARM_UP_SECONDS = 7
 IDLE_SECONDS = 15
 LEAD_SECONDS = 5
 """A measurement begins this long before the first run is due, because runs are assigned in advance."""
-DEFERRED_SECONDS = 11
+DEFERRED_SECONDS = 12
 """It continues at least this long after the last result, to include deferred writes."""
 QUIET_KB_PER_SECOND = 20
 STEADY_SECONDS = 30
