@@ -19,10 +19,10 @@ from croncord.domain.jobs.result import (
 )
 from croncord.domain.jobs.result_builder import ResultBuilder, replaced_by, result_of_runs
 from croncord.domain.model import Job
-from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.state.tables.failure_table import FailureTable
+from croncord.state.tables.node_table import NodeTable
 from croncord.state.tables.notify_tables import NotifyTables
 from croncord.state.tables.packed_table import PackedTable
 from croncord.state.tables.recent_table import RecentTable, RunHead
@@ -38,7 +38,7 @@ class RecentRuns(NotifyTables):
 
     _level: int
     jobs: Table[Job]
-    nodes: Table[Node]
+    nodes: NodeTable
     secrets: Table[Secret]
 
     def __init__(self) -> None:
