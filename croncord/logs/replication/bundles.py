@@ -2,7 +2,7 @@
 
 Most runs print almost nothing, and requesting such a log costs far more than storing it. Logs that
 finish at about the same time on one node are therefore fetched in one request. A log is copied
-individually if it is large, or if its node does not respond or runs an older release.
+individually if it is large, or if no source delivers it in a batch.
 """
 
 import asyncio
@@ -67,12 +67,14 @@ class Bundles:
         if key in self._storing:
             self._storing[key] = _Queued(copy_request, sealed)
             return True
-        name = copy_request.sources[0]
+        self._enqueue(copy_request.sources[0], key, _Queued(copy_request, sealed))
+        return True
+
+    def _enqueue(self, name: str, key: LogKey, queued: _Queued) -> None:
         if name not in self._queues:
             self._queues[name] = {}
             self._keep(asyncio.create_task(self._ask(name), name=f"bundles-{name}"))
-        self._queues[name][key] = _Queued(copy_request, sealed)
-        return True
+        self._queues[name][key] = queued
 
     def drop(self, key: LogKey) -> None:
         """Cancel a request. A log that has been received is still stored."""
@@ -105,7 +107,7 @@ class Bundles:
                 await asyncio.sleep(GATHER_SECONDS)
                 keys = _next_batch(queue)
                 has_backlog = len(queue) >= BACKLOG or len(queue) > len(keys)
-                received = self._receive(queue, keys, await self._fetch(name, keys))
+                received = self._receive(name, keys, await self._fetch(name, keys))
                 if has_backlog:  # a slow disk must hold back the next batch
                     await self._store(received, 0.0)
                 else:
@@ -115,31 +117,36 @@ class Bundles:
             del self._queues[name]
 
     async def _fetch(self, name: str, keys: Sequence[LogKey]) -> dict[LogKey, bytes | None]:
+        """Request the logs that this node has no part of. None stands for an undelivered one."""
         address = self._reach.address_of(name)
         try:
             keys = self._local.unknown(keys)
-            if address is None or not keys:
-                return {}
-            return dict(zip(keys, await self._reach.peers.logs_whole(address, keys), strict=False))
+            if address is not None and keys:
+                outputs = await self._reach.peers.logs_whole(address, keys)
+                return dict(zip(keys, outputs, strict=False))
         except CronCordError as error:
             # The individual copies try all sources and report missing logs.
             _log.info("could not fetch a batch of %d run logs from %s: %s", len(keys), name, error)
-            return {}
+        return dict.fromkeys(keys)
 
     def _receive(
         self,
-        queue: dict[LogKey, _Queued],
+        name: str,
         keys: Sequence[LogKey],
         outputs: Mapping[LogKey, bytes | None],
     ) -> dict[LogKey, tuple[bytes, LogInfo]]:
         """Take these logs off the queue, and return the ones to store."""
         received = {}
         for key in keys:
-            if (queued := queue.pop(key, None)) is None:
+            if (queued := self._queues[name].pop(key, None)) is None:
                 continue
+            sources = queued.copy_request.sources
             if output := outputs.get(key):
                 self._storing[key] = queued
                 received[key] = output, queued.sealed
+            elif key in outputs and queued.copy_request.closed is not None and name != sources[-1]:
+                # A worker that has changed its member uploads to another one than planned.
+                self._enqueue(sources[sources.index(name) + 1], key, queued)
             else:
                 self._one_by_one(key, queued.copy_request)
         return received

@@ -205,3 +205,13 @@ async def test_copies_are_readable_while_they_wait_for_the_commit_of_a_close(tmp
         assert all(n2.store.status(key).complete for key in infos)
         await eventually(lambda: not n2.replicator.wanted)
         assert n1.server.asked == [WHOLE, WHOLE]
+
+
+@pytest.mark.parametrize("planned", ["n1", "gone"])
+async def test_logs_uploaded_to_another_member_than_planned_are_bundled(tmp_path, planned):
+    async with members(tmp_path, 3) as (_, n2, n3):
+        for key, info in (await small_outputs(n3, KEYS[:3])).items():
+            n2.replicator.want(key, [planned, "n2", "n3"], info)
+        await eventually(lambda: not n2.replicator.wanted)
+        assert n3.server.asked == [WHOLE]
+        assert n2.store.local.count_whole() == 3
