@@ -169,7 +169,7 @@ def _options() -> argparse.Namespace:
     add("--profile", type=Path, help="write CPU profiles to this directory; needs py-spy on PATH")
     add("--patience", type=float, default=120, help="seconds to wait for the runs of a burst")
     add("--slow", type=float, default=1, metavar="N", help="run all clocks N times slower")
-    add("--port", type=int, default=21000, help="the first of six loopback ports")
+    add("--port", type=int, default=21000, help="the first of six ports of a new fleet")
     add("--keep", action="store_true", help="keep the members' logs and data")
     options = parser.parse_args()
     if options.profile and not shutil.which("py-spy"):

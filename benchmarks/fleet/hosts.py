@@ -29,7 +29,7 @@ BURST_JOBS_PER_HOST = 4
 BURST_PERIOD_SECONDS = 600
 WORKERS_PER_PROCESS = 500
 TOKEN_USES = 100
-JOBS_PER_REQUEST = 1000
+JOBS_PER_REQUEST = 500
 HANG_SECONDS = 300
 _DAY_SECONDS = 86400
 _BEGAN = time.perf_counter()
@@ -153,7 +153,9 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
 
     def apply(self, jobs: Sequence[Job]) -> None:
         leader = self.leader()
-        for batch in _batches(jobs, JOBS_PER_REQUEST):
+        for number, batch in enumerate(_batches(jobs, JOBS_PER_REQUEST)):
+            if number and number % 4 == 0:
+                progress(f"  saved {number * JOBS_PER_REQUEST} of {len(jobs)} jobs")
             for _ in range(5):  # an overloaded cluster may time out, and a repetition is harmless
                 answer = leader.call("POST", "/api/v1/jobs:apply", {"jobs": batch})
                 if answer.status < 500:
@@ -211,7 +213,9 @@ def _prepare(directory: Path, plan: Plan) -> None:
 @contextlib.contextmanager
 def running(plan: Plan, data: Path, directory: Path) -> Iterator[Hosts]:
     """Start a copy of the fleet that is prepared in `data`. Newer members upgrade the workers' fleet."""
-    prepared = data / f"{plan.workers.name}-{plan.count}-{plan.first_port}"
+    prefix = f"{plan.workers.name}-{plan.count}-"
+    prepared = next(data.glob(f"{prefix}*"), data / f"{prefix}{plan.first_port}")
+    plan = plan._replace(first_port=int(prepared.name.removeprefix(prefix)))
     if not prepared.exists():
         _prepare(directory, plan._replace(members=plan.workers))
         data.mkdir(parents=True, exist_ok=True)

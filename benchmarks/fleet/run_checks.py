@@ -1,6 +1,5 @@
 """Compares the workers' own list of starts with the records and logs of every member."""
 
-import time
 from collections import Counter
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +13,8 @@ from scriptless import Observed
 Due = set[tuple[str, float]]
 """Job names with scheduled times."""
 
-LOG_SECONDS_MAX = 60
+UNREADABLE_LOGS_MAX = 5
+"""Each failed read can take a whole timeout."""
 
 
 def records(node: FleetNode, due: Due) -> list[Any]:
@@ -64,11 +64,12 @@ def count_faults(hosts: Hosts, due: Due, observed: Observed) -> int:
 
 
 def _unreadable(node: FleetNode, runs: list[str]) -> list[str]:
-    client, problems, deadline = Client(node), [], time.monotonic() + LOG_SECONDS_MAX
+    client = Client(node)
+    problems: list[str] = []
     for run in runs:
-        if time.monotonic() > deadline:
-            problems.append(f"{run}: not reached within {LOG_SECONDS_MAX} s")
-            continue
+        if len(problems) == UNREADABLE_LOGS_MAX:
+            progress(f"  stopped reading logs through {node.name}")
+            break
         try:
             text = client.raw("GET", f"/api/v1/runs/{run}/log?stale=allow").decode()
         except (RuntimeError, OSError) as error:
