@@ -29,6 +29,7 @@ from croncord.protocol.worker import (
     MemberMessage,
     MessageSigner,
     NumberedRequest,
+    Report,
     RevocationNotice,
     Revoked,
     failure_of,
@@ -158,7 +159,8 @@ class _Connection:
 
         The connection uses that credential from then on.
         """
-        code, body = await self._read()
+        async with asyncio.timeout(SILENT_SECONDS):
+            code, body = await self._read()
         for secret in credentials:
             self._incoming = MessageSigner(secret, **self._nonces, of="worker")
             try:
@@ -171,9 +173,8 @@ class _Connection:
 
     async def _read(self) -> tuple[bytes, bytes]:
         content = self._request.content
-        async with asyncio.timeout(SILENT_SECONDS):
-            length = length_of(await content.readexactly(4), self._bytes_max)
-            return await content.readexactly(CODE_BYTES), await content.readexactly(length)
+        head = await content.readexactly(4 + CODE_BYTES)
+        return head[4:], await content.readexactly(length_of(head[:4], self._bytes_max))
 
     async def reject(self, error: CronCordError) -> None:
         """Send the reason for closing, if the worker's first message was authenticated."""
@@ -201,14 +202,21 @@ class _Connection:
                 await self.send(await worker.answer(asked))
 
         try:
-            while True:
-                code, body = await self._read()
-                self._incoming.check(code, body)
-                if len(answers) >= ASKED_MAX:
-                    await asyncio.wait(answers, return_when=asyncio.FIRST_COMPLETED)
-                task = asyncio.create_task(reply(_decoded(body)))
-                answers.add(task)
-                task.add_done_callback(answers.discard)
+            async with asyncio.timeout(None) as silence:
+                while True:
+                    _postpone(silence)
+                    code, body = await self._read()
+                    self._incoming.check(code, body)
+                    asked = _decoded(body)
+                    if isinstance(asked.question, Report):  # frequent, and waits for nothing
+                        await reply(asked)
+                        continue
+                    if len(answers) >= ASKED_MAX:
+                        silence.reschedule(None)
+                        await asyncio.wait(answers, return_when=asyncio.FIRST_COMPLETED)
+                    task = asyncio.create_task(reply(asked))
+                    answers.add(task)
+                    task.add_done_callback(answers.discard)
         finally:
             tasks = [orders, watches, *answers]
             for task in tasks:
@@ -224,6 +232,13 @@ class _Connection:
             _log.error("could not send run assignments to a worker", exc_info=error)
         if self._request.transport is not None:
             self._request.transport.abort()
+
+
+def _postpone(silence: asyncio.Timeout) -> None:
+    """Allow at least `SILENT_SECONDS` more, without a new timer for each message."""
+    until = asyncio.get_running_loop().time() + SILENT_SECONDS
+    if (silence.when() or 0.0) < until:
+        silence.reschedule(until + SILENT_SECONDS / 4)
 
 
 def _certificate_end(request: web.Request) -> datetime | None:

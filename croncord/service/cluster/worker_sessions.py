@@ -7,6 +7,7 @@ logs, and forwards its status reports with the member's own.
 import asyncio
 import hmac
 import itertools
+import math
 import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
@@ -96,6 +97,8 @@ from croncord.state.workflows.upstream_runs import FindRun
 RETRY_SECONDS: Final = 0.5
 BATCH_SECONDS: Final = 0.01
 """Changes within this interval are batched into one `Orders` message."""
+REPLY_SECONDS: Final = 0.05
+"""Heartbeats within this time share one reading of the Raft status and the leader's clock."""
 PIECES_BYTES: Final = 256 * 1024
 PROBLEM_CHARACTERS_MAX: Final = 1000
 
@@ -166,6 +169,7 @@ class WorkerSessions:
         self.clock = clock
         self.ended_run = ended_run
         self._leader_now = leader_now
+        self._replied_at, self._replied_ms = -math.inf, 0
         self.keys = WorkerKeys(replica, vault, self.now)
         self.cipher = partial(cipher, vault)
         self.cluster_secrets = cluster_secrets
@@ -195,6 +199,16 @@ class WorkerSessions:
     def now(self) -> datetime:
         """Return the leader's time."""
         return to_milliseconds(self._leader_now())
+
+    def heartbeat_reply(self) -> int:
+        """Return the leader's time in milliseconds. Raises NoLeader."""
+        elapsed = self.clock.monotonic() - self._replied_at
+        if elapsed > REPLY_SECONDS:
+            if not self.replica.status().has_quorum:
+                raise NoLeader(f"{self.name} cannot reach a leader")
+            self._replied_ms, elapsed = milliseconds(self.now()), 0.0
+            self._replied_at = self.clock.monotonic()
+        return self._replied_ms + int(elapsed * 1000)
 
     def connection_of(self, name: str) -> "ConnectedWorker":
         """Return a worker's connection to this member. Raises Unreachable."""
@@ -497,9 +511,7 @@ class ConnectedWorker:
                 self._sessions.note(
                     self._reports.accept(question.vitals, node_count, self._validated)
                 )
-                if not self._sessions.replica.status().has_quorum:
-                    raise NoLeader(f"{self._sessions.name} cannot reach a leader")
-                return milliseconds(self._sessions.now())
+                return self._sessions.heartbeat_reply()
             case Propose():
                 return await self._propose(question.command)
             case SecretChecked() | HostAnswered():
