@@ -19,7 +19,7 @@ from croncord.logs.history.counts import COUNTS, ROWS, is_complete
 from croncord.logs.history.keys import day_of_id
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.run_sync import RunHistorySync
-from croncord.logs.retention import SOON
+from croncord.logs.retention import SOON, TRIM_SECONDS
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.logs.store import Reading, Store
 from croncord.state.groups.members import members_of
@@ -189,11 +189,13 @@ async def test_the_cost_of_retention_does_not_depend_on_the_limit(tmp_path, loca
             pass
         async with ledger_at(tmp_path / str(limit)) as ledger:
             settings = {"j1": model.Retention(runs=limit, days=30), "j2": model.Retention(days=200)}
-            retention = retention_of(local, ledger, ManualClock(NOW), overrides=settings.copy)
+            clock = ManualClock(NOW)
+            retention = retention_of(local, ledger, clock, overrides=settings.copy)
             reads.clear()
             await retention.apply()
             await ledger.days()
             ledger.put([row(0)])
+            await clock.advance(TRIM_SECONDS)
             await retention.apply()
             await ledger.days()
             costs.append(reads.total())
