@@ -6,6 +6,7 @@ startup, and never on a node without TLS.
 
 import re
 from datetime import datetime
+from functools import lru_cache
 from typing import Final
 
 from croncord.domain.expiry import Expiry
@@ -55,6 +56,7 @@ class NodeTls:
         return (self.expires_at - at).total_seconds()
 
 
+@lru_cache(maxsize=16)
 def names_in(certificate_der: bytes) -> frozenset[str]:
     """Return the node names in an already verified certificate."""
     from cryptography import x509  # noqa: PLC0415  # see above

@@ -12,7 +12,7 @@ import msgspec
 from croncord.operations.health_checks import CLOCK_WARNING_MS
 from croncord.protocol.vitals import NO_GAUGES, Vitals, compact
 
-GAUGE_UPDATES_PER_SECOND: Final = 50
+GAUGE_UPDATES_PER_SECOND: Final = 20
 """For all workers together."""
 GAUGE_SECONDS_MAX: Final = 30
 
