@@ -194,7 +194,7 @@ def _horizon(
     earlier_seconds = BURST_EXTRA_SECONDS if runs > BURST_RUNS else 0
     horizon = timedelta(seconds=limits.horizon_seconds + earlier_seconds)
     if len(state.open_runs) > BURST_RUNS:  # the rest of a burst follows its first batches at once
-        newest = state.open_runs.last()
+        (newest,) = state.open_runs.newest(1)
         if is_scheduled(newest) and horizon < newest.nominal_time - now <= LARGE_BURST_HORIZON:
             return newest.nominal_time - now
     return horizon

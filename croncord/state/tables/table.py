@@ -126,10 +126,6 @@ class Table(BaseTable[V]):
         """Return the values of the last added keys."""
         return [*islice(reversed(self._entries.values()), count)]
 
-    def last(self) -> V:
-        """Return the value of the key that was added last."""
-        return next(reversed(self._entries.values()))
-
     def items(self) -> ItemsView[str, V]:
         return self._entries.items()
 
