@@ -83,7 +83,7 @@ def _measure(plan: Plan, options: argparse.Namespace, scratch: Path) -> Results:
     results: Results = {}
     remaining = list(options.only)
     while remaining:
-        directory = scratch / f"{plan.members.name}-{plan.count}-{remaining[0]}"
+        directory = scratch / f"{plan.members.name}-{plan.size}-{remaining[0]}"
         phase = None
         try:
             with running(plan, options.data or scratch / "prepared", directory) as hosts:
@@ -139,7 +139,8 @@ def _sizing_column(count: int, results: Results) -> Figures:
         "Last start in a burst, s": burst["last_start"],
         "Memory, MiB": max(burst["memory"], steady["memory"]),
         "Disk space per 30 days of history, GB": 30 * runs * burst["stored_kb"] / 1e6,
-        "Disk writes per day, GB": runs * steady["write_bytes_kb"] / 1e6,
+        "Writes per day, GB": runs * steady["wchar_kb"] / 1e6,
+        "The same in whole cache pages, GB": runs * steady["write_bytes_kb"] / 1e6,
         "Leader's idle outgoing traffic, kB/s": idle["sent_kb"],
     }
 

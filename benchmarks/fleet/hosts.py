@@ -53,7 +53,7 @@ class Version(NamedTuple):
 class Plan(NamedTuple):
     members: Version
     workers: Version
-    count: int
+    size: int
     first_port: int
 
 
@@ -74,6 +74,7 @@ class WorkerProcess:
             )
 
     def call(self, *request: object) -> Any:
+        assert self.process.stdout is not None
         print(json.dumps(request), file=self.process.stdin, flush=True)
         replies, _, _ = select.select([self.process.stdout], [], [], HANG_SECONDS)
         line = replies and replies[0].readline()
@@ -114,7 +115,7 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
 
     def start_cluster(self) -> None:
         self.start_nodes()
-        names = [f"host-{number:04}" for number in range(self.plan.count)]
+        names = [f"host-{number:04}" for number in range(self.plan.size)]
         urls = [it.url for it in self.nodes]
         for batch in _batches(names, WORKERS_PER_PROCESS):
             self.workers.append(WorkerProcess(self.plan.workers, self.directory, urls, batch))
@@ -138,7 +139,7 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
                 digests[field] = f"{zlib.crc32((host + digests[field]).encode()):08x}"
             jobs = self.burst_jobs if job["schedule"][0].startswith("*") else self.daily_jobs
             jobs.append(job | {"name": f"{host}-root-task-{index}", "timezone": "UTC"})
-        assert len(self.burst_jobs + self.daily_jobs) == JOBS_PER_HOST * self.plan.count
+        assert len(self.burst_jobs + self.daily_jobs) == JOBS_PER_HOST * self.plan.size
         progress("creating the jobs")
         self.apply(self.burst_jobs + self.daily_jobs)
         progress("joining the workers")
@@ -198,7 +199,7 @@ def _crontab(host: str) -> str:
 
 
 def _prepare(directory: Path, plan: Plan) -> None:
-    progress(f"preparing {plan.count} hosts of {plan.workers.name}")
+    progress(f"preparing {plan.size} hosts of {plan.workers.name}")
     directory.mkdir(parents=True)
     hosts = Hosts(directory, plan)
     init_tls(directory / "tls", *(word for it in hosts.nodes for word in ("--name", it.name)))
@@ -210,22 +211,30 @@ def _prepare(directory: Path, plan: Plan) -> None:
     (directory / "prepared.json").write_text(json.dumps(prepared))
 
 
+def _copy(prepared: Path, directory: Path) -> None:
+    """Copy a fleet and evict it from the page cache, where its large pages would inflate `write_bytes`."""
+    subprocess.run(["cp", "-a", prepared, directory], check=True)
+    for log in directory.glob("*.log"):
+        log.unlink()
+    for path in filter(Path.is_file, directory.glob("n?/**/*")):
+        with path.open("rb") as file:
+            os.fsync(file)
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 @contextlib.contextmanager
 def running(plan: Plan, data: Path, directory: Path) -> Iterator[Hosts]:
     """Start a copy of the fleet that is prepared in `data`. Newer members upgrade the workers' fleet."""
-    prefix = f"{plan.workers.name}-{plan.count}-"
+    prefix = f"{plan.workers.name}-{plan.size}-"
     prepared = next(data.glob(f"{prefix}*"), data / f"{prefix}{plan.first_port}")
     plan = plan._replace(first_port=int(prepared.name.removeprefix(prefix)))
     if not prepared.exists():
         _prepare(directory, plan._replace(members=plan.workers))
         data.mkdir(parents=True, exist_ok=True)
         shutil.move(directory, prepared)
-    subprocess.run(["cp", "-a", prepared, directory], check=True)
-    for log in directory.glob("*.log"):
-        log.unlink()
-    os.sync()  # or the members' first flush would write the whole copy
+    _copy(prepared, directory)
     progress(
-        f"starting members of {plan.members.name} and {plan.count} workers of {plan.workers.name}"
+        f"starting members of {plan.members.name} and {plan.size} workers of {plan.workers.name}"
     )
     hosts = Hosts(directory, plan)
     first_burst, hosts.burst_jobs, hosts.daily_jobs = json.loads(

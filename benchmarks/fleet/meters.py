@@ -82,7 +82,7 @@ def profiled(hosts: Hosts, directory: Path | None, phase: str) -> Iterator[None]
     leader, follower, _ = hosts.leader_first()
     spies = {}
     for role, node in {"leader": leader, "follower": follower, "workers": hosts.workers[0]}.items():
-        path = directory / f"{hosts.plan.members.name}-{hosts.plan.count}-{phase}-{role}.stacks"
+        path = directory / f"{hosts.plan.members.name}-{hosts.plan.size}-{phase}-{role}.stacks"
         command = ["py-spy", "record", "--nonblocking", "--gil", "--function", "--rate", "97"]
         command += ["--format", "raw", "--pid", str(node.process.pid), "--output", str(path)]
         spies[path] = subprocess.Popen(command, stdout=subprocess.DEVNULL)

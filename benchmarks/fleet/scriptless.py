@@ -59,6 +59,7 @@ from croncord.tls import caller
 CLOCK = SystemClock()
 EXECUTION = Execution(user="root", directory="/root", interpreter="/bin/sh", path="/usr/bin:/bin")
 CONNECTING_AT_ONCE = 12
+UPTIME_SECONDS = 30 * 86400
 SKIP_MS_MIN = 10_000
 LAG_CHECK_SECONDS = 0.05
 
@@ -309,8 +310,12 @@ class Workers:
             groups_lack="",
             has_cluster_secret=False,
         )
-        if self.tls and hasattr(caller, "ca_expiries"):  # since 0.6.0
-            self.vitals = replace(self.vitals, expiries=caller.ca_expiries(self.tls))
+        if LEVEL >= 6:
+            self.vitals = replace(
+                self.vitals,
+                expiries=caller.ca_expiries(self.tls) if self.tls else (),
+                off_periods=((0, int(time.time()) - UPTIME_SECONDS),),
+            )
 
     async def add(
         self,
