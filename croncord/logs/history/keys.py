@@ -166,9 +166,7 @@ def first_id(instant: datetime) -> bytes:
 
 
 def newest_matching(runs: Iterable[Run], where: RunFilter, limit: int, before: str) -> list[Run]:
-    """Return a page of these records. A reader may ask for each job, so cheap tests come first."""
-    if job_id := where.job_id:
-        runs = [run for run in runs if run.job_id == job_id]
+    """Return a page of these records. There can be thousands, so cheap tests come first."""
     if flow := where.flow:
         runs = [run for run in runs if run.flow == flow]
     low, high = (bound.decode() for bound in bounds(where, before))

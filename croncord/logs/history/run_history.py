@@ -98,6 +98,8 @@ class RunHistoryStore(DayStore[Run | None]):
         self._has_damage = False
         """A record was found corrupted, which the stored checksums do not show to other nodes."""
         self._revisions = Revisions()
+        self._unwritten_keys: dict[str, set[bytes]] | None = None
+        """By job ID, with deletions under "". Built by the first reader after a commit."""
 
     @classmethod
     def _open(cls, path: Path) -> Store:
@@ -130,6 +132,7 @@ class RunHistoryStore(DayStore[Run | None]):
         buffered = len(self._waiting)
         self._let_go()
         if len(self._waiting) < buffered:
+            self._unwritten_keys = None
             self._revisions.change_all()
 
     async def delete(self, run_ids: Sequence[str]) -> None:
@@ -195,7 +198,7 @@ class RunHistoryStore(DayStore[Run | None]):
     def _batches(self, where: RunFilter, limit: int, before: str) -> Iterator[list[Run]]:
         """Yield the candidates for a page. No transaction is open between two batches."""
         low, high = bounds(where, before)
-        recent = {**self._in_flight, **self._waiting}
+        recent = self._unwritten(where.job_id)
         yield newest_matching(filter(None, recent.values()), where, limit, before)
         query = Query(where, low, high, limit)
         while limit > 0 and not query.is_done:
@@ -206,6 +209,21 @@ class RunHistoryStore(DayStore[Run | None]):
                 batch = list(islice((run for run in runs if run is not None), limit))
             limit -= len(batch)
             yield batch
+
+    def _unwritten(self, job_id: str | None) -> dict[bytes, Run | None]:
+        """Return the pending writes; with a job ID, only its records and all deletions."""
+        if not job_id:
+            return {**self._in_flight, **self._waiting}
+        if self._unwritten_keys is None:
+            self._unwritten_keys = {}
+            _add_keys(self._unwritten_keys, self._unwritten(""))
+        keys = chain(*(self._unwritten_keys.get(it, ()) for it in (job_id, "")))
+        return {key: self._waiting.get(key, self._in_flight.get(key)) for key in keys}
+
+    def _write(self, rows: Mapping[bytes, Run | None]) -> None:
+        super()._write(rows)
+        if self._unwritten_keys is not None:
+            _add_keys(self._unwritten_keys, rows)
 
     def newest(self, job_id: str, limit: int) -> list[RunSummary]:
         return [summary_of(run) for run in self.page(RunFilter(job_id=job_id), limit=limit)]
@@ -359,12 +377,18 @@ class RunHistoryStore(DayStore[Run | None]):
 
     def _settle(self, batch: Mapping[bytes, Run | None]) -> None:
         super()._settle(batch)
+        self._unwritten_keys = None
         self._changed_jobs.update(run.job_id for run in batch.values() if run is not None)
 
     def _relief(self) -> Callable[[], None] | None:
         changes = {**self._in_flight, **self._waiting}
         deleted = {key: None for key, run in changes.items() if run is None}
         return (lambda: self._commit(deleted)) if deleted else None
+
+
+def _add_keys(by_job: dict[str, set[bytes]], rows: Mapping[bytes, Run | None]) -> None:
+    for key, run in rows.items():
+        by_job.setdefault(run.job_id if run else "", set()).add(key)
 
 
 def _complete_pairs(store: Store) -> None:

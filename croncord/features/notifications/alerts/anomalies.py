@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.anomalies import (
     ENOUGH,
@@ -70,11 +71,11 @@ class UnusualRuns(LeaderTask):
         if not self._replica.state.has(Rule.ANOMALY_ALERTS):
             return
         ended, self._ended = self._ended, []
-        found = []
-        for run in (*ended, *self._long_runs(now)):
-            if text := self._unusual(run, now):
-                found.append(UnusualRun(run_id=run.id, text=text))
-            await self._clock.sleep(0)
+        found = [
+            UnusualRun(run_id=run.id, text=text)
+            async for run in paced((*ended, *self._long_runs(now)))
+            if (text := self._unusual(run, now))
+        ]
         if not found:
             return
         command = RaiseAlarms(at=now, by=self._by, term=status.term, unusual=tuple(found))
