@@ -34,11 +34,16 @@ def mark_closed(root: Path) -> None:
     (root / _MARK).unlink(missing_ok=True)
 
 
+def has_crashed(root: Path) -> bool:
+    """Check whether a store that is not open lacked a clean shutdown."""
+    return (root / _MARK).exists()
+
+
 def check_before_open(root: Path) -> None:
     """Move corrupted environments aside. Raises StoreError if that fails."""
     index = root / "index"
     to_check = [index] if index.is_dir() and is_short(index) else []
-    if (root / _MARK).exists():
+    if has_crashed(root):
         days = sorted(path for path in root.iterdir() if is_day(path.name))
         to_check = [index, *days[-NEWEST_DAYS:]]
     for path in to_check:

@@ -15,6 +15,7 @@ from croncord.errors import StoreError
 from croncord.logs.file_integrity import is_damaged
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
+from croncord.logs.start_check import has_crashed
 from croncord.state.state import ClusterState
 from croncord.storage.disk_reserve import free_bytes
 from croncord.text.os_errors import os_error_text
@@ -42,6 +43,11 @@ async def keep_history(replaced: Path, data_dir: Path, state: ClusterState) -> l
             note(f"warning: cannot keep the {HISTORY_NAMES[name]}: {os_error_text(error)}")
             break
         kept.append(name)
+    if kept and has_crashed(replaced / "logs"):
+        note(
+            "warning: the node did not shut down cleanly, so its run history can lack the runs that "
+            f"finished in its last {RunHistoryStore.SPACING_SECONDS:.0f} seconds"
+        )
     return kept
 
 
