@@ -24,6 +24,8 @@ STEADY_SECONDS = 30
 STEADY_RUNS_PER_SECOND = 5
 OUTAGE_MINUTES = 10
 STALLED_SECONDS = 10
+CLAIMING_SECONDS = 1.6
+"""This long before a burst, the workers have just begun to claim its runs."""
 
 
 class Phases:
@@ -69,10 +71,10 @@ class Phases:
         self._measure("steady", {(job["name"], at) for job, at in timed})
 
     def kill_leader(self) -> None:
-        self._kill_in_burst("kill-leader", 1)
+        self._kill_twice("kill-leader", 1)
 
     def kill_all(self) -> None:
-        self._kill_in_burst("kill-all", len(self._hosts.nodes))
+        self._kill_twice("kill-all", len(self._hosts.nodes))
 
     def outage(self) -> None:
         """Make the burst's jobs due every minute while all members are down, and once afterwards."""
@@ -119,13 +121,21 @@ class Phases:
         figures["elections"] = hosts.status()["term"] - before["term"]
         self._account(phase, due)
 
-    def _kill_in_burst(self, phase: str, count: int) -> None:
-        """Kill members once a quarter of the results are confirmed, and restart them."""
+    def _kill_twice(self, phase: str, count: int) -> None:
+        """Kill members during one burst's claims and the next one's results. Keep the worse figures."""
+        figures = self._figures[phase]
+        self._kill_in_burst(phase, count, finished_share=0)
+        first = figures.copy()
+        figures.clear()
+        self._kill_in_burst(phase, count, finished_share=0.25)
+        figures |= {name: max(it, figures.get(name, it)) for name, it in first.items()}
+
+    def _kill_in_burst(self, phase: str, count: int, *, finished_share: float) -> None:
         hosts, due, at = self._hosts, self._next_burst(), self._next_burst_time()
         victims = hosts.leader_first()[:count]
         self._approach(at)
-        self._clock.sleep_until(at)
-        while (counts := hosts.counts())["finished"] < len(due) / 4:
+        self._clock.sleep_until(at - CLAIMING_SECONDS)
+        while (counts := hosts.counts())["finished"] < len(due) * finished_share:
             assert self._clock.now() < at + self._patience_seconds, f"the burst stalled: {counts}"
             time.sleep(0.02)
         _kill(victims)
