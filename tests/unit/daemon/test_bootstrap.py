@@ -66,7 +66,7 @@ async def test_a_node_tells_when_its_machine_has_started_again(tmp_path, replica
         updated_by="user:ada",
         next_due=None,
     )
-    replica.state.jobs[job.id] = job
+    replica.state.put_job(job)
     for boot, runs in (("one", 0), ("one", 0), ("two", 1), ("two", 1)):
         await introduction(tmp_path, replica, boot=boot).run()
         assert len(replica.state.open_runs) == runs

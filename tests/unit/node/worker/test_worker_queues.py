@@ -32,7 +32,7 @@ def served_after(count, *, starts_until=0.0, seconds=0.01, cancelled=0):
         async def request():
             async with queue:
                 waited = CLOCK.monotonic() - began
-                await asyncio.sleep(seconds)
+                await CLOCK.sleep(seconds)
             return waited
 
         tasks = [asyncio.create_task(request()) for _ in range(count)]
