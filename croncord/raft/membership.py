@@ -22,6 +22,7 @@ from croncord.state.cluster.roster import disk_name
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import decode_image, decode_nodes
+from croncord.state.port import AppliedListener
 from croncord.state.state import ClusterState
 from croncord.storage.lock_table import has_data
 
@@ -48,12 +49,13 @@ def last_entry(data_dir: Path) -> tuple[int, int]:
         return journal.last_index, journal.entries[-1][2] if journal.entries else 0
 
 
-def last_state(data_dir: Path) -> ClusterState:
+def last_state(data_dir: Path, on_applied: AppliedListener = lambda *_: None) -> ClusterState:
     """Return a stopped node's state after all of its entries, even unconfirmed ones.
 
     Raises the same errors as `voters_of`.
     """
     applier, snapshot = Applier(), data_dir / "raft" / "snapshot"
+    applier.subscribe(on_applied)
     with _journal(data_dir) as journal:
         if snapshot.exists():
             meta, restored = read_snapshot(snapshot, decode_image)

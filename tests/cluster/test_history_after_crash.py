@@ -1,9 +1,13 @@
 """Run records that waited for their commit return from the Raft journal after all nodes crash."""
 
+import asyncio
+
 import pytest
 
+from croncord.daemon.recovery.old_history import keep_history
 from croncord.logs.history.counts import ROWS
 from croncord.logs.store import Store
+from croncord.raft.membership import last_state
 from tests.support.nodes.fleet import Fleet, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
@@ -19,8 +23,8 @@ raise SystemExit(main())
 """
 
 
-def records_on_disk(node):
-    store = Store(node.data_dir / "ledger", [ROWS], read_only=True)
+def records_on_disk(data_dir):
+    store = Store(data_dir / "ledger", [ROWS], read_only=True)
     with store.read() as reading:
         count = reading.count(ROWS)
     store.close()
@@ -44,7 +48,11 @@ def test_records_totals_and_logs_survive_the_crash_of_all_nodes(tmp_path):
         assert [history(node) for node in fleet.nodes] == [before] * 3
         for node in fleet.nodes:
             node.kill()
-        assert min(map(records_on_disk, fleet.nodes)) < RUNS
+        behind = min((it.data_dir for it in fleet.nodes), key=records_on_disk)
+        assert records_on_disk(behind) < RUNS
+        (restored := tmp_path / "restored").mkdir()
+        asyncio.run(keep_history(behind, restored, last_state(behind)))
+        assert records_on_disk(restored) == RUNS, "the restore of an automatic backup has them"
 
         fleet.running(("-m", "croncord"))
         for node in fleet.nodes:
@@ -58,4 +66,4 @@ def test_records_totals_and_logs_survive_the_crash_of_all_nodes(tmp_path):
         wait_for(lambda: copies() == {3}, what="three copies of each log")
         for node in fleet.nodes:
             node.stop()
-        assert list(map(records_on_disk, fleet.nodes)) == [RUNS] * 3
+        assert [records_on_disk(it.data_dir) for it in fleet.nodes] == [RUNS] * 3

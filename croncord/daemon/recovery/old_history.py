@@ -6,16 +6,19 @@ continues from the backup, and would fork.
 
 import os
 import shutil
+import tempfile
 from pathlib import Path
 from typing import Final
 
 from croncord.cli.format import size
 from croncord.cli.output import note
-from croncord.errors import StoreError
+from croncord.domain.runs.record import Run
+from croncord.errors import CronCordError, StoreError
 from croncord.logs.file_integrity import is_damaged
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.logs.start_check import has_crashed
+from croncord.raft.membership import last_state
 from croncord.state.state import ClusterState
 from croncord.storage.disk_reserve import free_bytes
 from croncord.text.os_errors import os_error_text
@@ -44,11 +47,30 @@ async def keep_history(replaced: Path, data_dir: Path, state: ClusterState) -> l
             break
         kept.append(name)
     if kept and has_crashed(replaced / "logs"):
-        note(
-            "warning: the node did not shut down cleanly, so its run history can lack the runs that "
-            f"finished in its last {RunHistoryStore.SPACING_SECONDS:.0f} seconds"
-        )
+        try:
+            await _add_journaled_records(replaced, data_dir, state)
+        except (OSError, CronCordError) as error:
+            note(
+                f"warning: the node crashed, and its Raft journal is unusable: {os_error_text(error)}. "
+                f"Runs that finished in its last {RunHistoryStore.SPACING_SECONDS:.0f} seconds can be "
+                "missing, or shown as skipped."
+            )
     return kept
+
+
+async def _add_journaled_records(replaced: Path, data_dir: Path, state: ClusterState) -> None:
+    """Store the records that were waiting for their commit, as the node's next start would have."""
+    rows: list[Run] = []
+    with tempfile.TemporaryDirectory(dir=data_dir) as scratch:
+        _copy(replaced / "raft", Path(scratch, "raft"))
+        if is_damaged(Path(scratch, "raft", "journal")):
+            raise StoreError("it is corrupted")
+        last_state(Path(scratch), lambda _index, _command, outcome: rows.extend(outcome.rows))
+    ledger = await RunHistoryStore.start(data_dir / "ledger")
+    try:
+        ledger.put([it for it in rows if it.job_id in state.versions])
+    finally:
+        await ledger.stop()
 
 
 def _copy(source: Path, target: Path) -> None:

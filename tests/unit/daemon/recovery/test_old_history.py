@@ -11,7 +11,7 @@ from croncord.state.state import ClusterState
 
 @pytest.mark.full
 @pytest.mark.parametrize("has_crashed", [False, True])
-async def test_only_the_history_of_a_crashed_node_gets_a_warning(tmp_path, capsys, has_crashed):
+async def test_only_a_crashed_node_without_a_journal_gets_a_warning(tmp_path, capsys, has_crashed):
     old = tmp_path / "old"
     await (await RunHistoryStore.start(old / "ledger")).stop()
     await (await LogStore.start(old / "logs")).stop()
