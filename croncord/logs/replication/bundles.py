@@ -19,10 +19,10 @@ from croncord.logs.output.local_reader import BUNDLE_BYTES
 from croncord.logs.replication.copying import CopyRequest, PeerAccess
 from croncord.protocol.ports import LogKey
 
-GATHER_SECONDS: Final = 0.1
+GATHER_SECONDS: Final = 0.01
 """How long to collect logs before sending a request."""
-SPACING_SECONDS: Final = 0.3
-"""The additional pause after a request, unless there is a backlog."""
+SPACING_SECONDS: Final = 0.09
+"""The additional pause after a request, unless there is a backlog. Meanwhile, a log has one copy."""
 COMMIT_SPACING_SECONDS: Final = 1.1
 """Copies wait this long after a commit for another to join. Runs are due at full seconds."""
 BACKLOG: Final = 100

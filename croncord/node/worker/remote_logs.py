@@ -16,6 +16,7 @@ from datetime import datetime
 from typing import Final, Literal, TypeVar
 
 from croncord.domain.feature_level import Rule
+from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import FILES_FROM, LogInfo
 from croncord.errors import CronCordError, Forbidden, Unreachable
 from croncord.node.task_set import TaskSet
@@ -78,10 +79,9 @@ class RemoteLogs:
 
     async def open(self, key: LogKey, *, started_at: datetime) -> int:
         """Start or resume a log on a member, and return the offset to continue from."""
-        # Of an earlier attempt, a member can have more than a power cut has left in the spool.
-        is_new = key not in self._uploads and key not in self._attachment.earlier_attempts
+        may_hold = self._may_hold(key)
         upload = self._uploads.setdefault(key, _Upload(started_at))
-        if is_new and self._attachment.state.has(Rule.WHOLE_LOG_UPLOADS):
+        if may_hold:
             upload.held = b""
             upload.timer = asyncio.get_running_loop().call_later(HOLD_SECONDS, self._on_timer, key)
             return 0
@@ -113,7 +113,7 @@ class RemoteLogs:
             whole = StoreOutput(key=key, started_at=upload.started_at, frames=upload.held)
             # After a failure, the separate requests find another member or report the cause.
             with suppress(CronCordError):
-                upload.link = await self._link_to(self._member_urls(key)[0])
+                upload.link = await self._link_for_whole_log(key)
                 return await self._closed(key, await upload.link.ask(whole, LogInfo))
         await self._send_held(key, upload)
         return await self._closed(key, await self._ask(key, upload, CloseOutput(key=key), LogInfo))
@@ -160,6 +160,24 @@ class RemoteLogs:
         for link in self._links.values():
             await link.close()
         self._links.clear()
+
+    def _may_hold(self, key: LogKey) -> bool:
+        state = self._attachment.state
+        # Of an earlier attempt, a member can have more than a power cut has left in the spool.
+        if key in self._uploads or key in self._attachment.earlier_attempts:
+            return False
+        run = state.open_runs.get(key.run_id)
+        if run is None or run.trigger is Trigger.MANUAL:  # a user may be following its log
+            return False
+        return state.has(Rule.WHOLE_LOG_UPLOADS)
+
+    async def _link_for_whole_log(self, key: LogKey) -> MemberLink:
+        """Prefer the open connection, so that a failover does not cause a new one for each log."""
+        attachment = self._attachment
+        run = attachment.state.open_runs.get(key.run_id)
+        if attachment.link is not None and run is not None and attachment.member in run.replicas:
+            return attachment.link
+        return await self._link_to(self._member_urls(key)[0])
 
     def _on_timer(self, key: LogKey) -> None:
         upload = self._uploads[key]

@@ -1,7 +1,9 @@
 """A worker holds back the start of a log, so that a small one takes one request."""
 
 import pytest
+from msgspec.structs import replace
 
+from croncord.domain.runs.lifecycle import Trigger
 from croncord.errors import StoreError
 from croncord.node.worker import remote_logs
 from croncord.node.worker.member_link import MemberLink
@@ -15,11 +17,16 @@ from tests.support.waiting import eventually
 LINE, LAST = encode_frame(STDOUT, b"a\n", 0), encode_frame(END, b"{}", 1)
 
 
+def set_trigger(state, key, trigger):
+    state.put_run(replace(state.open_runs[key.run_id], trigger=trigger))
+
+
 @pytest.fixture
 async def site(tmp_path, monkeypatch, request):
     it = Site(tmp_path, level=getattr(request, "param", 6))
     await it.open()
     it.log = LogKey(await it.run(Play()), 1)
+    set_trigger(it.replica.state, it.log, Trigger.SCHEDULE)
     it.begin()
     it.tasks[0].cancel()  # the agent: these tests write the log themselves
     await eventually(lambda: it.attachment.link and it.attachment.state.nodes and not it.secret)
@@ -60,6 +67,21 @@ async def test_a_small_log_takes_one_request_once_all_members_accept_it(site, as
     await write(site, LINE, LAST)
     assert await closed_text(site) == b"a\n"
     assert site.asked == asked
+
+
+async def test_the_log_of_a_manual_run_is_not_held(site):
+    set_trigger(site.attachment.state, site.log, Trigger.MANUAL)
+    await write(site, LINE)
+    assert site.asked == ["Open", "Append"]
+
+
+async def test_a_small_log_goes_to_the_connected_replica_after_a_failover(site):
+    state = site.attachment.state
+    state.put_run(replace(state.open_runs[site.log.run_id], replicas=("n0", "n1")))
+    site.attachment.members["n0"] = "http://127.0.0.1:1"
+    await write(site, LINE, LAST)
+    assert await closed_text(site) == b"a\n"
+    assert site.asked == ["Store"]
 
 
 async def test_a_large_log_is_not_held(site):
