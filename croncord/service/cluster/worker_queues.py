@@ -9,7 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from datetime import datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 from croncord.clock import Clock
 from croncord.state.command import Command
@@ -20,14 +20,22 @@ from croncord.state.state import Outcome
 
 UNQUEUED: Final = 8
 """This many requests can be in progress before the next one waits for a batch."""
-BATCH: Final = 200
-"""Limit for the requests in progress, so that a new claim is never far back in the Raft log."""
 BATCH_SECONDS: Final = 0.05
-YIELD_SECONDS: Final = 2.0
-"""The longest time that a request waits for starts."""
 BURST_RUNS: Final = 100
 BURST_WINDOW_SECONDS: Final = 1.0
 BURST_BACKLOG: Final = 20
+
+
+class Limits(NamedTuple):
+    in_progress: int
+    yield_seconds: float
+    """The longest time that a request waits for starts."""
+
+
+CLAIMS: Final = Limits(200, 0.0)
+LOGS: Final = Limits(200, 2.0)
+RESULTS: Final = Limits(40, 6.0)
+"""Few are in progress, because a new claim waits behind them in the Raft log."""
 
 
 class StartBurst:
@@ -60,7 +68,8 @@ class StartBurst:
 class RequestQueue:
     """A context manager around the handling of one kind of request. First come, first served."""
 
-    def __init__(self, clock: Clock, must_yield: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, limits: Limits, clock: Clock, must_yield: Callable[[], bool]) -> None:
+        self._limits = limits
         self._clock = clock
         self._must_yield = must_yield
         self._in_progress = 0
@@ -82,8 +91,10 @@ class RequestQueue:
     async def _release(self) -> None:
         while self._waiting:
             await self._clock.sleep(BATCH_SECONDS)
-            newest = self._clock.monotonic() - (YIELD_SECONDS if self._must_yield() else 0.0)
-            room = BATCH - self._in_progress
+            newest = self._clock.monotonic() - (
+                self._limits.yield_seconds if self._must_yield() else 0.0
+            )
+            room = self._limits.in_progress - self._in_progress
             while room > 0 and self._waiting and self._waiting[0][0] <= newest:
                 _, released = self._waiting.popleft()
                 if not released.cancelled():

@@ -72,7 +72,7 @@ from croncord.protocol.worker import (
 from croncord.scheduler.file_watches import WatchFeed
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
-from croncord.service.cluster.worker_queues import RequestQueue, StartBurst
+from croncord.service.cluster.worker_queues import CLAIMS, LOGS, RESULTS, RequestQueue, StartBurst
 from croncord.service.cluster.worker_reports import ReportFilter
 from croncord.service.cluster.worker_token import without_reserved_labels
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
@@ -184,10 +184,10 @@ class WorkerSessions:
         self.changes = OrderChanges()
         self.news: dict[OrderTracker, asyncio.Event] = {}
         burst = StartBurst(replica, clock, self.now)
-        self.log_queue = RequestQueue(clock, burst.is_active)
+        self.log_queue = RequestQueue(LOGS, clock, burst.is_active)
         self.command_queues: dict[type[Command], RequestQueue] = {
-            ClaimRuns: RequestQueue(clock),
-            FinishRuns: RequestQueue(clock, burst.is_active),
+            ClaimRuns: RequestQueue(CLAIMS, clock, lambda: False),
+            FinishRuns: RequestQueue(RESULTS, clock, burst.is_active),
         }
         replica.subscribe(self._wake_connections)
         replica.on_restored(self._wake_connections)

@@ -7,11 +7,10 @@ import pytest
 
 from croncord.domain.model import Target
 from croncord.service.cluster.worker_queues import (
-    BATCH,
     BATCH_SECONDS,
     BURST_BACKLOG,
+    RESULTS,
     UNQUEUED,
-    YIELD_SECONDS,
     RequestQueue,
     StartBurst,
 )
@@ -19,6 +18,7 @@ from croncord.state.apply import apply
 from tests.simulation.cluster_loop import simulate
 from tests.support.builders import Cluster
 
+BATCH, YIELD_SECONDS = RESULTS
 CLOCK = SimpleNamespace(monotonic=lambda: asyncio.get_running_loop().time(), sleep=asyncio.sleep)
 
 
@@ -27,7 +27,7 @@ def served_after(count, *, starts_until=0.0, seconds=0.01, cancelled=0):
 
     async def main():
         began = CLOCK.monotonic()
-        queue = RequestQueue(CLOCK, lambda: CLOCK.monotonic() - began < starts_until)
+        queue = RequestQueue(RESULTS, CLOCK, lambda: CLOCK.monotonic() - began < starts_until)
 
         async def request():
             async with queue:
