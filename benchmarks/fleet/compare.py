@@ -33,8 +33,8 @@ from tests.support.releases import releases
 BASELINE = "0.5.0"
 PHASES = {
     "idle": Phases.idle,
+    "steady": Phases.steady,  # first, because a version that fails the burst gets an empty history
     "burst": Phases.burst,
-    "steady": Phases.steady,
     "kill-leader": Phases.kill_leader,
     "kill-all": Phases.kill_all,
     "outage": Phases.outage,
@@ -175,10 +175,12 @@ def _options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.profile and not shutil.which("py-spy"):
         parser.error("--profile needs py-spy on PATH")
-    wanted = {"burst", "steady"} if options.sizing else {*options.only}
+    wanted = {*options.only}
     if wanted & {"burst", "steady"}:
         wanted.add("idle")
     options.only = [it for it in PHASES if it in wanted]
+    if options.sizing:  # writes are more realistic with the burst's history
+        options.only = ["idle", "burst", "steady"]
     options.workers = options.workers or (SIZES if options.sizing else SIZES[-1:])
     return options
 
