@@ -70,9 +70,7 @@ class Hosts:
 
     def _members_of(self, nodes: Sequence[Node]) -> dict[str, str]:
         """Skip the node table if all nodes are nearby, as in each node's periodic check."""
-        own, workers = self._services.name, self._services.workers
-        connected = workers.reporting if workers else {}
-        nearby = {it.name: own for it in nodes if it.name == own or it.name in connected}
+        nearby = dict.fromkeys(self.nearby() & {it.name for it in nodes}, self._services.name)
         reports = self._services.state_client.node_reports() if len(nearby) < len(nodes) else ()
         return {it.vitals.name: it.vitals.member or it.vitals.name for it in reports} | nearby
 
