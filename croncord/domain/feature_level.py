@@ -149,6 +149,7 @@ class Rule(Enum):
     HOST_CHANGES = 6, "An adoption records its host's state, and any change of it is a problem"
     NODES_SKIP_RUNS = 6, "A run that its node leaves to cron or systemd is skipped, not killed"
     WHOLE_LOG_UPLOADS = 6, "Every member accepts a worker's small log in one request"
+    AUTONOMOUS_JOBS = 6, "A node starts the jobs that are delegated to it without the cluster"
     RETENTION_EXEMPTIONS = 6, "Every member retains a job's last runs and those of open failures"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -361,6 +361,8 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """How long a heartbeat job's success may be overdue. Default: one hour with a schedule."""
     run_like: Annotated[Literal["", "cron", "cronie", "cronie_without_pam"], since(6)] = ""
     """The cron whose variables, limits and account checks each run gets from its host."""
+    autonomous: Annotated[bool, since(6)] = False
+    """Its node starts the scheduled runs itself, also without the cluster."""
 
     @property
     def has_ping_schedule(self) -> bool:

@@ -69,7 +69,7 @@ _AUDITED_VALUES = frozenset(
         *("overlap", "delivery", "timeout_seconds", "paused", "calendars", "locks", "secrets"),
         *("pause_after_failures", "jitter_seconds", "working_directory", "expect_within_seconds"),
         *("must_end_by", "approver", "approve_in_workflow", "heartbeat", "ping_grace_seconds"),
-        "run_like",
+        *("run_like", "autonomous"),
     }
 )
 """Job fields whose values are logged. For the others, only the field name is logged."""

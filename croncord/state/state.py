@@ -26,6 +26,7 @@ from croncord.domain.node_model import JoinToken, RemovedNode
 from croncord.domain.runs.record import Run, WorkflowState
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.discovery import module_globals
+from croncord.state.tables.delegation_table import DelegationTable
 from croncord.state.tables.deleted_table import DeletedTable
 from croncord.state.tables.job_versions import JobVersions, needed_versions
 from croncord.state.tables.node_table import NodeTable
@@ -140,6 +141,9 @@ class ClusterState(OpenRuns):
         self.deleted = Table(tuple[str, ...])
         """The most recent IDs of deleted jobs by name, used to find their run history."""
         self.deleted_jobs = DeletedTable()
+        self.delegations = DelegationTable()
+        self.nodes.watch(self.delegations.changed_nodes)
+        self.deleted_jobs.watch(self.delegations.changed_jobs)
         self._names: SortedDict[str, str] = SortedDict()
         self._after: dict[str, set[str]] = {}
         """IDs of the downstream jobs by job name."""
@@ -343,6 +347,7 @@ class ClusterState(OpenRuns):
             self._index_definition(job, old)
         was_due = None if old is None else old.next_due
         if was_due != job.next_due:
+            self.delegations.mark(job)
             self.waits.mark(job.id, min(filter(None, (was_due, job.next_due))))
             if was_due is not None:
                 self._due.remove((was_due, job.id))
@@ -419,7 +424,7 @@ class ClusterState(OpenRuns):
         self._unindex(was_open)
         self._move_label_load(was_open, None)
         self.lost.pop(run.id, None)
-        if run.state == "lost":
+        if run.state == "lost" and not run.is_unreported:  # a report needs no record to correct
             self.lost[run.id] = run
             while len(self.lost) > LOST_KEPT:
                 del self.lost[next(iter(self.lost))]
@@ -449,7 +454,10 @@ class ClusterState(OpenRuns):
             self._retain_versions(job_id, self.versions.get(job_id, ()))
 
     def _retain_versions(self, job_id: str, versions: tuple[Job, ...]) -> None:
-        pinned = self._open.versions.get(job_id, {}).keys()
+        pinned = set(self._open.versions.get(job_id, ()))
+        if delegations := self.delegations.of_job(job_id):  # their nodes may report these versions
+            oldest = min(it.confirmed_version for it in delegations.values())
+            pinned.update(it.version for it in versions if it.version >= oldest)
         is_kept = job_id in self.jobs or job_id in self.deleted_jobs
         needed = needed_versions(versions, pinned, job_exists=is_kept)
         if not needed:
@@ -471,7 +479,7 @@ class ClusterState(OpenRuns):
         """Derive every index from the tables, after they were restored from a snapshot."""
         self._names = SortedDict({job.name: job.id for job in self.jobs.values()})
         self._after, self._waiters, self.paused_jobs = {}, {}, set()
-        self.host_event_jobs = set()
+        self.host_event_jobs, self.delegations.wanted = set(), {}
         self.tagged = TagIndex(self.jobs.values())
         for job in self.jobs.values():
             self._link(job)
@@ -480,6 +488,8 @@ class ClusterState(OpenRuns):
         self._index_open_runs()
         self.nodes.index.label_loads = None
         self._index_recent()
+        self.delegations.changed_jobs.clear()
+        self.delegations.changed_nodes.clear()
 
     def check(self) -> None:
         """Raise AssertionError when an invariant does not hold."""
@@ -504,6 +514,7 @@ class ClusterState(OpenRuns):
         self._check_open_runs()
         assert self.nodes.index.label_loads in (None, self._count_label_loads()), "label loads"
         assert self.host_event_jobs == fresh.host_event_jobs, "jobs for joins and boots are indexed"
+        assert self.delegations.wanted == fresh.delegations.wanted, "autonomous jobs are indexed"
         self.nodes.check()
         assert self.deleted_jobs.keys() == self.run_summaries.keys(), "deleted jobs are whole"
         assert not any(it in self.jobs for it in self.deleted_jobs), "deleted jobs are gone"
@@ -520,6 +531,7 @@ class ClusterState(OpenRuns):
             self.waits.mark_dependencies(job_id)
 
     def _link(self, job: Job) -> None:
+        self.delegations.link(job)
         if job.spec.paused:
             self.paused_jobs.add(job.id)
         if job.spec.target.on_join or job.spec.target.on_boot:
@@ -530,6 +542,7 @@ class ClusterState(OpenRuns):
             self._waiters.setdefault(name, set()).add(job.id)
 
     def _unlink(self, job: Job) -> None:
+        self.delegations.unlink(job)
         self.paused_jobs.discard(job.id)
         self.host_event_jobs.discard(job.id)
         for name in (*job.spec.upstream_jobs, *job.spec.awaited_jobs):

@@ -216,6 +216,9 @@ class Reason(StrEnum):
     """The run's host or container shut down, and the script was terminated."""
     HOST_OFF = "host_off"
     """The host was off at the scheduled time, and the job sets `misfire.if_host_was_up`."""
+    UNREPORTED = "unreported"
+    """The node of an autonomous job has not reported this scheduled time. The script may have run,
+    or may still be running."""
 
 
 WITHOUT_NODE = frozenset(
@@ -242,7 +245,7 @@ _SINCE_4 = since(
     "rollout_stopped",
 )
 _SINCE_5 = since(5, "file_replaced", "rollout_held", "node_stopped")
-_SINCE_6 = since(6, "host_off")
+_SINCE_6 = since(6, "host_off", "unreported")
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6]
 """A reason with its feature level marks, for fields of the replicated state."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6]

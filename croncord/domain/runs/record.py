@@ -294,6 +294,12 @@ class Run(Value, frozen=True, kw_only=True):
     """Scheduled while another run was active; see `croncord.domain.runs.deferral`."""
     was_held: Annotated[bool, since(5)] = False
     """Released from a hold; see `croncord.state.runs.holds`."""
+    delegated_to: Annotated[str, since(6)] = ""
+    """The node that starts the first attempt itself, because the job is autonomous."""
+    report_by: Annotated[Instant | None, since(6)] = None
+    """Set while it is pending and unreported: the time at which it becomes lost."""
+    late_report: Annotated[Literal["", "older", "newest"], since(6)] = ""
+    """Set if it was reported in a backlog: `older` if its node had started a later run by then."""
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Its parameters, and variables for this run only."""
     secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
@@ -420,6 +426,11 @@ class Run(Value, frozen=True, kw_only=True):
         return self.state in (RunState.SKIPPED, RunState.MISSED)
 
     @property
+    def is_unreported(self) -> bool:
+        """Whether only its node knows what has happened. Nothing may assign, hold or skip it."""
+        return self.reason is Reason.UNREPORTED
+
+    @property
     def is_missed_ping(self) -> bool:
         return self.state is RunState.MISSED and self.trigger is Trigger.ELSEWHERE
 
@@ -490,7 +501,7 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def _is_ready(self) -> bool:
-        is_free = self.state is RunState.PENDING and self.node is None
+        is_free = self.state is RunState.PENDING and self.node is None and not self.is_unreported
         return is_free and not self.awaits_approval and not self.is_waiting
 
     @property

@@ -1,0 +1,108 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Autonomous jobs: which jobs qualify, and what the cluster and a node exchange about them."""
+
+from datetime import date, datetime, timedelta
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.model import ForEach, Instant, JobSpec, Rollout, Value
+
+REPORT_WITHIN: Final = timedelta(seconds=60)
+"""After this long without a report, a run is lost."""
+REPORT_ENTRIES_MAX: Final = 500
+
+
+def cluster_fields(spec: JobSpec) -> list[str]:
+    """Return the fields whose values need the cluster, so that the job cannot be autonomous."""
+    needs = {
+        "heartbeat": spec.heartbeat,
+        "target": len(spec.target.nodes) != 1 and not spec.target.every_node,
+        "schedule": after_end_delay(spec),
+        "locks": spec.locks,
+        "secrets": spec.secrets,
+        "after": spec.after,
+        "wait_for": spec.wait_for,
+        "for_each": spec.for_each != ForEach(),
+        "rollout": spec.rollout != Rollout(),
+        "calendars": spec.calendars,
+        "business_days.calendars": spec.business_days.calendars,
+        "delivery": spec.delivery == "at_least_once",
+        "misfire.policy": spec.misfire.policy == "run_all",
+        "overlap": spec.overlap in ("queue_all", "replace"),
+    }
+    return [field for field, value in needs.items() if value]
+
+
+class Terms(Value, frozen=True, kw_only=True):
+    """The part of a delegation that its node stores. A change makes the node read the job again."""
+
+    id: int
+    job_version: int
+    anchor: Instant
+    set_back_at: Instant | None = None
+    first_due: Instant | None
+    """The first delegated time of the job's current schedule."""
+    former_until: Instant | None = None
+    """Up to this time, the leader had already decided by an earlier schedule."""
+    target: str = ""
+    """The `Run.target` of its runs."""
+    is_adopted: bool = False
+    is_recalled: bool = False
+
+
+class Delegation(Value, frozen=True, kw_only=True):
+    """One node's sole right to start a job's scheduled times after `reported_until`."""
+
+    job_id: str
+    node: str
+    disk: str
+    terms: Terms
+    reported_until: Instant
+    undecided_from: Instant | None
+    """The job's `next_due`. The node reports only earlier times."""
+    shard: tuple[int, int] = (0, 1)
+    confirmed_version: int = 0
+    has_backlog: bool = False
+    """The node has more overdue entries than it has reported."""
+    series: tuple[str, ...] = ()
+    """The keys in `BACKLOG` that may have its unreported times."""
+    outlasts_node: bool = False
+    """Set by a restore from a backup, whose former nodes may still be running."""
+
+    @property
+    def key(self) -> str:
+        return f"{self.job_id}/{self.node}"
+
+    @property
+    def is_confirmed(self) -> bool:
+        return self.confirmed_version == self.terms.job_version and not self.terms.is_recalled
+
+
+Action = Literal["started", "caught_up", "overlap", "queue_full", "released", "late", "host_off"]
+
+
+class Entry(Value, frozen=True, kw_only=True):
+    """What a node has done about one scheduled time."""
+
+    time: Instant
+    action: Action
+    at: Instant
+    """When the script was to start, or the time was given up, by the node's clock."""
+    job_version: int
+    business_date: date | None = None
+    set_back_at: Instant | None = None
+    """For the run ID of a time that recurs; see `tick_key`."""
+    parameters: dict[str, str] | None = None
+    """The values that its schedule sets."""
+    detail: Annotated[str, msgspec.Meta(max_length=500)] = ""
+
+    @property
+    def has_started(self) -> bool:
+        return self.action in ("started", "caught_up")
+
+    def is_overdue(self, now: datetime) -> bool:
+        """Whether it belongs to a backlog."""
+        began = self.at if self.action == "started" else self.time
+        return now - began > REPORT_WITHIN

@@ -1,0 +1,1 @@
+"""Starts autonomous jobs without the cluster, and reports their runs. See DESIGN.md."""

@@ -1,0 +1,1 @@
+"""Autonomous jobs in the replicated state; see `croncord/node/autonomous/DESIGN.md`."""
