@@ -185,6 +185,7 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     heartbeat: bool = False
     ping_grace_seconds: int | None = None
     run_like: str = ""
+    autonomous: bool = False
 
     @property
     def schedules(self) -> list[str]:

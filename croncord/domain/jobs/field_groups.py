@@ -83,8 +83,8 @@ GROUPS: Final = (
     )),
     Group("resources", "Nodes and resources", (
         Section(
-            "where", "Placement", "nodes, labels, every node", "jobs/placement",
-            "target.nodes target.labels target.strategy target.every_node target.on_join target.on_boot",
+            "where", "Placement", "nodes, labels, every node, autonomous", "jobs/placement",
+            "target.nodes target.labels target.strategy target.every_node target.on_join target.on_boot autonomous",
         ),
         Section(
             "limits", "Limits", "memory, CPU, processes, log size, priority", "jobs/resource-limits",

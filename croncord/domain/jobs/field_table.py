@@ -192,6 +192,11 @@ FIELDS: Final = (
         "Run on every matching node instead of one",
     ),
     JobField(
+        "autonomous", "Autonomous", "--autonomous", "",
+        "let the node start the scheduled runs itself, also without the cluster; needs exactly one node, or every node",
+        "Keep running without the cluster. Needs exactly one node, or every node.",
+    ),
+    JobField(
         "target.on_join", "Run on join", "--on-join", "",
         "also run once on each matching node when it joins the cluster",
         "Also run once on a matching node when it joins the cluster",
