@@ -398,6 +398,8 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The launch spec of one attempt."""
 
     key: LogKey
+    job_id: str = ""
+    """Empty if the attempt does not count for its job's concurrency policy."""
     script: bytes
     environment: Mapping[str, str]
     secrets: Mapping[str, str] = {}
