@@ -7,7 +7,10 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.model import ForEach, Instant, JobSpec, Rollout, Value
+from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
+from croncord.domain.runs.delays import jitter_seconds
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, milliseconds, run_id, tick_key
 
 REPORT_WITHIN: Final = timedelta(seconds=60)
 """After this long without a report, a run is lost."""
@@ -79,6 +82,12 @@ class Delegation(Value, frozen=True, kw_only=True):
     def is_confirmed(self) -> bool:
         return self.confirmed_version == self.terms.job_version and not self.terms.is_recalled
 
+    def has_passed(self, time: datetime, now: datetime) -> bool:
+        """Whether the leader, whose clock shows `now`, will decide nothing more up to that time."""
+        if time <= self.reported_until:
+            return True
+        return time <= now and (self.undecided_from is None or time < self.undecided_from)
+
 
 Action = Literal["started", "caught_up", "overlap", "queue_full", "released", "late", "host_off"]
 
@@ -106,3 +115,35 @@ class Entry(Value, frozen=True, kw_only=True):
         """Whether it belongs to a backlog."""
         began = self.at if self.action == "started" else self.time
         return now - began > REPORT_WITHIN
+
+    def run_id(self, job_id: str, target: str) -> str:
+        return run_id(job_id, self.time, tick_key(self.set_back_at), target)
+
+
+def run_of(job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry) -> Run:
+    """Return the pending record of an entry, for both its script and the run history."""
+    trigger = Trigger.CATCH_UP if entry.action == "caught_up" else Trigger.SCHEDULE
+    delay = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(entry.time))
+    defaults, given = job.spec.default_parameter_values(), entry.parameters or {}
+    # A worker must not pass its own values to a rerun on another node.
+    known = {(it.name, value) for it in job.spec.parameters for value in it.by_schedule.values()}
+    return Run(
+        id=entry.run_id(job.id, target),
+        job_id=job.id,
+        job=job.name,
+        job_version=job.version,
+        script_sha256=script_sha256(job.spec.script),
+        image=job.spec.container.image,
+        nominal_time=entry.time,
+        business_date=entry.business_date,
+        due_at=entry.time + timedelta(seconds=delay),
+        trigger=Trigger.EVERY_NODE if target else trigger,
+        state=RunState.PENDING,
+        delegated_to=node,
+        environment=defaults | dict(it for it in given.items() if it in known),
+        target=target,
+        shard_index=shard[0],
+        shard_count=shard[1],
+        decided_at=entry.at,
+        decided_by=f"node:{node}",
+    )

@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.auth.credentials import Secret
+from croncord.domain.delegation import Delegation
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.record import Run
@@ -280,6 +281,16 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     failure: Failure | None = None
 
 
+class DelegationNews(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The changes of a worker's delegations since the previous orders on this connection."""
+
+    changed: tuple[Delegation, ...] = ()
+    jobs: tuple[Job, ...] = ()
+    """The jobs of those whose terms have changed, unless they are recalled."""
+    job_ids: tuple[str, ...] | None = None
+    """Of all its delegations; set in the first orders, and when one has ended."""
+
+
 class Orders(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """The worker's complete view of the replicated state, which replaces the previous view."""
 
@@ -298,6 +309,7 @@ class Orders(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     secrets: tuple[Secret, ...] = ()
     adopted: tuple[str, ...] = ()
     """The IDs of these runs' jobs that have adopted an entry of the worker's host."""
+    delegations: DelegationNews | None = None
     members: dict[str, str]
     """URLs of the nodes that store logs, by name."""
     member: str = ""

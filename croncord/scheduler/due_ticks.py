@@ -77,7 +77,8 @@ def due_ticks(
             ticks[tick].append(earlier)
         else:
             is_late = lateness.is_late(tick)
-            cost = 1 + steps if is_late and tick not in launched else runs + steps
+            is_dropped = is_late and tick not in launched and not state.delegations.of_job(job.id)
+            cost = 1 + steps if is_dropped else runs + steps
             # Only in the same command does the current tick queue behind a catch-up run.
             may_wait = bool(ticks) and (is_late or next(reversed(ticks)) not in launched)
             if may_wait and (records + cost > room or len(ticks) >= TICKS_PER_JOB):

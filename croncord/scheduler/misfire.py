@@ -318,7 +318,7 @@ def _is_due(job: Job, until: datetime) -> bool:
 
 
 def _is_unstarted(run: Run) -> bool:
-    return run.state is RunState.PENDING and not run.attempts and is_scheduled(run)
+    return run.is_withdrawable and not run.attempts and is_scheduled(run)
 
 
 def _off_detail(node: str, back_at: datetime) -> str:

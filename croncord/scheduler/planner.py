@@ -13,10 +13,10 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
-from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
@@ -35,6 +35,7 @@ from croncord.scheduler.waits import decide_waits
 from croncord.scheduler.zone_updates import correct_next_times
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.command import Command
+from croncord.state.delegations.expecting import ExpireReports, overdue_runs
 from croncord.state.runs.backlog import BACKLOG, RecordBacklog
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
@@ -52,7 +53,9 @@ LARGE_BURST_HORIZON: Final = timedelta(seconds=4)
 """More jobs are decided before their nodes begin to claim, so each node claims its runs together."""
 
 _MANY_STARTS = 20
-_RUN_TABLES: Final = frozenset({"open_runs", "recent", "results"})
+_BEHIND_SECONDS_MAX: Final = 3600
+"""A clock that is further behind does not excuse a missing report."""
+_RUN_TABLES: Final = frozenset({"open_runs", "recent", "results", "delegations"})
 """The tables that the claim and the result of any run change."""
 
 
@@ -117,6 +120,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
             commands += catch_ups.decisions(facts.now + horizon, limits.records)
         waits = decide_waits(state, facts, limits.batch)
         commands += waits.commands
+        commands += _expire_reports(state, facts, limits.records)
         wakes += [due.wake_at, waits.wake_at, next_end]
         failures = due.failures | waits.failures
     commands += deregistrations(state, facts)
@@ -164,6 +168,8 @@ class IdlePlan:
 
     def _matters(self, run: Run) -> bool:
         """Whether this form of a run, from before or after a change, can affect a decision."""
+        if run.is_unreported:
+            return False
         state = self._state
         job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
         if job is None or node is None or not node.up or run.locks or run.group:
@@ -172,7 +178,22 @@ class IdlePlan:
             return True
         if job.id in MISSED_TIMES.of(state) or (job.next_due and job.next_due <= self._due_soon):
             return True
-        return state.has_run(job.id, lambda it: it.state is not RunState.RUNNING)
+        return state.has_run(job.id, lambda it: it.is_withdrawable)
+
+
+def _expire_reports(state: ClusterState, facts: PlannerInput, limit: int) -> list[Command]:
+    if facts.led_since and facts.now - facts.led_since < REPORT_WITHIN:
+        return []  # no node could report without a leader
+    names = sorted({it.delegated_to for it in islice(overdue_runs(state, facts.now), limit)})
+    if not names:
+        return []
+    offsets = ((it, -facts.offsets_ms.get(it, 0) // 1000) for it in names)
+    behind = {name: min(seconds, _BEHIND_SECONDS_MAX) for name, seconds in offsets if seconds > 0}
+    return [
+        ExpireReports(
+            at=facts.now, by=facts.by, term=facts.term, limit=limit, behind_seconds=behind
+        )
+    ]
 
 
 def _has_time(state: ClusterState, now: datetime) -> bool:

@@ -79,7 +79,7 @@ class StrandedRuns:
 
     def _decide(self, run: Run, old: Job, job: Job) -> Requeue | Conclusion | None:
         # A delayed or unapproved run blocks nothing, and is decided when it is queued.
-        if run.state is not RunState.PENDING or run.is_later or run.awaits_approval:
+        if not run.is_withdrawable or run.is_later or run.awaits_approval:
             return None
         if run.node and start_window.has_passed(run, old.spec.misfire, self._facts.now):
             return None  # it is missed, as without the edit

@@ -15,11 +15,7 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.scheduled_times import (
-    due_at,
-    tick_run_id,
-    with_omission,
-)
+from croncord.domain.jobs.scheduled_times import due_at, with_omission
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
@@ -28,7 +24,7 @@ from croncord.domain.runs.deferral import Skip, is_scheduled, true_cause
 from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, tick_run_id
 from croncord.domain.runs.start_window import catch_up_host
 from croncord.domain.runs.wait import WAITING_MAX
 from croncord.errors import ScheduleError
@@ -159,6 +155,8 @@ def _ahead(
 
 def _depends_on_active_runs(state: ClusterState, job: Job) -> bool:
     """Whether a tick cannot be decided in advance, because a run may end before it is due."""
+    if state.delegations.of_job(job.id) and not job.spec.target.every_node:
+        return False
     return bool(job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)))
 
 
@@ -340,7 +338,10 @@ class _JobTicks:
         self, tick: datetime, trigger: Trigger, *, target: str, shard: tuple[int, int]
     ) -> Decision:
         starts_at = self._start_time(tick)
-        if self._starts_later(tick, starts_at):  # the concurrency policy is applied then
+        owners = self._state.delegations.of_job(self._job.id)
+        is_delegated = target in owners if target else bool(owners)
+        # The concurrency policy is applied by its node, or at its start.
+        if is_delegated or self._starts_later(tick, starts_at):
             return self._pending(tick, starts_at, trigger, _Queued(), target=target, shard=shard)
         run = tick_run_id(self._job, tick, target)
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
+from croncord.state.delegations.owners import settle_delegations
 from croncord.state.groups.handover import evict_finished
 from croncord.state.groups.turns import advance_groups
 from croncord.state.state import ClusterState, Outcome, R_co, refuse
@@ -22,10 +23,14 @@ def apply(state: ClusterState, command: Command) -> Outcome:
     """
     if not _FIRST_YEAR <= command.at.year < _END_YEAR:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")
+    for_all_nodes = state.paused, state.label_limits.digest
     outcome = _refuse_stale_term(state, command) or command.apply(state)
-    while state.waits.has_changes or state.group_index.changed:
+    if for_all_nodes != (state.paused, state.label_limits.digest):
+        state.delegations.changed_nodes.update(state.nodes)
+    while state.waits.has_changes or state.group_index.changed or state.delegations.has_changes:
+        lost = settle_delegations(state, command)
         advance_waits(state, command.at)
-        if rows := advance_groups(state, command):
+        if rows := [*lost, *advance_groups(state, command)]:
             outcome = replace(outcome, rows=(*outcome.rows, *rows))
     for flow_id in {row.flow_id for row in outcome.rows}:
         evict_finished(state, flow_id)

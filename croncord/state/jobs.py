@@ -21,7 +21,7 @@ from croncord.domain.model import (
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill, Run
 from croncord.domain.source_model import SOURCE_ACTOR, is_same_definition
-from croncord.state.adoptions.table import refuse_during_handover
+from croncord.state.adoptions.table import ADOPTIONS, refuse_during_handover
 from croncord.state.audit import code_text, container_changes, job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
@@ -251,6 +251,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
     def check_times(self, state: ClusterState) -> Outcome[Never] | None:
         """Reject a `next_due` that was computed from an earlier state, or a change that must wait."""
         old = state.jobs.get(self.job_id)
+        if _changes_delegated_ids(state, self):
+            return refuse("delegated", "a node still starts the job itself", "target.every_node")
         if not self.is_retiming(old):
             return None
         if self.spec.heartbeat and state.count_runs(self.job_id):
@@ -338,6 +340,13 @@ def _is_behind(old: Job, command: PutJob) -> bool:
         return True  # the clock has been set back, so those times will recur
     # A move can lead into the past, and has its own check.
     return command.move is None and due is not None and due <= decided
+
+
+def _changes_delegated_ids(state: ClusterState, command: PutJob) -> bool:
+    owners, every_node = state.delegations.of_job(command.job_id), command.spec.target.every_node
+    if every_node and command.job_id in ADOPTIONS.of(state):  # earlier releases allow this edit
+        return False
+    return any(bool(it.terms.target) != every_node for it in owners.values())
 
 
 def _repeats_time(state: ClusterState, command: PutJob) -> bool:

@@ -14,12 +14,12 @@ import msgspec
 
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import expected_nodes
-from croncord.domain.jobs.scheduled_times import due_at, tick_run_id
+from croncord.domain.jobs.scheduled_times import due_at
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.record import FILES_FROM, Run
+from croncord.domain.runs.record import FILES_FROM, Run, tick_run_id
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command

@@ -346,8 +346,9 @@ class ClusterState(OpenRuns):
         if old is None or old.spec is not job.spec or old.rights is not job.rights:
             self._index_definition(job, old)
         was_due = None if old is None else old.next_due
-        if was_due != job.next_due:
+        if old is None or _delegated_parts(old) != _delegated_parts(job):
             self.delegations.mark(job)
+        if was_due != job.next_due:
             self.waits.mark(job.id, min(filter(None, (was_due, job.next_due))))
             if was_due is not None:
                 self._due.remove((was_due, job.id))
@@ -385,6 +386,7 @@ class ClusterState(OpenRuns):
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))
         self._unlink(job)
+        self.delegations.mark(job)
         self._mark_dependencies(job)
         self.queues.job_changed(job.id)
         self._forget_recent(job.id)
@@ -435,6 +437,8 @@ class ClusterState(OpenRuns):
                 del self.unclosed[next(iter(self.unclosed))]
         if run.job_id in self.jobs:
             self._add_recent(self.jobs[run.job_id], run)
+            if not run.target and not self.delegations.of_job(run.job_id):  # it may wait for this
+                self.delegations.mark(self.jobs[run.job_id])
         elif run.job_id in self.run_summaries:
             self._add_to_summary(run)
         if was_open is not None:
@@ -550,6 +554,10 @@ class ClusterState(OpenRuns):
                 index.get(name, set()).discard(job.id)
                 if not index.get(name):
                     index.pop(name, None)
+
+
+def _delegated_parts(job: Job) -> tuple[object, ...]:
+    return job.next_due, job.version, job.spec.paused, job.set_back
 
 
 def _dependencies(job: Job) -> tuple[object, ...]:

@@ -1,4 +1,4 @@
-"""The run ID and earliest start for a scheduled time, and the usual interval of a schedule."""
+"""The earliest start for a scheduled time, and the usual interval of a schedule."""
 
 import re
 from datetime import UTC, datetime, timedelta
@@ -7,7 +7,7 @@ from itertools import islice
 
 from croncord.domain.model import Job
 from croncord.domain.runs.delays import jitter_seconds
-from croncord.domain.runs.record import milliseconds, run_id
+from croncord.domain.runs.record import milliseconds
 from croncord.schedule import compile_all
 
 _MONDAY = datetime(2026, 1, 5, tzinfo=UTC)
@@ -29,17 +29,6 @@ def omitted_since(detail: str) -> datetime | None:
         return datetime.fromisoformat(f"{found[1]}Z") if found else None
     except ValueError:  # a user's text, such as the reason for rejecting a run
         return None
-
-
-def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:
-    """Return the deterministic run ID for a scheduled time.
-
-    A scheduled time that recurs because the clock was set back gets a different ID.
-    """
-    back = job.set_back
-    comes_again = back is not None and back.at < tick <= back.until
-    key = f"tick after {milliseconds(back.at)}" if back and comes_again else "tick"
-    return run_id(job.id, tick, key, target)
 
 
 def due_at(job: Job, nominal_time: datetime) -> datetime:

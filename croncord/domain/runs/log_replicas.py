@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """The nodes that store a run's logs, and their quorums.
 
 Log replication uses BookKeeper's terms. The *ensemble* is an attempt's replica set, and each of its

@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.domain.feature_level import since
-from croncord.domain.model import Instant, Value
+from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.approval import Request
 from croncord.domain.runs.lifecycle import (
     HOLDS,
@@ -427,8 +427,13 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def is_unreported(self) -> bool:
-        """Whether only its node knows what has happened. Nothing may assign, hold or skip it."""
+        """Whether only its node knows what has happened."""
         return self.reason is Reason.UNREPORTED
+
+    @property
+    def is_withdrawable(self) -> bool:
+        """Whether its script cannot have started, so that it may be assigned, held or skipped."""
+        return self.state is RunState.PENDING and self.reason is not Reason.UNREPORTED
 
     @property
     def is_missed_ping(self) -> bool:
@@ -501,7 +506,7 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def _is_ready(self) -> bool:
-        is_free = self.state is RunState.PENDING and self.node is None and not self.is_unreported
+        is_free = self.node is None and self.is_withdrawable
         return is_free and not self.awaits_approval and not self.is_waiting
 
     @property
@@ -583,3 +588,18 @@ def run_id(job_id: str, nominal_time: datetime, key: str = "tick", target: str =
     digest = hashlib.blake2b(parts.encode(), digest_size=9).digest()
     stamp = max(0, milliseconds(nominal_time)).to_bytes(6, "big")
     return base64.b32hexencode(stamp + digest).decode().lower()
+
+
+def tick_key(set_back_at: datetime | None) -> str:
+    return f"tick after {milliseconds(set_back_at)}" if set_back_at else "tick"
+
+
+def recurs_since(job: Job, tick: datetime) -> datetime | None:
+    """Return when the clock was set back, if that makes a scheduled time occur again."""
+    back = job.set_back
+    return back.at if back and back.at < tick <= back.until else None
+
+
+def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:
+    """Return the deterministic run ID for a scheduled time. One that recurs gets another ID."""
+    return run_id(job.id, tick, tick_key(recurs_since(job, tick)), target)

@@ -8,14 +8,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.jobs.scheduled_times import tick_run_id
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.gates import GATES, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import matches
-from croncord.domain.runs.record import run_id
+from croncord.domain.runs.record import run_id, tick_run_id
 from croncord.features.discovery.host_process import SCHEDULED
 from croncord.features.discovery.messages import Lapse, Order, Result
 from croncord.scheduler.due_ticks import TICKS_PER_JOB

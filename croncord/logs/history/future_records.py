@@ -12,10 +12,9 @@ from typing import Final
 
 from croncord.clock import Clock
 from croncord.clock.pacing import checkpoint
-from croncord.domain.jobs.scheduled_times import tick_run_id
 from croncord.domain.model import Job, SetBack
 from croncord.domain.runs.lifecycle import RunState, Trigger
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, tick_run_id
 from croncord.errors import StoreError
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.ports import RunFilter

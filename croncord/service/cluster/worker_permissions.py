@@ -19,6 +19,7 @@ from croncord.service.cluster.worker_values import (
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.command import Command
+from croncord.state.delegations.reports import ReportRuns
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.reconnecting import ReconnectRuns
@@ -43,7 +44,7 @@ def own_command(command: Command, name: str, disk: str, now: datetime) -> Comman
             is_own = is_own and not (node.http or node.raft or node.joining)
         case ClaimRuns() | ReconnectRuns() | FinishRuns() | ReportKill():
             is_own = command.node == name
-        case ReportFiles() | ReportChangedFiles():
+        case ReportFiles() | ReportChangedFiles() | ReportRuns():
             is_own = command.node == name
         case RemoveNode():
             is_own = command.name == name and command.deregisters and not command.revokes_token
@@ -67,6 +68,8 @@ def _bounded(command: Command, now: datetime) -> Command:
                 raise Malformed(f"a worker may report at most {RUNS_MAX} results at once")
             results = tuple(bounded_result(it, now) for it in command.results)
             return msgspec.structs.replace(command, results=results)
+        case ReportRuns() if sum(1 + len(it.entries) for it in command.reports) > 2 * RUNS_MAX:
+            raise Malformed(f"a worker may report at most {RUNS_MAX} scheduled times at once")
         case ReportKill():
             signalled_at = past_instant(command.signalled_at, now)
             return msgspec.structs.replace(command, signalled_at=signalled_at)

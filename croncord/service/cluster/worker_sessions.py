@@ -87,6 +87,7 @@ from croncord.state.cluster.workers import (
 )
 from croncord.state.command import Command
 from croncord.state.commands import decode_command
+from croncord.state.delegations.reports import ReportRuns
 from croncord.state.port import Replica
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.logs import awaits_result
@@ -561,6 +562,9 @@ class ConnectedWorker:
         if isinstance(command, PutNode):
             node = without_reserved_labels(self._sessions.replica.state, command.node)
             command = msgspec.structs.replace(command, node=node)
+        if isinstance(command, ReportRuns):
+            member, instance = self._sessions.name, self._greeting.instance
+            command = msgspec.structs.replace(command, member=member, instance=instance)
         if isinstance(command, FinishRuns) and self._cipher is not None:
             command = self._cipher.from_worker(command)
         return command

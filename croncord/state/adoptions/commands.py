@@ -110,6 +110,7 @@ def _apply_changes(
             state.put_job(replace(job, next_due=None))
         elif job is not None:
             rows += _continue_job(state, command, change, was_stopped=was_stopped)
+        state.delegations.changed_jobs.add(new.key)
         if change.forgets:
             new = replace(new, alert="")
         else:

@@ -10,6 +10,7 @@ from typing import Annotated, ClassVar, Final
 
 import msgspec
 
+from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import reworded, since
 from croncord.domain.model import AHEAD, Instant, Job, ScheduleState, SetBack, script_sha256
 from croncord.domain.notifications.model import Notice
@@ -19,6 +20,7 @@ from croncord.state.adoptions.table import put_rescheduled
 from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.zone_rules import REPLACED_RULES, end_replaced_rules
 from croncord.state.command import LeaderCommand, Part
+from croncord.state.delegations.expecting import RECLAIMED, set_aside
 from croncord.state.notifications.alerts import store_watch
 from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.runs.backlog import drop_backlog_after
@@ -119,6 +121,8 @@ def _restart_timers(run: Run, at: datetime) -> Run:
     elif run.wait is not None and run.wait.ended_at is not None:
         wait = msgspec.structs.replace(run.wait, ended_at=min(at, run.wait.ended_at))
         run = msgspec.structs.replace(run, wait=wait)
+    if run.report_by is not None:
+        run = msgspec.structs.replace(run, report_by=due_at + REPORT_WITHIN)
     if run.turn is not None:
         run = msgspec.structs.replace(run, turn=msgspec.structs.replace(run.turn, given_at=at))
     return msgspec.structs.replace(run, due_at=due_at, decided_at=decided_at, attempts=attempts)
@@ -143,12 +147,14 @@ def _reschedule(
         set_back=SetBack(at=at, until=until, done=tick.done),
     )
     put_rescheduled(state, job)
+    RECLAIMED.of(state).pop(job.id, None)
     future_runs = [
         run
         for run in state.runs_of_job(job.id)
         if run.trigger in TICKS and run.nominal_time > at and not run.attempts
     ]
     rows = skip_pending(state, future_runs, Reason.CLOCK_SET_BACK, command)
+    rows += set_aside(state, state.in_order(it for it in future_runs if it.is_unreported), command)
     state.drop_recent_after(job.id, at)
     return [*rows, *end_run(state, _set_back_record(state, job, command), command)]
 

@@ -6,12 +6,13 @@ only the worker, its runs and what those need.
 
 from collections.abc import Callable, Iterable, Iterator
 
+from croncord.domain.delegation import Delegation
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
-from croncord.protocol.worker import Orders
+from croncord.protocol.worker import DelegationNews, Orders
 from croncord.state.adoptions.table import is_adopted_on
 from croncord.state.runs.concurrency import overlapping_active_runs, running_beside
 from croncord.state.runs.reconnecting import lost_attempt
@@ -56,6 +57,7 @@ class OrderTracker:
         self._absent: set[str] = set()
         """Upstream runs whose records this member did not have for the last orders."""
         self._holds_back = False
+        self._delegations: dict[str, Delegation] | None = None
 
     @property
     def run_ids(self) -> set[str]:
@@ -72,6 +74,12 @@ class OrderTracker:
 
         `members` is the result of `addresses_of`.
         """
+        if self._delegations is None:  # the answer to its last report may not have reached it
+            own = (it for it in state.lost.values() if it.delegated_to == self.name)
+            self._active_attempts |= {
+                LogKey(it.id, 1) for it in own if it.reason is Reason.NODE_DOWN
+            }
+        delegations = self._delegation_news(state)
         given = state.runs_of_node(self.name)
         mine = {run.id: run for run in given if _may_be_taken(state, run)}
         self._holds_back = len(mine) < len(given)
@@ -92,7 +100,8 @@ class OrderTracker:
         secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
         versions = {(job.id, job.version) for job in jobs}
         contents = (state.nodes[self.name], state.level, mine, lost, versions, secrets, members)
-        if contents == self._last_sent and not any(map(self._find_run, self._absent)):
+        is_same = delegations is None and contents == self._last_sent
+        if is_same and not any(map(self._find_run, self._absent)):
             return None
         self._last_sent = contents
         known, self._jobs = self._jobs, versions
@@ -106,7 +115,22 @@ class OrderTracker:
             before=self._earlier_runs(state, runs),
             secrets=secrets,
             adopted=tuple(job.id for job in jobs if is_adopted_on(state, self.name, job.id)),
+            delegations=delegations,
             members=members,
+        )
+
+    def _delegation_news(self, state: ClusterState) -> DelegationNews | None:
+        now, sent = state.delegations.of_node(self.name), self._delegations or {}
+        if now == self._delegations:
+            return None
+        is_whole = self._delegations is None or not sent.keys() <= now.keys()
+        self._delegations = dict(now)
+        changed = tuple(it for job_id, it in now.items() if it is not sent.get(job_id))
+        new = (it for it in changed if it.job_id not in sent or it.terms != sent[it.job_id].terms)
+        return DelegationNews(
+            changed=changed,
+            jobs=tuple(state.jobs[it.job_id] for it in new if not it.terms.is_recalled),
+            job_ids=tuple(now) if is_whole else None,
         )
 
     def _earlier_runs(self, state: ClusterState, runs: Iterable[Run]) -> tuple[Run, ...]:
@@ -133,6 +157,7 @@ class OrderChanges:
         self._state: ClusterState | None = None
         self._changed_runs: set[str] = set()
         self._changed_nodes: set[str] = set()
+        self._changed_delegations: set[str] = set()
         self._for_all: tuple[object, ...] = ()
         self._for_runs: tuple[object, ...] = ()
         self._by_name: dict[str, set[OrderTracker]] = {}
@@ -164,6 +189,7 @@ class OrderChanges:
         found = self._concerned(state) if self._run_ids else set()
         self._changed_runs.clear()
         self._changed_nodes.clear()
+        self._changed_delegations.clear()
         for_runs = (state.definitions_digest, state.secrets.digest)
         if for_runs != self._for_runs:
             found.update(*self._by_run.values())
@@ -179,9 +205,11 @@ class OrderChanges:
         state.lost.watch(self._changed_runs)
         state.nodes.watch(self._changed_nodes)
         state.workers.watch(self._changed_nodes)
+        state.delegations.watch(self._changed_delegations)
 
     def _concerned(self, state: ClusterState) -> set[OrderTracker]:
         found, names = set(self._waiting), set(self._changed_nodes)
+        names.update(key.rpartition("/")[2] for key in self._changed_delegations)
         for run_id in self._changed_runs:
             found.update(self._by_run.get(run_id, ()))
             run = state.open_runs.get(run_id)
@@ -228,7 +256,7 @@ def _definitions(state: ClusterState, runs: Iterable[Run]) -> list[Job]:
 
 
 def state_of(orders: Orders, before: ClusterState) -> ClusterState:
-    """Build a worker's state from its orders. `before` supplies the definitions sent earlier."""
+    """Build a worker's state from its orders. It takes over what was sent for `before`."""
     state = ClusterState()
     state.cluster_id, state.level = orders.cluster_id, orders.level
     state.nodes[orders.node.name] = orders.node
@@ -238,8 +266,14 @@ def state_of(orders: Orders, before: ClusterState) -> ClusterState:
     for job in orders.jobs:
         others = (each for each in state.versions.get(job.id, ()) if each.version != job.version)
         state.versions[job.id] = (*others, job)
+    state.jobs, state.delegations = before.jobs, before.delegations
+    if orders.delegations is not None:
+        _take_delegations(state, orders.delegations)
+    delegated = state.delegations.of_node(orders.node.name)
+    for job_id in state.jobs.keys() - delegated.keys():
+        del state.jobs[job_id]
     for job_id, versions in state.versions.items():
-        state.jobs[job_id] = versions[-1]
+        state.jobs.setdefault(job_id, versions[-1])
     for run in orders.runs:
         state.put_run(run)
     for run in orders.lost:
@@ -247,3 +281,14 @@ def state_of(orders: Orders, before: ClusterState) -> ClusterState:
     for secret in orders.secrets:
         state.secrets[secret.name] = secret
     return state
+
+
+def _take_delegations(state: ClusterState, news: DelegationNews) -> None:
+    if news.job_ids is not None:
+        kept = set(news.job_ids)
+        for ended in [it for it in state.delegations.values() if it.job_id not in kept]:
+            del state.delegations[ended.key]
+    for delegation in news.changed:
+        state.delegations.put(delegation)
+    for job in news.jobs:
+        state.jobs[job.id] = job

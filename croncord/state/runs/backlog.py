@@ -67,10 +67,14 @@ class Series(Value, frozen=True, kw_only=True):
     steps: tuple[SkippedStep, ...]
     jitter_seconds: int
     times: tuple[TimeRange, ...]
+    first_node: str = ""
+    """For one node of an every-node job: the node whose run begins each workflow run."""
 
     def records_at(self, time: datetime) -> list[Run]:
         first = self.record
-        ids = {first.id: run_id(first.job_id, time, "tick", "")}
+        ids = {first.id: run_id(first.job_id, time, "tick", first.target)}
+        if self.first_node:
+            first = replace(first, flow=run_id(first.job_id, time, "tick", self.first_node))
         delay = timedelta(
             seconds=jitter_seconds(self.jitter_seconds, first.job_id, milliseconds(time))
         )
@@ -135,6 +139,17 @@ def drop_backlog_after(state: ClusterState, at: datetime) -> None:
     for series in [it for it in BACKLOG.of(state).values() if it.record.nominal_time > at]:
         begun = (it for it in series.times if it.first <= at)
         _keep(state, series, [time for time in times_of(begun) if time <= at])
+
+
+def drop_from_backlog(
+    state: ClusterState, keys: Sequence[str], times: Sequence[datetime]
+) -> tuple[str, ...]:
+    """Forget ascending times that have other records now. Return the keys that still exist."""
+    backlog, dropped = BACKLOG.of(state), set(times)
+    for series in filter(None, map(backlog.get, keys)):
+        if times and series.times[0].first <= times[-1] and times[0] <= series.times[-1].last:
+            _keep(state, series, [it for it in times_of(series.times) if it not in dropped])
+    return tuple(it for it in keys if it in backlog)
 
 
 def _keep(state: ClusterState, series: Series, times: Sequence[datetime]) -> None:

@@ -143,7 +143,7 @@ def _skipped(runs: Iterable[Run], reason: Reason, command: Command, detail: str 
     return [
         not_launched(run, RunState.SKIPPED, reason, command, detail)
         for run in runs
-        if run.state is RunState.PENDING
+        if run.is_withdrawable
     ]
 
 

@@ -15,7 +15,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.gates import gates_of, stopping_pause
-from croncord.domain.runs.lifecycle import HOLDS, PAUSES, MaybeReason, Reason, RunState
+from croncord.domain.runs.lifecycle import HOLDS, PAUSES, MaybeReason, Reason
 from croncord.domain.runs.record import Run
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.state import ClusterState, Outcome
@@ -57,7 +57,7 @@ def follow_pauses(state: ClusterState, runs: Iterable[Run], at: datetime) -> lis
     Those were created just ahead of a scheduled time that now falls into the pause.
     """
     ahead = []
-    for run in state.in_order(it for it in runs if it.state is RunState.PENDING):
+    for run in state.in_order(it for it in runs if it.is_withdrawable):
         pause = pause_of(state, run)
         if pause is None:
             if run.reason in PAUSES:
@@ -90,7 +90,7 @@ def runs_to_update(state: ClusterState, old: Job | None, spec: JobSpec) -> list[
     is_same = replace(spec, paused=old.spec.paused) == old.spec
     found = []
     for run in state.in_order(state.runs_of_job(old.id)):
-        if run.state is not RunState.PENDING or run.approval is not None:
+        if not run.is_withdrawable or run.approval is not None:
             continue
         if is_same and run.job_version != old.version:
             continue
@@ -129,7 +129,7 @@ class HoldRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="HoldRuns"):
     def apply(self, state: ClusterState) -> Outcome[None]:
         for hold in self.holds:
             run = state.open_runs.get(hold.run_id)
-            if run is None or run.state is not RunState.PENDING or run.reason in PAUSES:
+            if run is None or not run.is_withdrawable or run.reason in PAUSES:
                 continue
             if hold.reason is None and run.is_held:
                 state.put_run(_released(run, self.at))

@@ -35,6 +35,8 @@ class RequestKill(Command[Run], frozen=True, kw_only=True, tag="RequestKill"):
             return refuse(
                 "conflict", "the run has already finished", before="the run has ended already"
             )
+        if run.is_unreported:
+            return refuse("unreported", f"{run.delegated_to} has not reported the run")
         if run.kill is not None:
             return Outcome(run)
         if state.has(Rule.CANCEL_REFUSES_APPROVAL) and run.awaits_approval:

@@ -26,7 +26,7 @@ MISSED_TIMES = FeatureTable("missed_times", MissedTimes)
 def note_missed_time(state: ClusterState, ended: Run) -> None:
     job = state.jobs.get(ended.job_id)
     node = catch_up_host(job.spec) if job else ""
-    if not node or ended.claimed_at or ended.attempts:
+    if not node or ended.claimed_at or ended.attempts or ended.delegated_to:
         return
     if ended.reason in PAUSES or ended.state is RunState.KILLED:  # a user wants no run
         forget_missed_times(state, ended)

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import WITHOUT_NODE, RunState
+from croncord.domain.runs.lifecycle import WITHOUT_NODE
 from croncord.domain.runs.record import Run
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.runs.starting import with_version
@@ -33,7 +33,7 @@ class RequeueRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="RequeueRu
     def apply(self, state: ClusterState) -> Outcome[None]:
         for entry in self.runs:
             run = state.open_runs.get(entry.run_id)
-            if run is None or run.state is not RunState.PENDING or run.attempt != entry.attempt:
+            if run is None or not run.is_withdrawable or run.attempt != entry.attempt:
                 continue
             job = state.jobs.get(run.job_id)
             if entry.job_version == run.job_version:

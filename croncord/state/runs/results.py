@@ -254,7 +254,7 @@ class ConcludeRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, ta
             run = state.open_runs.get(conclusion.run_id)
             if run is None or run.attempt != conclusion.attempt:
                 continue
-            if conclusion.state not in _DECLARED_STATES:
+            if conclusion.state not in _DECLARED_STATES or run.is_unreported:
                 continue
             if conclusion.reason is Reason.EXPIRED and run.approval and not run.awaits_approval:
                 continue  # it was approved at the last moment

@@ -1,21 +1,24 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The leader's scheduling decisions and its assignments of runs to nodes."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import date, datetime
+from itertools import groupby
 from typing import Annotated
 
 import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
+from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.runs.gates import GATES, Source, stopping_pause
 from croncord.domain.runs.lifecycle import KnownTrigger, MaybeReason, Reason, RunState
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, tick_run_id
 from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.reservations import is_accepted
 from croncord.state.cluster.workers import note_secrets
 from croncord.state.command import LeaderCommand, Part
+from croncord.state.delegations.expecting import RECLAIMED, expect, forget_reclaimed, owners_at
 from croncord.state.runs.backlog import TimeRange, add_to_backlog
 from croncord.state.runs.concurrency import active_in_backfill, blocking_run
 from croncord.state.runs.endings import end_run, skip_pending, store_runs
@@ -96,7 +99,7 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
             firsts: dict[datetime, str] = {}
             for decision in sorted(
                 # Active runs first, as in `store_runs`.
-                batch.decisions,
+                self._undelegated(state, job, batch.decisions, firsts, rows),
                 key=lambda made: (
                     state.has(Rule.ACTIVE_RUNS_FIRST) and made.state is not RunState.PENDING
                 ),
@@ -128,8 +131,60 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
             decided.append(job.id)
         return Outcome(tuple(decided), rows=tuple(rows))
 
+    def _undelegated(
+        self,
+        state: ClusterState,
+        job: Job,
+        decisions: Sequence[Decision],
+        firsts: dict[datetime, str],
+        rows: list[Run],
+    ) -> Sequence[Decision]:
+        """Record delegated times as unreported, whatever was decided. Return the other decisions."""
+        if not state.delegations.of_job(job.id) and job.id not in RECLAIMED.of(state):
+            return decisions
+        rest: list[Decision] = []
+        for time, group in groupby(decisions, lambda it: it.nominal_time):
+            made = {it.target: it for it in group}
+            first = next(iter(made.values()))
+            owners = owners_at(state, job.id, first.earlier[0].first if first.earlier else time)
+            if not owners:
+                rest += made.values()
+                continue
+            head = owners[min(owners)].terms.target
+            firsts[time] = tick_run_id(job, time, head)
+            for name in sorted(owners):
+                decision = made.get(name) or msgspec.structs.replace(first, target="")
+                undecided = msgspec.structs.replace(
+                    decision, state=RunState.PENDING, node=None, detail="", is_deferred=False
+                )
+                row = _decided_row(state, job, undecided, self)
+                rows += expect(
+                    state, owners[name], row, earlier=first.earlier, first_node=head, command=self
+                )
+            rest += _for_other_nodes(state, job, made, owners)
+        forget_reclaimed(state, state.jobs[job.id])
+        return rest
+
     def affected_run_ids(self) -> Iterable[str]:
         return (decision.run_id for batch in self.jobs for decision in batch.decisions)
+
+
+def _for_other_nodes(
+    state: ClusterState, job: Job, made: Mapping[str, Decision], owners: Container[str]
+) -> list[Decision]:
+    """Return one time's decisions, given by target, for the nodes that have no delegation."""
+    if not job.spec.target.every_node:
+        return []
+    whole = made.get("")
+    if whole is None:
+        return [it for target, it in made.items() if target not in owners]
+    names = [it.name for it in expected_nodes(job, state) if it.name not in owners]
+    if whole.state is RunState.SKIPPED:
+        return [whole] if names else []
+    return [
+        msgspec.structs.replace(whole, run_id=tick_run_id(job, whole.nominal_time, it), target=it)
+        for it in names
+    ]
 
 
 class CatchUp(Part, frozen=True, kw_only=True):
@@ -256,11 +311,7 @@ class AssignRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag=
         assigned = []
         for assignment in self.assignments:
             run = state.open_runs.get(assignment.run_id)
-            if (
-                run is None
-                or run.attempt != assignment.attempt
-                or run.state is not RunState.PENDING
-            ):
+            if run is None or run.attempt != assignment.attempt or not run.is_withdrawable:
                 continue
             if run.lacks_turn or run.awaits_approval or run.is_waiting or run.is_held:
                 continue

@@ -24,6 +24,10 @@ class DelegationTable(Table[Delegation]):
         self.changed_nodes: set[str] = set()
         """Both are empty between commands."""
 
+    @property
+    def has_changes(self) -> bool:
+        return bool(self.changed_jobs or self.changed_nodes)
+
     def of_job(self, job_id: str) -> Mapping[str, Delegation]:
         """Return a job's delegations by node."""
         return self._by_job.get(job_id, {})
@@ -55,12 +59,10 @@ class DelegationTable(Table[Delegation]):
             self.changed_jobs.add(job.id)
 
     def link(self, job: Job) -> None:
-        self.mark(job)
         if job.spec.autonomous:
             self.wanted.setdefault(_host(job), {})[job.id] = None
 
     def unlink(self, job: Job) -> None:
-        self.mark(job)
         if job.spec.autonomous:
             _drop(self.wanted, _host(job), job.id)
 

@@ -56,6 +56,7 @@ class _Indexes:
         self.held: dict[str, dict[str, int]] = {}
         """Lock names to the runs that hold them, with the capacity that each run specifies."""
         self.approvals: SortedList[tuple[datetime, str]] = SortedList()
+        self.reports: SortedList[tuple[datetime, str]] = SortedList()
 
     def add(self, run: Run) -> None:
         self.versions.setdefault(run.job_id, _Groups())
@@ -68,6 +69,8 @@ class _Indexes:
             self.held.setdefault(name, {})[run.id] = places
         if run.approval is not None and run.awaits_approval:
             self.approvals.add((run.approval.until, run.id))
+        if run.report_by is not None:
+            self.reports.add((run.report_by, run.id))
 
     def remove(self, run: Run) -> None:
         if run.group:
@@ -81,6 +84,8 @@ class _Indexes:
             _drop(self.held, name, run.id)
         if run.approval is not None and run.awaits_approval:
             self.approvals.remove((run.approval.until, run.id))
+        if run.report_by is not None:
+            self.reports.remove((run.report_by, run.id))
 
     def _places(self, run: Run) -> Iterator[tuple[_Groups[Any], object]]:
         yield self.versions[run.job_id], run.job_version
@@ -248,6 +253,10 @@ class OpenRuns(RecentRuns):
     def approval_deadlines(self) -> Iterator[tuple[datetime, str]]:
         """Yield the expiry time and the id of each run that awaits approval, earliest first."""
         yield from self._open.approvals
+
+    def report_deadlines(self) -> Iterator[tuple[datetime, str]]:
+        """Yield `report_by` and the ID of each unreported run, earliest first."""
+        yield from self._open.reports
 
     def lock_blocker(
         self,

@@ -1,0 +1,115 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Holds the notifications of an autonomous job while its late reports arrive.
+
+Late runs change failures and alerts like any others. Only their messages wait, so that each kind is
+sent once, with a count. The leader ends the wait, because a node can vanish in the middle.
+"""
+
+from datetime import datetime, timedelta
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Instant, Job, Value
+from croncord.domain.notifications.model import Notice, Watch
+from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.runs.record import Run
+from croncord.state.notifications.open_alerts import has_open_alert
+from croncord.state.notifications.outbox import notify_job
+from croncord.state.state import ClusterState, FeatureTable
+
+QUIET: Final = timedelta(seconds=10)
+HOLD_MAX: Final = timedelta(minutes=15)
+_ORDER: Final = ("output", "warning", "missed", "lost", "failure")
+"""The style `changes` describes a problem by its last event."""
+
+
+class SlowRun(Value, frozen=True, kw_only=True):
+    due: Instant
+    finished_at: Instant
+
+
+class LateReports(Value, frozen=True, kw_only=True):
+    since: Instant
+    changed_at: Instant
+    notices: dict[str, Notice] = {}  # noqa: RUF012  # msgspec copies it
+    """The last one of each kind."""
+    slowest: SlowRun | None = None
+    """Of the successes, if the job has a deadline. Only the leader can compute that."""
+
+
+LATE_REPORTS = FeatureTable("late_reports", LateReports)
+"""By job ID."""
+
+
+def extend_hold(state: ClusterState, job_id: str, at: datetime) -> LateReports:
+    table = LATE_REPORTS.of(state)
+    known = table.get(job_id) or LateReports(since=at, changed_at=at)
+    table[job_id] = replace(known, changed_at=at)
+    return table[job_id]
+
+
+def hold(state: ClusterState, run: Run, notice: Notice) -> bool:
+    """Keep a notification for later if it must wait, and return whether it must."""
+    may_overtake = notice.kind == "recovery" and run.job_id in LATE_REPORTS.of(state)
+    if not (run.late_report or may_overtake):
+        return False
+    held = extend_hold(state, run.job_id, notice.at)
+    if (earlier := held.notices.get(notice.kind)) and notice.kind != "recovery":
+        notice = replace(notice, more=earlier.more + 1)
+    LATE_REPORTS.of(state)[run.job_id] = replace(held, notices=held.notices | {notice.kind: notice})
+    return True
+
+
+def note_finish_time(state: ClusterState, run: Run, at: datetime) -> None:
+    held = extend_hold(state, run.job_id, at)
+    known, new = held.slowest, SlowRun(due=run.nominal_time, finished_at=run.finished_at or at)
+    if known is None or new.finished_at - new.due >= known.finished_at - known.due:
+        LATE_REPORTS.of(state)[run.job_id] = replace(held, slowest=new)
+
+
+def is_arriving(state: ClusterState, job_id: str, now: datetime) -> bool:
+    """Whether the job's alerts should wait for further late reports."""
+    held = LATE_REPORTS.of(state).get(job_id)
+    if held is None or abs(now - held.since) >= HOLD_MAX:
+        return False
+    owners = state.delegations.of_job(job_id).values()
+    return (
+        abs(now - held.changed_at) < QUIET
+        or any(it.has_backlog and it.node in state.nodes and state.nodes[it.node].up for it in owners)
+        or any(it.late_report == "older" for it in state.active_runs(job_id))
+    )
+
+
+def release(state: ClusterState, job_id: str, deadline: datetime | None, at: datetime) -> None:
+    """Queue the held notifications. `deadline` is that of the slowest run."""
+    job, held = state.jobs.get(job_id), LATE_REPORTS.of(state).pop(job_id, None)
+    if job is None or held is None:
+        return
+    if held.slowest and deadline and held.slowest.finished_at > deadline:
+        _notify_deadline(state, job, held.slowest, deadline, at)
+    is_open = has_open_alert(state, job, at)
+    notices = [held.notices[it] for it in _ORDER if it in held.notices]
+    if success := held.notices.get("success"):
+        notices.append(replace(success, leaves_alert_open=is_open, still=0, open_failures=0))
+    if "recovery" in held.notices and not is_open:
+        notices.append(held.notices["recovery"])
+    for notice in notices:
+        notify_job(state, job, replace(notice, at=at), at)
+
+
+def _notify_deadline(
+    state: ClusterState, job: Job, run: SlowRun, deadline: datetime, at: datetime
+) -> None:
+    known = state.watches.get(job.id, Watch()).last_deadline
+    if (known is None or known < deadline) and "too_long" in kinds_of(job, state.notify_rule):
+        notice = Notice(
+            kind="too_long",
+            at=at,
+            job_id=job.id,
+            job=job.name,
+            nominal_time=run.due,
+            must_end_by=deadline,
+            detail="The run succeeded after that time, and its node has now reported it.",
+        )
+        notify_job(state, job, notice, at)

@@ -1,0 +1,187 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Begins, updates, recalls and reclaims delegations."""
+
+from collections.abc import Collection, Iterable
+
+from msgspec.structs import replace
+
+from croncord.domain.delegation import Delegation, Terms, cluster_fields
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.eligibility import expected_nodes, may_run
+from croncord.domain.model import Job, Name, join_names
+from croncord.domain.node_model import Node
+from croncord.domain.runs.placement import named_nodes
+from croncord.domain.runs.record import Run
+from croncord.state.adoptions.table import ADOPTIONS, is_adopted_on
+from croncord.state.audit import job_audit
+from croncord.state.command import AuditText, Command, Event
+from croncord.state.delegations.expecting import RECLAIMED, expected_runs, lose, reclaimed_text
+from croncord.state.deleted_jobs import job_event
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+def why_not_delegated(state: ClusterState, job: Job, node: Node) -> str:
+    """Return why the node must not start the job by itself; empty if it should."""
+    adoption, name = ADOPTIONS.of(state).get(job.id), node.name
+    is_moving = adoption is not None and (adoption.is_moving or adoption.is_stopped)
+    has_limit = any(f"{key}={value}" in state.label_limits for key, value in node.labels.items())
+    causes = (
+        (not job.spec.autonomous or cluster_fields(job.spec), "the job is not autonomous"),
+        (is_moving, "the job is being adopted or released"),
+        (job.spec.paused, "the job is paused"),
+        (state.paused, "the cluster is paused"),
+        (not may_run(job, node, state.secrets), f"{name} may not run the job"),
+        (not Rule.AUTONOMOUS_JOBS.applies_at(node.level), f"{name} has not been upgraded"),
+        (node.ephemeral_seconds, f"{name} is an ephemeral worker"),
+        (node.max_runs or has_limit, f"{name} has a run limit"),
+        (node.draining, f"{name} is drained"),
+    )
+    return next((text for applies, text in causes if applies), "")
+
+
+def settle_delegations(state: ClusterState, command: Command) -> list[Run]:
+    """Bring the delegations of the changed jobs and nodes up to date. Return the lost records."""
+    table = state.delegations
+    names: dict[str, set[str]] = {}
+    for job_id in table.changed_jobs:
+        names[job_id] = set(table.of_job(job_id))
+        if (job := state.jobs.get(job_id)) and job.spec.autonomous:
+            names[job_id].update(it.name for it in named_nodes(job.spec.target, state.nodes))
+    for name in table.changed_nodes:
+        for job_id in (
+            *table.of_node(name),
+            *table.wanted.get(name, ()),
+            *table.wanted.get("", ()),
+        ):
+            names.setdefault(job_id, set()).add(name)
+    table.changed_jobs.clear()
+    table.changed_nodes.clear()
+    rows: list[Run] = []
+    for job_id, nodes in sorted(names.items()):
+        for owner in filter(None, map(table.of_job(job_id).get, sorted(nodes))):
+            rows += _review(state, owner, command)
+        if (job := state.jobs.get(job_id)) and (free := nodes - table.of_job(job_id).keys()):
+            _begin(state, job, free, command)
+    return rows
+
+
+def _begin(state: ClusterState, job: Job, names: Collection[str], command: Command) -> None:
+    # The leader decides overdue times first: a node cannot know that they have not started.
+    if job.next_due is None or job.next_due <= command.at:
+        return
+    nodes = filter(None, map(state.nodes.get, sorted(names)))
+    ready = [it for it in nodes if _is_ready(state, job, it)]
+    every_node = job.spec.target.every_node
+    shares = expected_nodes(job, state) if ready and every_node else ready
+    shards = {it.name: (index, len(shares)) for index, it in enumerate(shares)}
+    for node in ready:
+        state.fence += 1
+        terms = Terms(
+            id=state.fence,
+            job_version=job.version,
+            anchor=job.anchor,
+            set_back_at=job.set_back.at if job.set_back else None,
+            first_due=job.next_due,
+            target=node.name if every_node else "",
+            is_adopted=is_adopted_on(state, node.name, job.id),
+        )
+        owner = Delegation(
+            job_id=job.id,
+            node=node.name,
+            disk=node.disk,
+            terms=terms,
+            reported_until=max(command.at, job.decided_until or command.at),
+            undecided_from=job.next_due,
+            shard=shards[node.name],
+        )
+        state.delegations.put(owner)
+
+
+def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
+    if not node.up or node.joining or why_not_delegated(state, job, node):
+        return False
+    if job.spec.target.every_node:
+        return True
+    if state.delegations.of_job(job.id):
+        return False
+    runs = () if job.spec.overlap == "allow" else state.active_runs(job.id)
+    return all(it.node == node.name for it in runs)
+
+
+def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:
+    job, node = state.jobs.get(owner.job_id), state.nodes.get(owner.node)
+    is_gone = node.disk != owner.disk if node else not owner.outlasts_node
+    if is_gone or state.job_or_deleted(owner.job_id) is None:
+        return _reclaim(state, owner, command)
+    terms = owner.terms if job is None else _following_times(owner.terms, job)
+    if job is None or node is None or _is_unwanted(state, job, node, terms):
+        terms = replace(terms, is_recalled=True)
+    elif not terms.is_recalled:
+        is_adopted = is_adopted_on(state, node.name, job.id)
+        terms = replace(terms, job_version=job.version, is_adopted=is_adopted)
+    if terms.set_back_at and terms.set_back_at != owner.terms.set_back_at:
+        owner = replace(owner, reported_until=min(owner.reported_until, terms.set_back_at))
+    state.delegations.put(replace(owner, terms=terms, undecided_from=job.next_due if job else None))
+    return []
+
+
+def _is_unwanted(state: ClusterState, job: Job, node: Node, terms: Terms) -> bool:
+    has_other_ids = job.spec.target.every_node != bool(terms.target)
+    return has_other_ids or bool(why_not_delegated(state, job, node))
+
+
+def _following_times(terms: Terms, job: Job) -> Terms:
+    set_back_at = job.set_back.at if job.set_back else None
+    if (job.anchor, set_back_at) == (terms.anchor, terms.set_back_at):
+        return terms
+    return replace(
+        terms,
+        anchor=job.anchor,
+        set_back_at=set_back_at,
+        first_due=job.next_due,
+        former_until=job.decided_until,
+    )
+
+
+def _reclaim(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:
+    """End a delegation without its node, which may have started any time up to now."""
+    job = state.jobs.get(owner.job_id)
+    if job and job.next_due and job.next_due <= command.at:
+        former = RECLAIMED.of(state).get(job.id, ())
+        RECLAIMED.of(state)[job.id] = (*former, replace(owner, reported_until=command.at))
+    end_delegation(state, owner)
+    return lose(state, expected_runs(state, owner), command, reclaimed_text(owner.node))
+
+
+def end_delegation(state: ClusterState, owner: Delegation) -> None:
+    del state.delegations[owner.key]
+    if owner.terms.target:
+        state.delegations.changed_nodes.add(owner.node)
+    if not state.delegations.of_job(owner.job_id) or not owner.terms.target:
+        state.delegations.changed_jobs.add(owner.job_id)
+        state.prune_versions(owner.job_id)
+
+
+class ReclaimJob(Command[Job], frozen=True, kw_only=True, tag="ReclaimJob"):
+    """Take a job, which may have been deleted, back from nodes that are down."""
+
+    needs_level = 6
+
+    job_id: str
+    nodes: tuple[Name, ...]
+
+    def apply(self, state: ClusterState) -> Outcome[Job]:
+        job, owners = state.job_or_deleted(self.job_id), state.delegations.of_job(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        names = sorted(owners.keys() & self.nodes)
+        if up := [it.name for it in map(state.nodes.get, names) if it and it.up]:
+            return refuse("conflict", f"cannot reclaim from nodes that are up: {join_names(up)}")
+        rows = [row for name in names for row in _reclaim(state, owners[name], self)]
+        return Outcome(job, rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return job_audit(state, self.job_id, "job.reclaim", f"from {join_names(self.nodes)}")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [job_event(outcome.value, "saved")]

@@ -1,0 +1,173 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""A node's report of the delegated times that it has started, skipped or missed."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.delegation import Action, Delegation, Entry, run_of
+from croncord.domain.model import Instant, Job
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.log_replicas import choose_replicas
+from croncord.domain.runs.placement import is_in_target
+from croncord.domain.runs.record import Run
+from croncord.state.command import Command, Event, Part
+from croncord.state.delegations.expecting import expected_runs, lose
+from croncord.state.delegations.owners import end_delegation
+from croncord.state.deleted_jobs import job_event
+from croncord.state.runs.backlog import drop_from_backlog
+from croncord.state.runs.endings import end_run, not_launched, store_runs
+from croncord.state.runs.missed_times import forget_missed_times
+from croncord.state.runs.starting import admit, with_version
+from croncord.state.state import ClusterState, Outcome, refuse
+
+_ENDS: Final[dict[Action, tuple[RunState, Reason]]] = {
+    "overlap": (RunState.SKIPPED, Reason.OVERLAP),
+    "queue_full": (RunState.SKIPPED, Reason.QUEUE_FULL),
+    "released": (RunState.SKIPPED, Reason.PAUSED),
+    "late": (RunState.MISSED, Reason.LATE),
+    "host_off": (RunState.MISSED, Reason.HOST_OFF),
+}
+
+
+class JobReport(Part, frozen=True, kw_only=True):
+    """Everything that a node knows about one delegation's times up to `until`."""
+
+    job_id: str
+    delegation: int
+    job_version: int
+    """The oldest version that the node will still report."""
+    until: Instant
+    entries: tuple[Entry, ...] = ()
+    newest_start: Instant | None = None
+    """The time of its last started entry, which may be after `until`."""
+    has_backlog: bool = False
+    is_final: bool = False
+    """The node has stored the recall, and has started nothing after `until`."""
+
+
+class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="ReportRuns"):
+    """Record a node's entries. Repeating it changes nothing."""
+
+    needs_level = 6
+    is_audited = False
+
+    node: str
+    instance: str
+    member: str
+    """The member that receives the node's logs."""
+    reports: tuple[JobReport, ...]
+
+    def apply(self, state: ClusterState) -> Outcome[tuple[Event, ...]]:
+        """Return the events of the jobs whose unconfirmed nodes have changed."""
+        node = state.nodes.get(self.node)
+        if node is None or node.instance not in ("", self.instance):
+            return refuse("conflict", f"another process runs as {self.node}")
+        if not node.up:  # the leader would mark its runs as lost
+            return refuse("conflict", f"the leader has not heard from {self.node} yet")
+        rows, events = list[Run](), list[Event]()
+        for report in self.reports:
+            owner = state.delegations.of_job(report.job_id).get(self.node)
+            job = state.job_or_deleted(report.job_id)
+            if owner and job and self._accepts(owner, job, report):
+                rows += self._apply(state, owner, job, report)
+                if report.is_final or report.job_version > owner.confirmed_version:
+                    events.append(job_event(job, "saved"))
+        return Outcome(tuple(events), rows=tuple(rows))
+
+    def _accepts(self, owner: Delegation, job: Job, report: JobReport) -> bool:
+        if owner.terms.id != report.delegation or (report.is_final and not owner.terms.is_recalled):
+            return False
+        return owner.has_passed(report.until, max(self.at, job.decided_until or self.at))
+
+    def _apply(
+        self, state: ClusterState, owner: Delegation, job: Job, report: JobReport
+    ) -> list[Run]:
+        entries = {it.time: it for it in report.entries if owner.reported_until < it.time}
+        times = sorted(it for it in entries if it <= report.until)
+        owner = replace(
+            owner,
+            reported_until=max(owner.reported_until, report.until),
+            series=drop_from_backlog(state, owner.series, times),
+        )
+        rows: list[Run] = []
+        for time in times:
+            rows += self._record(state, owner, job, entries[time], report)
+        owner = replace(
+            owner,
+            confirmed_version=max(
+                owner.confirmed_version, min(report.job_version, owner.terms.job_version)
+            ),
+            has_backlog=report.has_backlog,
+        )
+        state.delegations.put(owner)
+        for run in expected_runs(state, owner):
+            if run.nominal_time > owner.reported_until:
+                rows += self._hand_back(state, run) if report.is_final else ()
+            elif run.nominal_time in times:  # under the ID from before the clock was set back
+                rows += self._skip(state, run, Reason.CLOCK_SET_BACK)
+            else:
+                rows += lose(state, [run], self, f"{self.node} has no record of this time")
+        if report.is_final:
+            end_delegation(state, owner)
+        return rows
+
+    def _record(
+        self, state: ClusterState, owner: Delegation, job: Job, entry: Entry, report: JobReport
+    ) -> list[Run]:
+        version = state.job_version(job.id, entry.job_version) or job
+        run = run_of(version, self.node, owner.terms.target, owner.shard, entry)
+        known = state.run(run.id)
+        if known and not known.is_unreported:
+            return []
+        if known:
+            run = replace(run, flow=known.flow)
+        elif run.target and (first := min(state.delegations.of_job(job.id))) != self.node:
+            run = replace(run, flow=entry.run_id(job.id, first))
+        run = replace(run, decided_at=min(max(entry.at, entry.time), self.at))
+        if entry.business_date and abs(entry.business_date.year - entry.time.year) > 1:
+            run = replace(run, business_date=None)  # date arithmetic must not overflow
+        if entry.is_overdue(self.at):
+            is_older = report.newest_start is not None and entry.time < report.newest_start
+            run = replace(run, late_report="older" if is_older else "newest")
+        if not entry.has_started:
+            end, reason = _ENDS[entry.action]
+            if end is RunState.MISSED and job.paused_at and job.paused_at <= entry.time:
+                end, reason = RunState.SKIPPED, Reason.PAUSED
+            return end_run(state, not_launched(run, end, reason, self, entry.detail), self)
+        members = [it for it in state.nodes.index.members if state.nodes[it].up]
+        run = replace(
+            run,
+            state=RunState.RUNNING,
+            node=self.node,
+            replicas=choose_replicas(run.id, self.member, members),
+            due_at=min(run.due_at, max(entry.at, entry.time)),
+            claimed_at=run.decided_at,
+        )
+        (state.reopen_run if known and not known.is_open else state.put_run)(run)
+        forget_missed_times(state, run)
+        return []
+
+    def _hand_back(self, state: ClusterState, run: Run) -> list[Run]:
+        """Turn a time that the node will never start into an ordinary run."""
+        job = state.jobs.get(run.job_id)
+        if job is None or job.spec.heartbeat:
+            return self._skip(state, run, Reason.DELETED)
+        target = self.node if job.spec.target.every_node else ""
+        run = replace(run, reason=None, delegated_to="", report_by=None, target=target)
+        if target and not is_in_target(job.spec.target, state.nodes, target):
+            detail = f"{target} is no longer in the job's target"
+            return self._skip(state, run, Reason.NODE_LEFT, detail)
+        return store_runs(state, admit(state, job, with_version(run, job), ""), self)
+
+    def _skip(self, state: ClusterState, run: Run, reason: Reason, detail: str = "") -> list[Run]:
+        run = replace(run, report_by=None)
+        return end_run(state, not_launched(run, RunState.SKIPPED, reason, self, detail), self)
+
+    def events(self, outcome: Outcome[tuple[Event, ...]]) -> Iterable[Event]:
+        return outcome.value
+
+    def created_runs(self, state: ClusterState) -> Iterable[Run]:
+        times = {(report.job_id, it.time) for report in self.reports for it in report.entries}
+        return (it for it in state.runs_of_node(self.node) if (it.job_id, it.nominal_time) in times)
