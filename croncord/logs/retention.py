@@ -240,6 +240,7 @@ class Retention:
             for job_id, keep in limits.items()
             if job_id in self._untrimmed
         }
+        revision = self._ledger.revision()
         run_ids = await self._ledger.excess({**limits, **tolerated}, self._clock.now() + SOON)
         for batch in _batches(run_ids, DELETED_AT_ONCE):
             runs = await self._records(batch)
@@ -249,6 +250,8 @@ class Retention:
                 for run in runs
                 if run.flow_id not in needed
                 and not (limits[run.job_id].exempts_open_failures and failures.of_run(run.id))
+                # It may have just replaced the unreported record that was in excess.
+                and not (run.late_report and self._ledger.revision(run.job_id) > revision)
             ]
             for run, cutoff in await self._ledger.inspect(partial(_cutoffs_after, runs, limits)):
                 self._ledger.cutoffs.advance(run.job_id, [run.state], cutoff)
@@ -278,8 +281,10 @@ class Retention:
         return [run async for run_id in paced(run_ids) if (run := self._ledger.get(run_id))]
 
     async def _delete(self, runs: list[Run]) -> None:
+        # A log with the ID of an unreported record belongs to the run that replaces it.
+        ended = (run for run in runs if not run.is_unreported)
         # Attempt 0 holds a run's input files.
-        outputs = [LogKey(run.id, number) for run in runs for number in range(run.attempt + 1)]
+        outputs = [LogKey(run.id, number) for run in ended for number in range(run.attempt + 1)]
         keys = [key for output in outputs for key in (output, output.files)]
         for key in keys:
             self._stop_copying(key)
@@ -287,8 +292,10 @@ class Retention:
         if held:
             self._unchecked_days.update(day_of(pack(key)) for key in held)
             await self._local.delete(held)
-        if runs:
-            await self._ledger.delete([run.id for run in runs])
+        if run_ids := [
+            it.id for it in runs if not it.is_unreported or self._ledger.get(it.id) == it
+        ]:
+            await self._ledger.delete(run_ids)
 
     async def _shrink_old_days(self) -> None:
         """Free the space of the days that are past the cluster's age limit."""

@@ -47,6 +47,7 @@ class JobCounts(NamedTuple):
     size: int = 0
     """Bytes of the runs' logs and artifacts."""
     never_started: int = 0
+    """Including unreported ones, which must not displace real runs."""
 
 
 def is_complete(reading: Reading) -> bool:
@@ -137,7 +138,7 @@ class CountUpdate:
             digest[0] += sign
             digest[1] ^= check
         change = self._jobs.setdefault(run.job_id, [0, 0, 0, 0])
-        if run.never_started:
+        if run.never_started or run.is_unreported:
             change[3] += sign
         else:
             change[0] += sign

@@ -2,8 +2,8 @@
 
 A job keeps its newest runs as long as they fit both limits, and always the newest one. Of the older
 runs it keeps those that are among its newest failures and still fit the byte limit. Records of runs
-that never started have a limit of their own. The limits on runs never split a run group, which
-could then not be continued.
+that never started or are unreported have a limit of their own. The limits on runs never split a run
+group, which could then not be continued.
 
 The search starts from the job's counts and walks its index from the old end, so it visits only the
 excess records and the retained failures.
@@ -16,7 +16,7 @@ from itertools import islice, takewhile
 from typing import Final
 
 from croncord.domain.retention import LAST_RUNS, Cutoff, RetentionLimits, stored_bytes
-from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.logs.history.counts import ROWS, job_counts
@@ -30,6 +30,7 @@ _TIME_CHARACTERS: Final = 9
 """This much of a run ID depends only on the scheduled time."""
 _NEVER_STARTED: Final = (RunState.SKIPPED, RunState.MISSED)
 _STARTED: Final = tuple(state for state in RunState if state not in {*_NEVER_STARTED, *OPEN_STATES})
+_UNREPORTED: Final = index_prefix(Reason.UNREPORTED)
 
 
 def oldest_kept(now: datetime, days: int) -> datetime:
@@ -68,9 +69,10 @@ def records_before(reading: Reading, job_id: str, cutoff: datetime) -> Iterator[
 def cutoff_after(reading: Reading, run: Run, keep: RetentionLimits) -> Cutoff:
     """Return the cutoff that the deletion of an excess record causes."""
     index, after = _JobIndex(reading, run.job_id), run.nominal_time + _MILLISECOND
-    later = index.oldest_first(_NEVER_STARTED if run.never_started else _STARTED, first_id(after))
+    has_run = not (run.never_started or run.is_unreported)
+    later = index.oldest_first(_STARTED if has_run else _NEVER_STARTED, first_id(after))
     at = next((_time_of(key) for key, _ in later), after)
-    if not run.never_started and job_counts(reading, run.job_id).size > keep.bytes_per_job:
+    if has_run and job_counts(reading, run.job_id).size > keep.bytes_per_job:
         return Cutoff(at, "bytes", keep.bytes_per_job)
     return Cutoff(at, "runs", keep.runs_per_job)
 
@@ -126,6 +128,8 @@ def excess_records(
     for key, is_failure in index.oldest_first(_STARTED):
         if runs <= 1 or (runs <= keep.runs_per_job and size <= keep.bytes_per_job):
             found = found if is_too_large else index.without_group_of(key, found)
+            # The records that replace these may be gone from all members by now.
+            found += sorted({*takewhile(key.__gt__, index.unreported())}.difference(found))
             break
         own_size = size_of(key)
         if is_failure and failures <= keep.failures_per_job:
@@ -151,10 +155,19 @@ class _JobIndex:
         self._prefix = index_prefix(job_id)
 
     def oldest_first(
-        self, states: Iterable[RunState], first: bytes = b""
+        self, states: tuple[RunState, ...], first: bytes = b""
     ) -> Iterator[tuple[bytes, bool]]:
         """Yield the record keys from `first` on, and whether each run failed."""
-        return heapq.merge(*(self._in_state(state, first) for state in states))
+        found = heapq.merge(*(self._in_state(state, first) for state in states))
+        if states == _NEVER_STARTED:
+            return heapq.merge(found, ((key, False) for key in self.unreported(first)))
+        return (it for it in found if not (it[1] and self.is_unreported(it[0])))
+
+    def unreported(self, first: bytes = b"") -> Iterator[bytes]:
+        return (key for key, _ in self._in_state(RunState.LOST, first) if self.is_unreported(key))
+
+    def is_unreported(self, key: bytes) -> bool:
+        return self._reading.get("reason", _UNREPORTED + key) is not None
 
     def _in_state(self, state: RunState, first: bytes) -> Iterator[tuple[bytes, bool]]:
         prefix, is_failure = self._prefix + index_prefix(state), state in BROKEN_STATES
@@ -169,6 +182,8 @@ class _JobIndex:
         for state in states:
             prefix = self._prefix + index_prefix(state)
             found = self._reading.below(PAIR, prefix + end)
+            while found and self.is_unreported(found[0].removeprefix(prefix)):
+                found = self._reading.below(PAIR, found[0])
             if found and found[0].startswith(prefix):
                 newest = max(newest, found[0][len(prefix) :])
         return newest

@@ -27,7 +27,7 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
-from croncord.errors import FieldError, Invalid
+from croncord.errors import FieldError, Invalid, StoreError
 from croncord.logs.history.change_log import CHANGES, ChangeLog
 from croncord.logs.history.counts import (
     COUNTS,
@@ -124,16 +124,31 @@ class RunHistoryStore(DayStore[Run | None]):
         return self._revisions.of(key)
 
     def put(self, rows: Sequence[Run]) -> None:
-        """Insert or replace records. They are readable at once, and durable after `flush`."""
+        """Insert or replace records. They are readable at once, and durable after `flush`.
+
+        An unreported record never replaces a reported one.
+        """
+        kept: dict[bytes, Run] = {}
         for run in rows:
-            self._revisions.change(run)
+            key = run.id.encode()
+            held = (kept.get(key) or self._if_readable(run.id)) if run.is_unreported else None
+            if held is None or held.is_unreported:
+                kept[key] = run
+                self._revisions.change(run)
         self.totals.add(rows)
-        self._write({run.id.encode(): run for run in rows})
+        self._write(kept)
         buffered = len(self._waiting)
         self._let_go()
         if len(self._waiting) < buffered:
             self._unwritten_keys = None
             self._revisions.change_all()
+
+    def _if_readable(self, run_id: str) -> Run | None:
+        try:
+            return self.get(run_id)
+        except StoreError as error:
+            self._note_damage(str(error))
+            return None
 
     async def delete(self, run_ids: Sequence[str]) -> None:
         """Delete records and wait until that is on disk. Works on a full disk too."""

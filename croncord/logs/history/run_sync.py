@@ -1,7 +1,7 @@
 """Copies missing run records from other members.
 
 Only the differing parts of a day are fetched. A record in the state `lost` is replaced by one with
-a known result.
+a known result, and an unreported one by any other.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -80,6 +80,8 @@ class RunHistorySync(PeerSync):
 
     def _is_newer(self, run: Run) -> bool:
         held = self._ledger.get(run.id)
+        if held is not None and held.is_unreported != run.is_unreported:
+            return held.is_unreported
         if held is None or (held.state is RunState.LOST and run.state is not RunState.LOST):
             return True
         # Records can change within a state: a run can be lost again, a kill can be requested, and

@@ -11,6 +11,7 @@ from croncord.metrics import DURATIONS, SECONDS, Family, Histogram, counter
 from croncord.state.command import Command
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica
+from croncord.state.runs.backlog import RecordBacklog
 from croncord.state.runs.logs import CloseLogs
 from croncord.state.state import Outcome
 
@@ -34,7 +35,8 @@ class RunTally:
         if isinstance(command, CloseLogs | RaiseAlarms):
             return  # these commands only update runs that had already finished
         for row in outcome.rows:
-            if not row.is_open:
+            # After an outage of the cluster, the reports are about to replace these.
+            if not row.is_open and not (row.is_unreported and isinstance(command, RecordBacklog)):
                 self._count(row)
 
     def _count(self, row: Run) -> None:

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from croncord.domain import model
-from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
 from croncord.logs.history.run_history import RunHistoryStore
@@ -421,3 +421,52 @@ async def test_one_percent_beyond_the_run_limit_is_deleted_every_ten_minutes(sto
     assert [await count_after(new) for new in (0, 1)] == [200, 201]
     limits["j1"] = model.Retention(runs=199)
     assert await count_after(1) == 199
+
+
+def unreported(run):
+    return msgspec.structs.replace(
+        run, state=RunState.LOST, reason=Reason.UNREPORTED, finished_at=NOW, log=LogInfo()
+    )
+
+
+@pytest.mark.parametrize("state", [RunState.SUCCEEDED, RunState.SKIPPED, RunState.LOST])
+async def test_a_report_replaces_an_unreported_record_and_never_the_reverse(
+    ledger, tmp_path, state
+):
+    real = msgspec.structs.replace(row(3), state=state, trigger=Trigger.CATCH_UP)
+    stale = await RunHistoryStore.start(tmp_path / "stale")
+    stale.put([unreported(row(3))])
+    ledger.put([real, unreported(real)])
+    await ledger.flush()
+    ledger.put([unreported(real)])
+    for own, other in ((ledger, stale), (stale, ledger)):
+        await RunHistorySync(
+            own,
+            OtherLedger(other),
+            clock=ManualClock(NOW),
+            addresses=lambda: {"n2": "http://n2"},
+            oldest=lambda: NOW - timedelta(days=90),
+        ).fill()
+        assert own.get(real.id) == real
+        assert kept(own, reason="unreported") == []
+        totals = await own.totals.by_job(NOW - timedelta(days=4), NOW)
+        assert totals["j1"].states == {state: 1}
+    await stale.stop()
+
+
+async def test_unreported_records_displace_no_runs_and_do_not_outlast_them(store, ledger):
+    real = [row(2, minute=it) for it in range(5)]
+    failed = msgspec.structs.replace(row(3), state=RunState.FAILED)
+    silent = [unreported(row(1, minute=it)) for it in range(2)]
+    ledger.put([*real, failed, *silent, unreported(row(4))])
+    await ledger.flush()
+    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=4)).apply()
+    assert kept(ledger) == [it.id for it in (*silent, *real[:4], failed)]
+
+
+async def test_deleting_an_unreported_record_spares_the_log_of_the_reported_run(store, ledger):
+    old, new = unreported(row(3)), unreported(row(2))
+    await keep(store, ledger, [old, new])
+    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=1)).apply()
+    assert kept(ledger) == [new.id]
+    assert store.status(LogKey(old.id, 1)) is not None
