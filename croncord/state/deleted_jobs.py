@@ -66,6 +66,12 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
     for failure in summary.failures:
         recording.store(state, failure)
     recording.close_for_former_nodes(state, summary.failures)
+    since = [
+        it for it in (*summary.ended_since, *state.active_runs(job.id)) if not it.is_unreported
+    ]
+    for target in sorted({it.work.node for it in summary.failures if it.silence}):
+        reported = {it.nominal_time for it in since if it.target == target}
+        recording.settle_silence(state, job.id, target, reported, at)
     for run in summary.ended_since:
         if run.id not in state.open_runs:
             recording.withdraw_loss(state, run.id)

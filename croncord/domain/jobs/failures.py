@@ -75,6 +75,13 @@ class Work(Value, frozen=True, kw_only=True):
         return ", ".join([*parts, *self.parameters])
 
 
+class Silence(Value, frozen=True, kw_only=True):
+    """A node that may still report the runs of an autonomous job."""
+
+    node: str
+    since: dt.datetime
+
+
 class OpenFailure(Value, frozen=True, kw_only=True):
     """One piece of work that is still owed, however often it has failed."""
 
@@ -98,6 +105,8 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     """The `failure_digest` of its run; empty if unknown."""
     has_recurred: Annotated[bool, since_level(6)] = False
     """Whether the work has failed again since a user last acknowledged it."""
+    silence: Annotated[Silence | None, since_level(6)] = None
+    """Only a report closes such an entry. It hides no real failure of the same work."""
 
     @property
     def is_waived(self) -> bool:
@@ -107,7 +116,8 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     @property
     def key(self) -> str:
         """Steps on several paths of one workflow run have other inputs, so each lane has an entry."""
-        return f"{self.job_id}/{self.work.key}{'' if self.is_overflow else self.run.lane}"
+        lane = "?" if self.silence else self.run.lane
+        return f"{self.job_id}/{self.work.key}{'' if self.is_overflow else lane}"
 
     @property
     def slot(self) -> tuple[str, ...]:
@@ -303,6 +313,18 @@ def worst_failure(failures: Iterable[OpenFailure]) -> OpenFailure:
 
 def describe_failures(failures: Collection[OpenFailure]) -> str:
     """For example "failed on 1 of 4 nodes", or "failed for 3 files". Quotes no input."""
+    silences = [it.silence for it in failures if it.silence]
+    if not silences:
+        return _describe_results(failures)
+    first, *more = sorted({it.node for it in silences})
+    nodes = f"{first} and {plural(len(more), 'other node')} have" if more else f"{first} has"
+    since = min(it.since for it in silences).astimezone(dt.UTC)
+    others = [it for it in failures if not it.silence]
+    start = f"{_describe_results(others)};" if others else "has no result:"
+    return f"{start} {nodes} not reported since {since:%F %H:%M} UTC and may still run this job"
+
+
+def _describe_results(failures: Collection[OpenFailure]) -> str:
     runs, works = [it.run for it in failures], [it.work for it in failures]
     nodes = {it.node for it in works} - {""}
     if len(nodes) == len(works):

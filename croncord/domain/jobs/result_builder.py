@@ -150,7 +150,10 @@ class ResultBuilder:
             self._dropped[scope] = entry
         is_new_success = meaning == "success" and self._conclusive.entries.get(scope) is entry
         is_new_exemption = meaning == "exempt" and self._latest.entries.get(slot) == entry
-        if (is_new_success or is_new_exemption) and self._is_complete(entry, job, tables):
+        # The newer entries may be unreported, and turn out to be skips.
+        is_late_success = meaning == "success" and run.late_report and run.shard_count == 1
+        is_news = is_new_success or is_new_exemption
+        if is_late_success or (is_news and self._is_complete(entry, job, tables)):
             self._succeeded_at = _last_success(run, self._succeeded_at)
 
     def ran_without_errors(self, nodes: int, job: Job, tables: EligibilityTables) -> bool:

@@ -253,6 +253,10 @@ class NotifySettings(_Value, frozen=True, kw_only=True):
         return self.public_url or self.url
 
 
+AUTONOMOUS = "autonomous"
+"""As `Notice.reason` of `node_down` and `no_quorum`: some jobs continue without the cluster."""
+
+
 class Outage(_Value, frozen=True, kw_only=True):
     """The nodes that one `node_down` or `node_up` notification is about."""
 
@@ -343,7 +347,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     """For `late`: start of the period without a success. For `delayed` and `recovery`: start of
     the problem."""
     more: int = 0
-    """How many more runs (`missed`) or deadlines (`too_long`) this notification covers."""
+    """How many more runs or deadlines (`too_long`) this notification covers."""
     source: Annotated[str, feature_level.since(4)] = ""
     """For `missed`: the cause of the run, a value of `Source`."""
     leaves_alert_open: Annotated[bool, feature_level.since(4)] = False
@@ -447,3 +451,5 @@ class Watch(_Value, frozen=True, kw_only=True):
     """The deadline of the job's open problem. A later day's replaces it."""
     recorded_until: Annotated[_Moment | None, feature_level.since(6)] = None
     """A heartbeat job's last missed ping or reported failure. Only later pings can be missed."""
+    last_unreported: Annotated[_Moment | None, feature_level.since(6)] = None
+    """The newest unreported time of the open alert."""

@@ -2,8 +2,10 @@
 """One alert for a series of scheduled runs that get no node, from feature level 5 on."""
 
 from collections.abc import Mapping, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Final
+
+from msgspec.structs import replace
 
 from croncord.domain.notifications.model import Watch
 from croncord.domain.runs.deferral import is_scheduled
@@ -14,8 +16,19 @@ SERIES_GAP: Final = timedelta(hours=1)
 """Runs that are further apart each cause an alert, so a daily job reports every day that it misses."""
 
 
+def with_unreported(watch: Watch, run: Run, at: datetime) -> Watch:
+    last = watch.last_unreported if watch.trouble else None
+    if run.is_unreported:
+        last = max(run.nominal_time, min(last or run.nominal_time, at))
+    return replace(watch, last_unreported=last)
+
+
 def repeats_miss(run: Run, watch: Watch, recent: Mapping[str, Sequence[Run]]) -> bool:
     """Whether the job's open alert is about the run before this one, which lacked a node too."""
+    if run.is_unreported and watch.trouble and watch.last_unreported:
+        return run.nominal_time - watch.last_unreported <= SERIES_GAP
+    if run.late_report:  # counted in one message
+        return False
     if run.state is not RunState.MISSED or run.reason not in WITHOUT_NODE or not is_scheduled(run):
         return False
     others = [

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from croncord.domain.notifications.alert_rules import alerts_once
-from croncord.domain.notifications.model import RESOLVING_KINDS, Notice, ProblemChange
+from croncord.domain.notifications.model import AUTONOMOUS, RESOLVING_KINDS, Notice, ProblemChange
 from croncord.domain.notifications.outage_text import outage_headline, outage_lines
 from croncord.domain.notifications.problem_text import (
     CATCH_UP_ADVICE,
@@ -42,6 +42,13 @@ _ENDED = {
 }
 """By `Notice.reason`: how an alert ended without a success."""
 _HOW = {"failed": "failed", "timed_out": "timed out"}
+_IN_BACKLOG = {
+    "failure": "failed",
+    "lost": "were lost",
+    "warning": "had a warning",
+    "output": "printed output",
+    "success": "succeeded",
+}
 _RUN_OF = {
     "manual": "manual run",
     "delayed": "delayed run",
@@ -107,7 +114,7 @@ def _main_headline(notice: Notice, facts: JobFacts) -> str:
         "success": f"{job} {state_words('succeeded', notice.reason)}{_still(notice)}",
         "warning": f"{job} succeeded with a warning{_ending(notice) if notice.exit_code else ''}",
         "missed": _missed(job, notice) + (f", and {notice.more} more" if notice.more else ""),
-        "lost": f"{job} lost a run: its result is unknown{_because(notice)}",
+        "lost": _lost(job, notice, zone),
         "late": f"{job} is late: no successful run{_since(notice, zone)}",
         "too_long": _deadline(job, notice, zone)
         or f"{job} is taking too long: it has been running{_for(notice, zone)}",
@@ -154,6 +161,7 @@ def text(notice: Notice, link: str = "", facts: JobFacts = _NO_FACTS) -> str:
 def circumstances(notice: Notice, facts: JobFacts = _NO_FACTS) -> list[str]:
     """Return the lines other than the headline, the link and the log excerpt."""
     lines = [] if is_summary(notice) else _event_lines(notice, facts.zone)
+    lines += map(readable, _autonomy_lines(notice))
     return lines + [readable(line) for line in (*_job_lines(notice, facts), *problem_lines(notice))]
 
 
@@ -362,6 +370,24 @@ def _streak(notice: Notice) -> str:
 
 def _because(notice: Notice) -> str:
     return f" ({reason_words(notice.reason)})" if notice.reason else ""
+
+
+def _lost(job: str, notice: Notice, zone: tzinfo) -> str:
+    if notice.reason == "unreported" and notice.since:
+        silence = f"{notice.node} has not reported{_since(notice, zone)}"
+        return f"{job} has no result: {silence} and may still run this job"
+    return f"{job} lost a run: its result is unknown{_because(notice)}"
+
+
+def _autonomy_lines(notice: Notice) -> list[str]:
+    if notice.reason == AUTONOMOUS and notice.kind in ("node_down", "no_quorum"):
+        return ["Autonomous jobs continue on nodes that are still running, and are reported later."]
+    if notice.more and (what := _IN_BACKLOG.get(notice.kind)):
+        command = f"croncord run list --job {shlex.quote(notice.job)}"
+        return [
+            f"{notice.more + 1} runs that were reported late {what}. This is the last one; for the others, run: {command}"
+        ]
+    return []
 
 
 def _missed(job: str, notice: Notice) -> str:

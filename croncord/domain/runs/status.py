@@ -58,6 +58,7 @@ STATUSES: Final = MappingProxyType[tuple[str, str | None], Status]({
     (_S.FAILED, None):                   Status("failed",        2,   "failure",    "failed",    "failure", "always",       "failure", "unmet",  "counts",     "retried"),
     (_S.TIMED_OUT, None):                Status("timed_out",     3,   "failure",    "failed",    "failure", "always",       "failure", "unmet",  "counts",     "retried"),
     (_S.LOST, None):                     Status("lost",          4,   "failure",    "failed",    "failure", "always",       "lost",    "unmet",  "counts",     "unknown"),
+    (_S.LOST, _R.UNREPORTED):            Status("lost",          4,   "failure",    "failed",    "failure", "always",       "lost",    "unmet",  "counts",     "no"),
     (_S.KILLED, None):                   Status("killed",        5,   "failure",    "killed",    "neutral", "never",        "none",    "unmet",  "counts",     "no"),
     (_S.KILLED, _R.REPLACED):            Status("killed",        5,   "failure",    "killed",    "dropped", "if_lost",      "dropped", "unmet",  "counts",     "no"),
     (_S.KILLED, _R.DELETED):             Status("killed",        5,   "failure",    "killed",    "neutral", "never",        "none",    "exempt", "counts",     "no"),

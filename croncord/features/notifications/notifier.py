@@ -9,10 +9,12 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from datetime import datetime
+from functools import cache
 from itertools import islice
 
 from croncord.clock import Clock
 from croncord.clock.changes import wait_at_most
+from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import Channel, Delivery, Watch
@@ -26,10 +28,11 @@ from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.features.notifications.alerts.missed_pings import MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
-from croncord.features.notifications.alerts.sla import Deadlines
+from croncord.features.notifications.alerts.sla import Deadlines, slowest_deadline
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.service.supervisor import report_failure
 from croncord.state.command import Command
+from croncord.state.delegations.alerts import LATE_REPORTS, is_arriving
 from croncord.state.heartbeats import CheckExternalRuns, RecordMissedPings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.notifications.outbox import PENDING_MAX
@@ -50,8 +53,18 @@ def alarms(
     *,
     term: int,
     by: str,
+    is_new_leader: bool = False,
 ) -> RaiseAlarms | None:
     """Return the command that raises the due alerts (at most `BATCH` per kind), or None."""
+
+    @cache
+    def must_wait(job_id: str) -> bool:
+        """Whether nodes may be about to report what they did without the cluster."""
+        is_delegated = bool(state.delegations.of_job(job_id))
+        return (is_new_leader and is_delegated) or is_arriving(state, job_id, now)
+
+    arrived = (it for it in LATE_REPORTS.of(state) if not is_arriving(state, it, now))
+    reported = tuple((it, slowest_deadline(state, it)) for it in islice(arrived, BATCH))
     late = [
         job_id
         for job_id, watch in state.watches.items()
@@ -59,6 +72,7 @@ def alarms(
         and (job := state.jobs.get(job_id)) is not None
         and is_overdue(job, watch, now)
         and expectations.is_late(state, job, watch.since, now)
+        and not must_wait(job_id)
     ][:BATCH]
     expectations.keep(state.watches)
     too_long = [
@@ -67,10 +81,11 @@ def alarms(
         if (job := state.jobs.get(run.job_id)) is not None
         and job.spec.notify.too_long_seconds is not None
         and takes_too_long(job, run, state.watches.get(job.id, _NOTHING), now)
+        and not must_wait(job.id)
     ][:BATCH]
-    found = deadlines.check(state, now)
+    found = deadlines.check(state, now, must_wait)
     ends_delay_alert = state.cluster_delays.has_ended(now)
-    if not (late or too_long or found.of_runs or found.missed or ends_delay_alert):
+    if not (late or too_long or found.of_runs or found.missed or ends_delay_alert or reported):
         return None
     return RaiseAlarms(
         at=now,
@@ -81,6 +96,7 @@ def alarms(
         deadlines=tuple(found.of_runs[:BATCH]),
         missed_deadlines=tuple(found.missed[:BATCH]),
         ends_delay_alert=ends_delay_alert,
+        reported=reported,
     )
 
 
@@ -116,6 +132,7 @@ class Notifier:
         self._term = 0
         self._known = 0
         self._next_check_at = 0.0
+        self._reports_due_at = 0.0
         self._expectations = Expectations()
         self._missed_pings = MissedPings()
         self._deadlines = Deadlines()
@@ -168,6 +185,7 @@ class Notifier:
             await self._forget()
             await self._replica.barrier()
             self._term = status.term
+            self._reports_due_at = self._clock.monotonic() + REPORT_WITHIN.total_seconds()
         if self._clock.monotonic() >= self._next_check_at:
             await self._raise_alarms()
         await self._record()
@@ -178,7 +196,13 @@ class Notifier:
         self._next_check_at = self._clock.monotonic() + ALARM_SECONDS
         state, now = self._replica.state, self._clock.now()
         command = alarms(
-            state, now, self._expectations, self._deadlines, term=self._term, by=self._by
+            state,
+            now,
+            self._expectations,
+            self._deadlines,
+            term=self._term,
+            by=self._by,
+            is_new_leader=self._clock.monotonic() < self._reports_due_at,
         )
         if self._deadlines.next_at is not None:
             seconds = max(RETRY_SECONDS, (self._deadlines.next_at - now).total_seconds())

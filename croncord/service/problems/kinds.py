@@ -107,7 +107,7 @@ def _failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     # A run that went wrong explains more than those that were dropped because of it.
     shown = max(
         alerting or failures,
-        key=lambda it: (status(it.run).job == "failure", it.failed_at, it.run.id),
+        key=lambda it: (status(it.run).job == "failure", not it.silence, it.failed_at, it.run.id),
     )
     option = " --acknowledged" if shown.acknowledgment else ""
     return msgspec.structs.replace(

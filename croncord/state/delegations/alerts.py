@@ -76,7 +76,9 @@ def is_arriving(state: ClusterState, job_id: str, now: datetime) -> bool:
     owners = state.delegations.of_job(job_id).values()
     return (
         abs(now - held.changed_at) < QUIET
-        or any(it.has_backlog and it.node in state.nodes and state.nodes[it.node].up for it in owners)
+        or any(
+            it.has_backlog and it.node in state.nodes and state.nodes[it.node].up for it in owners
+        )
         or any(it.late_report == "older" for it in state.active_runs(job_id))
     )
 

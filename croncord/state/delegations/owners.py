@@ -2,6 +2,7 @@
 """Begins, updates, recalls and reclaims delegations."""
 
 from collections.abc import Collection, Iterable
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -17,6 +18,7 @@ from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.delegations.expecting import RECLAIMED, expected_runs, lose, reclaimed_text
 from croncord.state.deleted_jobs import job_event
+from croncord.state.failures.recording import settle_silence
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -149,12 +151,13 @@ def _reclaim(state: ClusterState, owner: Delegation, command: Command) -> list[R
     if job and job.next_due and job.next_due <= command.at:
         former = RECLAIMED.of(state).get(job.id, ())
         RECLAIMED.of(state)[job.id] = (*former, replace(owner, reported_until=command.at))
-    end_delegation(state, owner)
+    end_delegation(state, owner, command.at)
     return lose(state, expected_runs(state, owner), command, reclaimed_text(owner.node))
 
 
-def end_delegation(state: ClusterState, owner: Delegation) -> None:
+def end_delegation(state: ClusterState, owner: Delegation, at: datetime) -> None:
     del state.delegations[owner.key]
+    settle_silence(state, owner.job_id, owner.terms.target, (), at)
     if owner.terms.target:
         state.delegations.changed_nodes.add(owner.node)
     if not state.delegations.of_job(owner.job_id) or not owner.terms.target:

@@ -13,9 +13,12 @@ from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import is_in_target
 from croncord.domain.runs.record import Run
 from croncord.state.command import Command, Event, Part
+from croncord.state.delegations.alerts import extend_hold
 from croncord.state.delegations.expecting import expected_runs, lose
 from croncord.state.delegations.owners import end_delegation
 from croncord.state.deleted_jobs import job_event
+from croncord.state.failures.recording import settle_silence
+from croncord.state.notifications.alerts import withdraw_unmet
 from croncord.state.runs.backlog import drop_from_backlog
 from croncord.state.runs.endings import end_run, not_launched, store_runs
 from croncord.state.runs.missed_times import forget_missed_times
@@ -91,6 +94,8 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             reported_until=max(owner.reported_until, report.until),
             series=drop_from_backlog(state, owner.series, times),
         )
+        if report.has_backlog or any(entries[it].is_overdue(self.at) for it in times):
+            extend_hold(state, job.id, self.at)
         rows: list[Run] = []
         for time in times:
             rows += self._record(state, owner, job, entries[time], report)
@@ -102,6 +107,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             has_backlog=report.has_backlog,
         )
         state.delegations.put(owner)
+        settle_silence(state, job.id, owner.terms.target, times, self.at)
         for run in expected_runs(state, owner):
             if run.nominal_time > owner.reported_until:
                 rows += self._hand_back(state, run) if report.is_final else ()
@@ -110,7 +116,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             else:
                 rows += lose(state, [run], self, f"{self.node} has no record of this time")
         if report.is_final:
-            end_delegation(state, owner)
+            end_delegation(state, owner, self.at)
         return rows
 
     def _record(
@@ -123,11 +129,14 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             return []
         if known:
             run = replace(run, flow=known.flow)
+        elif lost := state.failures.of_run(run.id):
+            run = replace(run, flow=lost.run.flow.removeprefix(run.id))
         elif run.target and (first := min(state.delegations.of_job(job.id))) != self.node:
             run = replace(run, flow=entry.run_id(job.id, first))
         run = replace(run, decided_at=min(max(entry.at, entry.time), self.at))
         if entry.business_date and abs(entry.business_date.year - entry.time.year) > 1:
             run = replace(run, business_date=None)  # date arithmetic must not overflow
+        withdraw_unmet(state, run)
         if entry.is_overdue(self.at):
             is_older = report.newest_start is not None and entry.time < report.newest_start
             run = replace(run, late_report="older" if is_older else "newest")

@@ -23,6 +23,11 @@ def is_stopped_by_guard(state: ClusterState, run: Run) -> bool:
     )
 
 
+def is_uncounted(job: Job, run: Run) -> bool:
+    """Whether a failure must not pause the job, because its node has started a later run."""
+    return run.late_report == "older" and job.spec.pause_after_failures is not None
+
+
 def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: bool) -> int:
     """Return `Job.failures` after a run. The runs of one trigger on all nodes count once."""
     if is_stopped_by_guard(state, run):
@@ -34,7 +39,7 @@ def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: boo
             return job.failures
         counted.pop(job.id, None)
         return 0
-    if status(run).broke == "no" or not counts_failure:
+    if status(run).broke == "no" or not counts_failure or is_uncounted(job, run):
         return job.failures
     if is_per_node and run.shard_count > 1:
         known, trigger = counted.get(job.id, ()), f"{run.flow_id}/{run.inherited.generation}"

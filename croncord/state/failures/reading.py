@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.failures import ANY, OpenFailure, Work, work_of
+from croncord.domain.jobs.failures import ANY, OpenFailure, Silence, Work, work_of
 from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -86,6 +86,14 @@ def work_of_run(state: ClusterState, job: Job, run: Run) -> Work:
     return work_of(run, job, defined=(defined or job).spec, is_awaited=state.has_waiters(job.name))
 
 
+def silence_of(state: ClusterState, run: Run) -> Silence | None:
+    """Return None unless a report can still replace the record."""
+    owner = state.delegations.of_job(run.job_id).get(run.delegated_to)
+    if owner is None or not run.is_unreported or run.nominal_time <= owner.reported_until:
+        return None
+    return Silence(node=owner.node, since=owner.reported_until)
+
+
 def new_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure:
     return OpenFailure(
         job_id=job.id,
@@ -96,7 +104,8 @@ def new_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure:
         last_due=None if run.is_date_given else run.nominal_time,
         group=run.group,
         backfill=backfill_of(run),
-        since=run.finished_at or run.decided_at,
+        since=run.nominal_time if run.is_unreported else run.finished_at or run.decided_at,
+        silence=silence_of(state, run),
     )
 
 

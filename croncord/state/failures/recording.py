@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Opens and closes failures in the command that ends a run, so that all members agree."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from croncord.domain.jobs.failures import (
     stands_in,
     with_failure,
 )
-from croncord.domain.model import Job
+from croncord.domain.model import AHEAD, Job
 from croncord.domain.notifications.alert_rules import is_reported_drop
 from croncord.domain.runs.error_pattern import failure_digest
 from croncord.domain.runs.lifecycle import Reason
@@ -138,14 +138,17 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
         return
     table = state.failures
     known = table.of_run(new.run.id) or table.in_slot(new.slot)
+    if known is not None and known.silence:  # its report, or a user's rerun
+        _remove(state, known)
+        known = None
     is_repetition = known is not None
     # The rerun of a run that reached no node has a run for each node or item.
     if known is None and (whole := table.of_run(repeats)) and not whole.is_overflow:
         _remove(state, whole)
         count_in_backfill(state, whole.backfill, failed=-1)
     known = known or table.get(new.key)
-    if known is None and _is_full(state, new.job_id):
-        new = replace(new, work=Work(values=OVERFLOW))
+    if known is None and _is_full(state, new):
+        new = replace(new, work=Work(node=new.work.node) if new.silence else Work(values=OVERFLOW))
         known = table.get(new.key)
     if not is_repetition:
         count_in_backfill(state, new.backfill, failed=1)
@@ -155,10 +158,11 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
     store(state, new)
 
 
-def _is_full(state: ClusterState, job_id: str) -> bool:
+def _is_full(state: ClusterState, new: OpenFailure) -> bool:
     # A job's first entry always fits, so that a plain job recovers by itself in a full cluster.
-    count = state.failures.counts[job_id]
-    return count >= JOB_MAX or (count > 0 and len(state.failures) >= CLUSTER_MAX)
+    table = state.failures
+    count = table.counts[new.job_id] - (0 if new.silence else table.silent_counts[new.job_id])
+    return count >= JOB_MAX or (count > 0 and len(table) >= CLUSTER_MAX)
 
 
 def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_result: bool) -> bool:
@@ -209,7 +213,7 @@ def _before_every_node(state: ClusterState, run: Run, done: OpenFailure) -> Open
 
 def _is_untested(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
     has_run = status(failure.run).broke != "no" and failure.run.reason != Reason.START_FAILED
-    return has_run and is_stopped_by_guard(state, run)
+    return bool(failure.silence) or (has_run and is_stopped_by_guard(state, run))
 
 
 def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
@@ -294,6 +298,28 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
         )
         if not (state.failures.of_run(restored.run.id) or state.failures.in_slot(restored.slot)):
             store(state, restored)
+
+
+def settle_silence(
+    state: ClusterState, job_id: str, target: str, reported: Collection[datetime], at: datetime
+) -> None:
+    """Follow a report or the end of a delegation. A time that stays lost is an ordinary failure."""
+    if job_id not in state.failures.silent_counts:
+        return
+    for failure in state.failures.of_job(job_id, f"{target}/"):
+        if failure.silence is None:
+            continue
+        _remove(state, failure)
+        last = failure.run.nominal_time
+        if last in reported:
+            continue
+        count = max(1, failure.count - sum(failure.since <= it < last for it in reported))
+        owner = state.delegations.of_job(job_id).get(failure.silence.node)
+        if owner is not None and owner.reported_until < last <= at + AHEAD:
+            silence = replace(failure.silence, since=owner.reported_until)
+            store(state, replace(failure, count=count, silence=silence))
+        else:
+            _open(state, replace(failure, count=count, silence=None), at)
 
 
 def _hold(state: ClusterState, job: Job, step: Run) -> None:

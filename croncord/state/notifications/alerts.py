@@ -14,6 +14,7 @@ import msgspec
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job, timing
 from croncord.domain.notifications.alert_rules import (
+    STUCK_AFTER,
     Owed,
     is_outdated,
     judge_run,
@@ -23,7 +24,7 @@ from croncord.domain.notifications.alert_rules import (
 )
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
-from croncord.domain.notifications.repeated_misses import repeats_miss
+from croncord.domain.notifications.repeated_misses import repeats_miss, with_unreported
 from croncord.domain.notifications.routing import (
     AlertDecision,
     alert_kind,
@@ -40,7 +41,9 @@ from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
 from croncord.state.command import Part
-from croncord.state.failures.reading import work_of_run
+from croncord.state.delegations.alerts import LATE_REPORTS, hold, note_finish_time
+from croncord.state.failures.auto_pause import is_uncounted
+from croncord.state.failures.reading import silence_of, work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.notifications.outbox import (
     finish,
@@ -75,6 +78,8 @@ def notify_run_finished(
     `repairs`: it has closed an open failure.
     """
     job = state.jobs.get(row.job_id)
+    if job and job.spec.must_end_by and row.late_report and status(row).deadline == "met":
+        note_finish_time(state, row, at)
     if job is None or _is_unwatched_success(state, job, row):
         return
     before = state.watches.get(job.id, _EMPTY_WATCH)
@@ -96,7 +101,7 @@ def notify_run_finished(
         judged = _as_problems_require(state, job, row, current, judged)
     else:
         judged = judge(row, before, job, state.notify_rule)
-    store_watch(state, job.id, before, judged.watch)
+    store_watch(state, job.id, before, with_unreported(judged.watch, row, at))
     is_repeat = state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent)
     for kind in () if is_repeat else judged.kinds:
         notice = result_notice(state, job, row, at, kind)
@@ -113,12 +118,20 @@ def notify_run_finished(
             causes = (shown.detail, *row.messages.warnings) if has_cause else row.messages.warnings
             detail = "; ".join(causes)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
-        if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
-            is_listed = status(row).owed in ("always", "if_lost") or state.failures.of_run(row.id)
-            channels = route_event(state, job, notice, is_listed=bool(is_listed))
-            _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
-        else:
-            notify_job(state, job, notice, at)
+        notify_result(state, job, row, notice, may_merge=bool(before.trouble))
+
+
+def notify_result(
+    state: ClusterState, job: Job, row: Run, notice: Notice, *, may_merge: bool = False
+) -> None:
+    if hold(state, row, notice):
+        return
+    if notice.kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
+        is_listed = status(row).owed in ("always", "if_lost") or state.failures.of_run(row.id)
+        channels = route_event(state, job, notice, is_listed=bool(is_listed))
+        _notify_dropped(state, channels, notice, may_merge=may_merge)
+    else:
+        notify_job(state, job, notice, notice.at)
 
 
 def _is_unwatched_success(state: ClusterState, job: Job, row: Run) -> bool:
@@ -135,7 +148,8 @@ def _as_problems_require(
     """Apply `notify.after_failures`, end a missed deadline, and let no paused job recover."""
     if not state.has(Rule.PROBLEM_REPORTS):
         return judged
-    if status(row).broke != "no" and is_below_threshold(job, work_of_run(state, job, row)):
+    is_counted = status(row).broke != "no" and not is_uncounted(job, row)
+    if is_counted and is_below_threshold(job, work_of_run(state, job, row)):
         return AlertDecision((), without_run(before, row.id))
     if status(row).job != "success":
         return judged
@@ -174,7 +188,16 @@ def result_notice(state: ClusterState, job: Job, row: Run, at: datetime, kind: K
         # The upstream job may belong to a team that this job's channels are not for.
         detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
         notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
+    if silence := silence_of(state, row):
+        notice = msgspec.structs.replace(notice, since=silence.since)
     return notice
+
+
+def withdraw_unmet(state: ClusterState, run: Run) -> None:
+    """Let a reported run decide about its deadline, in place of its unreported record."""
+    if (watch := state.watches.get(run.job_id)) and watch.unmet:
+        unmet = tuple(it for it in watch.unmet if it.run_id != run.id)
+        store_watch(state, run.job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
 
 
 def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed | None:
@@ -212,7 +235,12 @@ def blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
     """Return the active runs because of which a run may have been skipped."""
     if row.state is not RunState.SKIPPED or gates_of(row).skip_alert != "persistent":
         return []
-    return state.runs_of_job(job.id, overlap_scope(job.spec.target, row.target))
+    scope = overlap_scope(job.spec.target, row.target)
+    if not row.delegated_to:
+        return state.runs_of_job(job.id, scope)
+    # Reported runs are active until their results arrive, however long ago they have ended.
+    runs = [it for it in state.active_runs(job.id, scope) if it.nominal_time < row.nominal_time]
+    return runs if all(row.nominal_time - it.nominal_time > STUCK_AFTER for it in runs) else []
 
 
 def _notify_dropped(
@@ -439,6 +467,7 @@ def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
     """Drop queued notifications and restart the alert timers after a restore from backup."""
     for delivery in [*state.deliveries.values()]:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
+    LATE_REPORTS.of(state).clear()
     for job_id, watch in [*state.watches.items()]:
         restart_watch(state, job_id, watch, at)
 

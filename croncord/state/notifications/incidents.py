@@ -13,6 +13,7 @@ from croncord.domain.notifications.routing import channels_of, deadline_in_alert
 from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
+from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.notifications.alerts import store_watch
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.node_alerts import NODE_ALERTS
@@ -61,7 +62,8 @@ def _drop_overtaken_ends(state: ClusterState, alert: Delivery, at: datetime) -> 
 def has_ended(state: ClusterState, alert: Notice, now: datetime) -> bool:
     if alert.job_id and not alert.adoption:
         job = state.jobs.get(alert.job_id)
-        return job is None or not has_open_alert(state, job, now)
+        is_held = alert.job_id in LATE_REPORTS.of(state)
+        return job is None or not (is_held or has_open_alert(state, job, now))
     return incident_key(alert) not in map(incident_key, standing_alerts(state, now))
 
 

@@ -8,7 +8,7 @@ sure that a node is in at most one open alert, whatever leaders repeat.
 from msgspec.structs import replace
 
 from croncord.domain.node_model import Node
-from croncord.domain.notifications.model import Notice, Outage
+from croncord.domain.notifications.model import AUTONOMOUS, Notice, Outage
 from croncord.domain.runs.record import run_id
 from croncord.state.command import LeaderCommand
 from croncord.state.notifications.outbox import notify_cluster
@@ -68,6 +68,7 @@ class RaiseNodeAlert(LeaderCommand[None], frozen=True, kw_only=True, tag="RaiseN
             node=names[0] if len(names) == 1 else "",
             since=min(unreported[name].changed_at for name in names),
             outage=outage,
+            reason=AUTONOMOUS if any(map(state.delegations.of_node, names)) else "",
         )
         notify_cluster(state, alert, outage.id, self.at)
         return Outcome(None)

@@ -124,7 +124,9 @@ def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> N
             shared = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
             known = state.deliveries.get(shared)
             if known is not None and known.tries == 0:
-                grown = msgspec.structs.replace(known.notice, more=known.notice.more + 1)
+                grown = msgspec.structs.replace(
+                    known.notice, more=known.notice.more + 1 + notice.more
+                )
                 state.deliveries[shared] = msgspec.structs.replace(known, notice=grown)
                 continue
             if known is None and shared not in state.delivered:

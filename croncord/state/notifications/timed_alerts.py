@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 
 from croncord.domain.feature_level import since
+from croncord.domain.model import Instant
 from croncord.domain.notifications.model import Watch
 from croncord.domain.notifications.routing import (
     is_overdue,
@@ -18,6 +19,7 @@ from croncord.domain.notifications.routing import (
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.state.command import LeaderCommand
+from croncord.state.delegations.alerts import release
 from croncord.state.notifications.alerts import (
     Deadline,
     MissedDeadline,
@@ -46,19 +48,16 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
     unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
     missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
     ends_delay_alert: Annotated[bool, since(4)] = False
+    reported: Annotated[tuple[tuple[str, Instant | None], ...], since(6)] = ()
+    """The jobs whose late reports have arrived, each with the deadline of its slowest run."""
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Raise the alerts that are new and still apply; the value is their job and run IDs."""
         if self.ends_delay_alert:
             end_delay_alert(state, self.at)
-        alerted: list[str] = []
-        for job_id in self.late:
-            job, watch = state.jobs.get(job_id), state.watches.get(job_id)
-            if job is None or watch is None or not is_overdue(job, watch, self.at):
-                continue
-            notify_overdue(state, job, self.at, None)
-            store_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
-            alerted.append(job_id)
+        for job_id, slowest_deadline in self.reported:
+            release(state, job_id, slowest_deadline, self.at)
+        alerted = [it for it in self.late if self._mark_late(state, it)]
         for open_id in self.too_long:
             run = state.open_runs.get(open_id)
             job = state.jobs.get(run.job_id) if run is not None else None
@@ -93,6 +92,14 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         ]
         ended = tuple(row for row in rows if not row.is_open)
         return Outcome((*alerted, *(row.id for row in rows)), rows=ended)
+
+    def _mark_late(self, state: ClusterState, job_id: str) -> bool:
+        job, watch = state.jobs.get(job_id), state.watches.get(job_id)
+        if job is None or watch is None or not is_overdue(job, watch, self.at):
+            return False
+        notify_overdue(state, job, self.at, None)
+        store_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
+        return True
 
     def affected_run_ids(self) -> Iterable[str]:
         return (found.run_id for found in self.unusual)

@@ -76,7 +76,7 @@ def next_attempt_in(state: ClusterState, run: Run) -> float | None:
     """Return the seconds until the next attempt, or None if this was the last."""
     job = state.job_version(run.job_id, run.job_version)
     now = state.jobs.get(run.job_id)
-    if job is None or now is None or run.kill is not None:
+    if job is None or now is None or run.kill is not None or run.late_report == "older":
         return None
     if not _may_try_again(state, now, run) or forbids_retry(job.spec.exit_codes, run):
         return None

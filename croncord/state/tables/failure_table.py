@@ -22,6 +22,7 @@ class FailureTable(PackedTable[OpenFailure]):
         self.counts: Counter[str] = Counter()
         """By job ID."""
         self.acknowledged_counts: Counter[str] = Counter()
+        self.silent_counts: Counter[str] = Counter()
         self.job_stamps: dict[str, object] = {}
         """By job ID, an object that is replaced with each change of its entries."""
         self._keys: SortedList[str] = SortedList()
@@ -37,6 +38,8 @@ class FailureTable(PackedTable[OpenFailure]):
         super().__setitem__(key, value)
         self.counts[value.job_id] += 1
         self.job_stamps[value.job_id] = object()
+        if value.silence:
+            self.silent_counts[value.job_id] += 1
         self._keys.add(key)
         self._by_time.add((value.failed_at, key))
         self._by_run[value.run.id] = key
@@ -91,6 +94,8 @@ class FailureTable(PackedTable[OpenFailure]):
         self.job_stamps[old.job_id] = object()
         if old.job_id not in self.counts:
             del self.job_stamps[old.job_id]
+        if old.silence:
+            _decrement(self.silent_counts, old.job_id)
         self._keys.remove(key)
         self._by_time.remove((old.failed_at, key))
         del self._by_run[old.run.id]

@@ -123,7 +123,19 @@ def forget_results(state: ClusterState, job_id: str) -> None:
 
 def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:
     """Add a finished run of the date."""
+    if run.delegated_to:
+        known = _without_unreported(known, run)
     return replace(_with_deciding_run(state, job, known, run), gaps=_gaps(state, job, known, run))
+
+
+def _without_unreported(known: DateResult, run: Run) -> DateResult:
+    """Let reported runs decide. The open failure of a later unreported time still blocks waits."""
+    known = replace(known, gaps=tuple(it for it in known.gaps if it.run != run.id))
+    if run.shard_count == 1 and [it.reason for it in known.problems.values()] == [
+        Reason.UNREPORTED
+    ]:
+        return replace(known, problems={}, created_at=None, last_scheduled=None)
+    return known
 
 
 def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[Gap, ...]:

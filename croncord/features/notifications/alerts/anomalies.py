@@ -26,6 +26,7 @@ from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.state.command import Command
+from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.alerts import UnusualRun
 from croncord.state.notifications.timed_alerts import RaiseAlarms
@@ -90,7 +91,7 @@ class UnusualRuns(LeaderTask):
 
     def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if not isinstance(command, RaiseAlarms):
-            self._ended += [row for row in outcome.rows if row.did_work]
+            self._ended += [row for row in outcome.rows if row.did_work and not row.late_report]
 
     def _long_runs(self, now: datetime) -> list[Run]:
         """Return the active runs whose elapsed time has grown enough to check them again."""
@@ -98,6 +99,8 @@ class UnusualRuns(LeaderTask):
         self._seen = {run_id: seconds for run_id, seconds in self._seen.items() if run_id in runs}
         found = []
         for run in runs.values():
+            if run.late_report and run.job_id in LATE_REPORTS.of(self._replica.state):
+                continue  # it may have ended long ago
             seconds = seconds_of(run, now) or 0.0
             if seconds > SECONDS and seconds >= _LONGER * self._seen.get(run.id, 0.0):
                 self._seen[run.id] = seconds

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from croncord.clock import Clock, sleep_in_step
-from croncord.domain.notifications.model import Delivery, Kind, Notice
+from croncord.domain.notifications.model import AUTONOMOUS, Delivery, Kind, Notice
 from croncord.domain.notifications.routing import UNCONFIRMED_MAX, next_try
 from croncord.domain.runs.record import run_id
 from croncord.features.notifications.channels.webhook import DeliveryError
@@ -82,7 +82,7 @@ class QuorumAlarm:
             self._add("no_quorum", rule.channels)
 
     def _add(self, kind: Kind, channels: tuple[str, ...]) -> None:
-        at = self._clock.now()
+        at, reason = self._clock.now(), AUTONOMOUS if self._replica.state.delegations else ""
         for channel in channels:
             queue = self._waiting.setdefault(channel, deque())
             if len(queue) > _WAITING_MAX:
@@ -92,7 +92,7 @@ class QuorumAlarm:
                 Delivery(
                     id=run_id(self._name, at, kind, channel),
                     channel=channel,
-                    notice=Notice(kind=kind, at=at, node=self._name),
+                    notice=Notice(kind=kind, at=at, node=self._name, reason=reason),
                     created_at=at,
                     next_at=at,
                 )

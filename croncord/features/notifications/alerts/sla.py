@@ -21,6 +21,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status_style import reason_words
 from croncord.errors import ScheduleError
+from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.notifications.alerts import Deadline, MissedDeadline
 from croncord.state.notifications.deadlines import has_deadline, has_success, required_after
 from croncord.state.state import ClusterState
@@ -56,7 +57,9 @@ class Deadlines:
         self._instants: dict[tuple[str, str, datetime], datetime] = {}
         self._instants_before = self._instants
 
-    def check(self, state: ClusterState, now: datetime) -> Found:
+    def check(
+        self, state: ClusterState, now: datetime, must_wait: Callable[[str], bool] = lambda _: False
+    ) -> Found:
         """Return the deadlines to report now."""
         self.next_at = None
         self._instants_before, self._instants = self._instants, {}
@@ -67,7 +70,7 @@ class Deadlines:
         found = Found([], [])
         for job_id in {**active, **causes}:
             job = state.jobs.get(job_id)
-            if job is None or not job.spec.must_end_by:
+            if job is None or not job.spec.must_end_by or must_wait(job_id):
                 continue
             runs = [run for run in active.get(job_id, ()) if has_deadline(state, run)]
             try:
@@ -156,6 +159,18 @@ class Deadlines:
             yield MissedDeadline(job_id=job.id, due=newest, at=deadline_of(newest))
 
 
+def slowest_deadline(state: ClusterState, job_id: str) -> datetime | None:
+    """Return the deadline of the slowest success in a job's late reports."""
+    job, run = state.jobs.get(job_id), LATE_REPORTS.of(state)[job_id].slowest
+    if job is None or run is None or not job.spec.must_end_by:
+        return None
+    try:
+        return deadline(job.spec.must_end_by, job.spec.timezone, run.due)
+    except ScheduleError as error:
+        log.debug("cannot check the deadline of %s: %s", job.name, error)
+        return None
+
+
 def _is_required(  # noqa: PLR0917
     state: ClusterState, job: Job, cause: Run | Unmet, due: datetime, at: datetime, now: datetime
 ) -> bool:
@@ -188,6 +203,8 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
     """Return a sentence that says why the job has no success."""
     if isinstance(cause, Run):
         what = "is still running" if cause.claimed_at else "has not started"
+        if cause.is_unreported:
+            what = f"has not been reported by {cause.delegated_to}"
         if cause.is_held and cause.reason is not None:
             what += f" ({reason_words(cause.reason)})"
     elif cause.reason == Reason.DEPENDENCY_FAILED:
@@ -226,7 +243,7 @@ def _of_runs(
         if now >= at:
             if not state.has(Rule.DEADLINES_WITHOUT_RUNS):
                 yield Deadline(run_id=run.id, at=at)
-        elif usual:
+        elif usual and not run.is_unreported:
             began = run.started_at or run.claimed_at or now
             rest = (at - now).total_seconds()
             if usual - (now - began).total_seconds() > rest:

@@ -33,6 +33,7 @@ NODES: Final = "nodes"
 DELETED: Final = "was deleted"
 _SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
     Reason.NODE_DOWN: Cause(NODES, "no node was available"),
+    Reason.UNREPORTED: Cause(NODES, "its node did not report the run"),
     Reason.NO_QUORUM: Cause(OUTAGE, reason_words(Reason.NO_QUORUM)),
     Reason.LATE: Cause(OUTAGE, "the cluster did not start the run in time"),
 }

@@ -20,6 +20,7 @@ from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.problems import messages, news, timing
 from croncord.features.notifications.problems.findings import Finding, Findings, has_healed_itself
 from croncord.state.commands import COMMAND_BYTES_MAX
+from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.notifications.node_alerts import unreported_nodes
 from croncord.state.notifications.outbox import INCIDENTS, NEW_ALERTS, PENDING_MAX, gets_changes
 from croncord.state.notifications.reports import (
@@ -112,6 +113,14 @@ class Report:
         return key
 
     def _compare(
+        self, row: Reported | None, found: Finding | None, *, is_wanted: bool
+    ) -> Reported | None:
+        job_id = found.problem.job_id if found else row and row.problem.job_id
+        if job_id in LATE_REPORTS.of(self._state) and not (found and found.alert):
+            return row  # the problems of a backlog come and go
+        return self._updated(row, found, is_wanted=is_wanted)
+
+    def _updated(
         self, row: Reported | None, found: Finding | None, *, is_wanted: bool
     ) -> Reported | None:
         state, now = self._state, self._now
