@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import cache
 from itertools import chain, islice, takewhile, tee
 from typing import Final
@@ -16,7 +16,7 @@ from croncord.domain.runs.deferral import Skip, is_scheduled
 from croncord.domain.runs.explanation import when
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.domain.runs.start_window import catch_up_host
+from croncord.domain.runs.start_window import catch_up_host, catch_up_window, off_until
 from croncord.errors import ScheduleError
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
@@ -75,12 +75,9 @@ def caught_up(
     spec: JobSpec, lateness: Lateness, batch: Sequence[datetime], newer: Iterable[datetime]
 ) -> frozenset[datetime]:
     """Return the late ticks of the batch that will run. `newer` are the late ticks after it."""
-    misfire = spec.misfire
-    window = timedelta(seconds=misfire.window_seconds)
-    if catch_up_host(spec):
-        if batch and not lateness.is_late(batch[-1]):  # the current run stands for the late ones
-            return frozenset()
-        window = timedelta.max
+    misfire, window = spec.misfire, catch_up_window(spec)
+    if catch_up_host(spec) and batch and not lateness.is_late(batch[-1]):
+        return frozenset()  # the current run stands for the late ones
     late = [t for t in batch if lateness.is_late(t) and lateness.now - t <= window]
     limit = _max_catch_ups(misfire)
     if limit is None:
@@ -219,10 +216,7 @@ class HostCatchUps:
         return node not in self._facts.quiet and bool(self._facts.off_periods.get(node))
 
     def _off_until(self, node: str, tick: datetime) -> datetime | None:
-        for since, until in self._facts.off_periods[node]:
-            if since <= tick.timestamp() < until:
-                return datetime.fromtimestamp(until, UTC)
-        return None
+        return off_until(self._facts.off_periods[node], tick)
 
     def _unstarted(self, job: Job) -> Iterator[Run]:
         return filter(_is_unstarted, self._state.runs_of_job(job.id))

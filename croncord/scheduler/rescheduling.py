@@ -4,22 +4,19 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import islice
-from typing import Final
 
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
+from croncord.domain.runs.start_window import REPEATED_HOURS
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.clock import NextTick, RescheduleJobs, has_future_timers, is_ahead
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
-
-REPEATED_HOURS: Final = 3
-"""As in cron: a tick that ran at most this many hours early does not run again."""
 
 
 def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> RescheduleJobs | None:

@@ -1,7 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The time window in which a run may still start."""
 
-from datetime import datetime, timedelta
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from croncord.domain.jobs.after_end import after_end_delay
@@ -12,6 +13,8 @@ from croncord.domain.runs.record import Run
 
 LATE_AFTER_SECONDS: Final = 30.0
 """Minimum window, even if the job's misfire window is shorter."""
+REPEATED_HOURS: Final = 3
+"""As in cron: a tick that ran at most this many hours early does not run again."""
 _OUTAGES: Final = WITHOUT_NODE | {Reason.LATE, Reason.NO_QUORUM, Reason.HOST_OFF}
 
 
@@ -23,6 +26,19 @@ def catch_up_host(spec: JobSpec) -> str:
     if target.every_node or spec.has_groups or spec.wait_for or after_end_delay(spec):
         return ""
     return target.nodes[0]
+
+
+def catch_up_window(spec: JobSpec) -> timedelta:
+    """Return how late a scheduled time may be caught up."""
+    return timedelta.max if catch_up_host(spec) else timedelta(seconds=spec.misfire.window_seconds)
+
+
+def off_until(periods: Iterable[tuple[int, int]], tick: datetime) -> datetime | None:
+    """Return when a host booted, if one of these periods in Unix time has it off at `tick`."""
+    for since, until in periods:
+        if since <= tick.timestamp() < until:
+            return datetime.fromtimestamp(until, UTC)
+    return None
 
 
 def is_missed_time(run: Run) -> bool:

@@ -5,6 +5,7 @@ It watches only the local copy of the replicated state, and reconciles each atte
 - Pending and assigned here: check its awaited files again, and claim it in a batch with others.
 - Running but not tracked here: decide by its `AgentJournal` note. An attempt that was claimed
   together with its assignment has no note.
+- Running because this node has reported it (`croncord.node.autonomous`): never start it.
 - Claimed by another process: report it as lost, since that process may have started it.
 - Running and tracked: supervise it, and kill it on request.
 - Tracked but declared lost: report that it still runs, so that it counts as running again.
@@ -33,6 +34,8 @@ from croncord.node.agent.encrypted_outputs import audience
 from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import DETAIL_CHARACTERS, ResultQueue, result_of, unstarted
 from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_on_assignment
+from croncord.node.autonomous.local_jobs import LocalJobs
+from croncord.node.autonomous.ports import LocalHost
 from croncord.node.files.launch_check import LaunchCheck
 from croncord.node.task_set import TaskSet
 from croncord.protocol.file_checks import FileCheck
@@ -83,6 +86,7 @@ class Agent:
         capabilities: Sequence[str] | None = None,
         check_files: FileCheck | None = None,
         skip_cause: Callable[[Run], str] = lambda _: "",
+        local: LocalHost | None = None,
     ) -> None:
         """Create the agent.
 
@@ -92,7 +96,8 @@ class Agent:
         `croncord.node.host.instance`. Without `runs_jobs`, no script is started, not even for a run
         that was claimed for this node. While the node is registered with more than its
         `capabilities`, no run is claimed. `check_files` lists the files that runs have waited for.
-        `skip_cause` returns why a claimed run must not start after all.
+        `skip_cause` returns why a claimed run must not start after all. Without `local`, the node
+        ignores its delegations.
         """
         self._name = name
         self._instance = instance
@@ -126,7 +131,22 @@ class Agent:
             stores=stores,
             ended_run=ended_run,
             skip_cause=skip_cause,
+            is_blocked=self._is_beside_local_run,
         )
+        self._local: LocalJobs | None = None
+        if local is not None:
+            self._local = LocalJobs(
+                local,
+                name=name,
+                instance=instance,
+                replica=replica,
+                clock=clock,
+                leader_now=self._leader_now,
+                is_current=lambda: self._is_caught_up and self._has_identity(),
+                take_over=self._take_over,
+            )
+        self._last_ended: dict[str, asyncio.Task[None]] = {}
+        """By job ID, the newest reported attempt that had already ended, until its result is queued."""
         self._wakeup = asyncio.Event()
         self._background = TaskSet("the run agent")
         self._files = LaunchCheck(
@@ -175,7 +195,7 @@ class Agent:
         """Manage this node's runs until cancelled. Scripts keep running after that."""
         self._background.start(self._results.run())
         unsubscribe = self._replica.subscribe(self._on_applied)
-        ignore_snapshots = self._replica.on_restored(self._wakeup.set)
+        ignore_snapshots = self._replica.on_restored(self._on_restored)
         try:
             adopted = await self._runner.start()
             if self._stores is not None:
@@ -184,10 +204,8 @@ class Agent:
                 self._launched.add(key)
                 self._start_task(key, self._follow(key))
             self._background.start(self._catch_up())
-            while True:
-                self._wakeup.clear()
-                self._reconcile()
-                await self._wakeup.wait()
+            loops = [self._keep_reconciling(), *([self._local.run()] if self._local else ())]
+            await asyncio.gather(*map(self._background.start, loops))
         finally:
             unsubscribe()
             ignore_snapshots()
@@ -199,7 +217,19 @@ class Agent:
             if self._stores is not None:
                 await self._stores.stop()
 
+    async def _keep_reconciling(self) -> None:
+        while True:
+            self._wakeup.clear()
+            self._reconcile()
+            await self._wakeup.wait()
+
+    def _on_restored(self) -> None:
+        self._wakeup.set()
+        self._on_applied()
+
     def _on_applied(self, *_: object) -> None:
+        if self._local is not None:
+            self._local.on_state_change()
         has_attempts = self._launched or self._reported or self._alarm
         if has_attempts or self._replica.state.load_of(self._name):
             self._wakeup.set()
@@ -213,7 +243,8 @@ class Agent:
         give_up_at = self._clock.monotonic() + timeout_seconds
         while self._clock.monotonic() < give_up_at:
             is_starting = self._claiming is not None or self._tasks.keys() - self._launched
-            if not is_starting and not self._starting and self._results.is_empty:
+            is_launching = self._starting or (self._local and self._local.is_starting)
+            if not is_starting and not is_launching and self._results.is_empty:
                 return
             await self._clock.sleep(_DRAIN_LOOK_SECONDS)
 
@@ -225,10 +256,16 @@ class Agent:
 
     def stop_claiming(self) -> None:
         self._is_draining = True
+        if self._local is not None:
+            self._local.stop_starting()
+
+    def _unreported_scripts(self) -> set[LogKey]:
+        return self._local.scripts() - self._tasks.keys() if self._local else set()
 
     def unfinished(self) -> int:
         """Return the number of attempts without a result. A claim in progress counts as one."""
-        return sum(not it.done() for it in self._tasks.values()) + (self._claiming is not None)
+        tracked = sum(not it.done() for it in self._tasks.values())
+        return tracked + len(self._unreported_scripts()) + (self._claiming is not None)
 
     def unreported(self) -> int:
         """Return the number of attempts whose results are not committed."""
@@ -237,7 +274,7 @@ class Agent:
     def terminate(self, grace_seconds_max: int) -> None:
         """Terminate the launched scripts for a shutdown. Call it again for those that start later."""
         state = self._replica.state
-        for key in self._launched - self._terminated:
+        for key in (self._launched | self._unreported_scripts()) - self._terminated:
             self._terminated.add(key)
             run = state.run(key.run_id)
             job = run and state.job_version(run.job_id, run.job_version)
@@ -253,6 +290,8 @@ class Agent:
     def is_busy(self) -> bool:
         """Check whether any run is claimed, running or unreported, or that is not yet known."""
         if not self._is_caught_up or self._claiming is not None or self._tasks:
+            return True
+        if self._local is not None and self._local.has_entries:
             return True
         is_claimed = any(run.state is not RunState.PENDING for run in self._mine().values())
         return is_claimed or not self._results.is_empty
@@ -285,7 +324,7 @@ class Agent:
         if not (is_trusted and self._journal.is_whole):
             await self._note_unknown()
         self._is_caught_up = True
-        self._wakeup.set()
+        self._on_restored()
 
     async def _note_unknown(self) -> None:
         """Mark the runs that may have started without a trace on this disk as `unknown`."""
@@ -324,7 +363,7 @@ class Agent:
             if run.state is RunState.PENDING:
                 pending[key] = run
             elif key not in self._tasks and key not in self._reported:
-                if self._is_caught_up and self._has_identity():
+                if self._is_caught_up and self._has_identity() and not self._take_over(key):
                     self._start_task(key, self._resume_attempt(key, run.claimed_by))
             elif run.kill is not None and key in self._launched:
                 is_reported = run.kill.signalled_at is not None
@@ -353,7 +392,11 @@ class Agent:
     def _is_held(self, run: Run) -> bool:
         """Check whether a reconnected lost run blocks this one, by concurrency policy or lock."""
         state = self._replica.state
-        return bool(running_beside(state, run) or state.lock_blocker(run.id, run.locks))
+        is_blocked = running_beside(state, run) or state.lock_blocker(run.id, run.locks)
+        return bool(is_blocked) or self._is_beside_local_run(run)
+
+    def _is_beside_local_run(self, run: Run) -> bool:
+        return self._local is not None and self._local.blocks(run)
 
     def _has_late_result(self, run: Run) -> bool:
         """Check whether the previous attempt has ended here unreported. A claim would void it."""
@@ -445,7 +488,7 @@ class Agent:
         """Check whether to kill an attempt that is no longer assigned to this node."""
         run = self._replica.state.run(key.run_id)
         if run is None:  # not lost, or its record can no longer be corrected
-            return self._is_caught_up
+            return self._is_caught_up and not (self._local and self._local.has_attempt(key))
         # A lost run may finish, unless a kill was requested.
         is_over = not run.is_open and (run.state is not RunState.LOST or run.kill is not None)
         return run.attempt > key.attempt or is_over
@@ -513,6 +556,33 @@ class Agent:
 
     def _release_secrets(self, key: LogKey) -> str:
         return "" if self._stores is None else self._stores.release(key)
+
+    def _take_over(self, key: LogKey) -> bool:
+        """Track an attempt that this node started itself, if the cluster has it without a result."""
+        if key in self._tasks or key in self._reported:
+            return True
+        state = self._replica.state
+        run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
+        if run is None or not run.delegated_to or (run.node, run.attempt) != (self._name, 1):
+            return False
+        self._launched.add(key)
+        if self._runner.is_alive(key):
+            self._start_task(key, self._collect(key, None))
+        else:
+            self._last_ended = {job: it for job, it in self._last_ended.items() if not it.done()}
+            self._start_task(key, self._collect(key, self._last_ended.get(run.job_id)))
+            self._last_ended[run.job_id] = self._tasks[key]
+        self._wakeup.set()
+        return True
+
+    async def _collect(self, key: LogKey, earlier: asyncio.Task[None] | None) -> RunResult:
+        try:
+            result = await self._follow(key)
+        except NotFound:
+            result = self._lost(key, "the node restarted while the run was starting or running")
+        if earlier is not None:  # a backlog's results are committed oldest first
+            await asyncio.wait([earlier])
+        return result
 
     async def _resume_attempt(self, key: LogKey, claimed_by: str) -> RunResult:
         """Start or adopt an attempt that the state assigns to this node and that is untracked."""

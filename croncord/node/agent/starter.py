@@ -63,6 +63,7 @@ class Starter:
         stores: SecretStores | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
         skip_cause: Callable[[Run], str],
+        is_blocked: Callable[[Run], bool],
     ) -> None:
         """Create the starter.
 
@@ -76,6 +77,7 @@ class Starter:
         self._journal = journal
         self._launch = launch
         self._skip_cause = skip_cause
+        self._is_blocked = is_blocked
         self._inputs = InputSource(
             replica=replica,
             runner=runner,
@@ -148,17 +150,19 @@ class Starter:
             except StoreError as error:
                 raise NotStarted(error.message) from error
             run = self._current(key)
+        while run.kill is None and self._is_blocked(run):  # by a run that started since the claim
+            await self._clock.sleep(_RETRY_SECONDS)
+            run = self._current(key)
         if run.kill is not None:
             detail = "the run was killed before the script started"
             return self._ended(key, RunState.KILLED, run.kill.reason, detail)
         request = msgspec.structs.replace(
-            _request(run, job, self._name, inputs),
+            launch_request(run, job, self._name, inputs),
             secrets=self._inputs.secrets(run, job.spec, inputs),
-            files_bytes=job.spec.limits.files_bytes
-            if self._replica.state.has(Rule.ARTIFACTS)
-            else None,
             not_before=self._instant_of(run),
         )
+        if not self._replica.state.has(Rule.ARTIFACTS):
+            request = msgspec.structs.replace(request, files_bytes=None)
         await self._launch(request)
         return None
 
@@ -244,10 +248,12 @@ def head_start_seconds(run: Run) -> float:
     return BURST_HEAD_START_SECONDS if is_in_burst else HEAD_START_SECONDS
 
 
-def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
+def launch_request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
     spec = job.spec
     return LaunchRequest(
         key=LogKey(run.id, run.attempt),
+        job_id="" if run.backfill else job.id,
+        files_bytes=spec.limits.files_bytes,
         script=spec.script.encode(errors="surrogateescape"),
         environment=attempt_environment(run, job, node, inputs),
         private_environment=inputs.private_environment,

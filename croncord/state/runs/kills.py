@@ -39,6 +39,9 @@ class RequestKill(Command[Run], frozen=True, kw_only=True, tag="RequestKill"):
             return refuse("unreported", f"{run.delegated_to} has not reported the run")
         if run.kill is not None:
             return Outcome(run)
+        return self._kill(state, run)
+
+    def _kill(self, state: ClusterState, run: Run) -> Outcome[Run]:
         if state.has(Rule.CANCEL_REFUSES_APPROVAL) and run.awaits_approval:
             detail = "the run was canceled before it was approved"
             row = not_launched(run, RunState.SKIPPED, Reason.REFUSED, self, detail)
