@@ -26,13 +26,21 @@ def why_not_delegated(state: ClusterState, job: Job, node: Node) -> str:
     """Return why the node must not start the job by itself; empty if it should."""
     adoption, name = ADOPTIONS.of(state).get(job.id), node.name
     is_moving = adoption is not None and (adoption.is_moving or adoption.is_stopped)
-    has_limit = any(f"{key}={value}" in state.label_limits for key, value in node.labels.items())
     causes = (
         (not job.spec.autonomous or cluster_fields(job.spec), "the job is not autonomous"),
         (is_moving, "the job is being adopted or released"),
         (job.spec.paused, "the job is paused"),
         (state.paused, "the cluster is paused"),
         (not may_run(job, node, state.secrets), f"{name} may not run the job"),
+    )
+    return next((text for applies, text in causes if applies), "") or why_no_owner(state, node)
+
+
+def why_no_owner(state: ClusterState, node: Node) -> str:
+    """Return why the node must not start any job by itself; empty if it may."""
+    name = node.name
+    has_limit = any(f"{key}={value}" in state.label_limits for key, value in node.labels.items())
+    causes = (
         (not Rule.AUTONOMOUS_JOBS.applies_at(node.level), f"{name} has not been upgraded"),
         (node.ephemeral_seconds, f"{name} is an ephemeral worker"),
         (node.max_runs or has_limit, f"{name} has a run limit"),
@@ -112,7 +120,9 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
 
 def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:
     job, node = state.jobs.get(owner.job_id), state.nodes.get(owner.node)
-    is_gone = node.disk != owner.disk if node else not owner.outlasts_node
+    is_gone = node is None or node.disk != owner.disk
+    if owner.outlasts_node:  # a restore or a join token lists a node before it has joined
+        is_gone = node is not None and not node.joining
     if is_gone or state.job_or_deleted(owner.job_id) is None:
         return _reclaim(state, owner, command)
     terms = owner.terms if job is None else _following_times(owner.terms, job)
