@@ -9,6 +9,14 @@ BACKUPS_MARK: Final = ".croncord"
 JOB_HOME: Final = "job-home"
 JOB_HOME_RECORD: Final = "job-home.json"
 VAULT_STATE: Final = "vault.json"
+AUTONOMOUS_STORE: Final = "autonomous.journal"
+AUTONOMOUS_REFUSED: Final = "autonomous.refused"
+AUTONOMOUS_FILES: Final = (
+    AUTONOMOUS_STORE,
+    "autonomous.new",
+    "autonomous.damaged",
+    AUTONOMOUS_REFUSED,
+)
 REPLACED_PREFIX: Final = "replaced-"
 
 HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
@@ -25,6 +33,7 @@ _OTHER_FILES: Final = (
     "node.json",
     VAULT_STATE,
     RESTORING,
+    *AUTONOMOUS_FILES,
 )
 REPLACED_FILES: Final = (
     *(name for name in (*MEMBER_FILES, *_OTHER_FILES) if name not in SIGNS_OF_USE),

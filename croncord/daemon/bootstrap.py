@@ -54,7 +54,8 @@ def prepare_data_dir(path: Path) -> TextIO:
     """
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        (path / "lock").touch(mode=0o600)
+        if not (path / "lock").exists():  # `instance_timer` reads its age
+            (path / "lock").touch(mode=0o600)
         lock = (path / "lock").open("a+", encoding="ascii")
     except OSError as error:
         kind = StartBlocked if error.errno in _DISK_FAULTS else ConfigError

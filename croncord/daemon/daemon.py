@@ -64,7 +64,7 @@ from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.domain.auth.identity_provider import IdentityProvider
-from croncord.errors import ConfigError, CronCordError, NodeRemoved
+from croncord.errors import ConfigError, CronCordError, DuplicateMember, NodeRemoved
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
 from croncord.features.backups.automatic import AutomaticBackups
@@ -87,7 +87,7 @@ from croncord.node.host.capability_checks import checks_for, watch_capabilities
 from croncord.node.host.daemon_process import OwnProcess, open_file_checks
 from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
-from croncord.node.host.instance import instance_id
+from croncord.node.host.instance import DuplicateMark, instance_id
 from croncord.node.pace import in_own_thread
 from croncord.node.peers.client import HttpPeers
 from croncord.node.peers.clock_watch import ClockWatch
@@ -230,6 +230,8 @@ class Daemon(BackgroundTasks):
         self._measures: list[Measure] = [self._supervisor.metric_families]
         self._admin_token = admin_token(settings.data_dir)
         self._node_dir = DataDir(settings.data_dir)
+        self._close_store: Callable[[], None] = lambda: None
+        self._duplicate = DuplicateMark(settings.data_dir)
         self._tls = self._find_certificate()
         self._auto_tls: AutoTls | None = None
         self._log_level = LogLevelControl(settings.log_level, self._clock)
@@ -455,6 +457,8 @@ class Daemon(BackgroundTasks):
             skip_cause=lambda run: why_left_to_host(
                 settings, run, is_adopted=is_adopted_on(replica.state, settings.name, run.job_id)
             ),
+            release_cause=partial(why_left_to_host, settings, is_adopted=True),
+            duplicate=self._duplicate,
             logs=self._logs,
             clock=clock.machine,
             offset=clock_watch.ahead_of_leader_ms,
@@ -476,7 +480,10 @@ class Daemon(BackgroundTasks):
         agent, probe, files = execution.agent, execution.probe, execution.files
         execution.journal.open()
         self._stack.callback(execution.journal.close)
-        self._in_background("identity", identity.run(on_superseded=self._fail), endless=False)
+        self._close_store = execution.store.close
+        self._stack.callback(self._close_store)
+        accept = partial(self._duplicate.update, is_refused=False)
+        self._in_background("identity", identity.run(self._fail, accept), endless=False)
         self._on_stop(execution.scans.stop)
         self._in_background("files", files.run())
         self._in_background("watches", self._workers.watches.follow(settings.name, files.receive))
@@ -734,10 +741,14 @@ class Daemon(BackgroundTasks):
             self.over.set_result(status)
 
     def _leave(self) -> None:
+        self._close_store()
+        self._node_dir.delete_delegations()  # a write may have brought the file back
         name, is_worker = self._settings.name, self._node_dir.is_worker_dir
         self._say(f"{name} is now a worker" if is_worker else removal_message(name))
         self._end(0 if is_worker else NodeRemoved.exit_code)
 
     def _fail(self, error: CronCordError) -> None:
+        if isinstance(error, DuplicateMember):
+            self._duplicate.update(is_refused=True)
         if not self.over.done():
             self.over.set_exception(error)

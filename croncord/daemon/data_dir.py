@@ -26,6 +26,7 @@ from typing import NoReturn
 import msgspec
 
 from croncord.config.data_files import (
+    AUTONOMOUS_FILES,
     HISTORY_FILES,
     MEMBER_FILES,
     REPLACED_FILES,
@@ -294,6 +295,7 @@ class DataDir:
 
     def prepare_join_as_member(self) -> None:
         """Mark a worker's directory so that the next start joins as a member."""
+        self.delete_delegations()
         record = self.record()
         self.store_cluster_record(
             msgspec.structs.replace(
@@ -313,6 +315,7 @@ class DataDir:
 
     def deregister(self) -> None:
         """Delete the identity of an ephemeral worker, so that its next start joins again."""
+        self.delete_delegations()
         record = self.record()
         self.store_cluster_record(
             ClusterRecord(cluster_id=record.cluster_id, urls=record.urls, joins_anew=True)
@@ -327,6 +330,11 @@ class DataDir:
     def needs_restart(self) -> bool:
         """Whether a member that is stopping continues as a worker, or rejoins its cluster."""
         return self.is_worker_dir or self.record().replaces_history
+
+    def delete_delegations(self) -> None:
+        """Delete the autonomous jobs, which belong to one cluster and disk ID."""
+        for name in AUTONOMOUS_FILES:
+            (self._data_dir / name).unlink(missing_ok=True)
 
     def delete_member_stores(self) -> None:
         """Delete the stores of a former member that has become a worker."""
@@ -360,6 +368,7 @@ class DataDir:
     def _move(self, names: Iterable[str], at: datetime) -> Path:
         target = self.replaced_dir(at)
         target.mkdir(mode=0o700)
+        self.delete_delegations()
         for name in names:
             with contextlib.suppress(FileNotFoundError):
                 (self._data_dir / name).rename(target / name)
@@ -367,6 +376,7 @@ class DataDir:
 
     def leave(self, *, name: str, at: datetime, pod_uid: str = "") -> None:
         """Record the node's removal and delete its credentials, or record its change to a worker."""
+        self.delete_delegations()
         record = self.record()
         if record.disk and record.role != "worker":
             self.store_cluster_record(msgspec.structs.replace(record, role="worker"))

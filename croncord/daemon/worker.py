@@ -12,7 +12,7 @@ import signal
 import ssl
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, NoReturn
 
 import msgspec
@@ -42,7 +42,7 @@ from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.features.discovery.host_process import HostProcess, why_left_to_host
 from croncord.node.execution import build_execution
-from croncord.node.host.instance import instance_id
+from croncord.node.host.instance import DuplicateMark, instance_id
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.worker.connection import Attachment
@@ -209,12 +209,15 @@ class Worker:
             ask_host=HostProcess(settings).answer,
         )
         self._outputs = RemoteLogs(self._attachment)
+        duplicate = DuplicateMark(settings.data_dir)
         self._execution = build_execution(
             settings,
             replica=self._attachment,
             skip_cause=lambda run: why_left_to_host(
                 settings, run, is_adopted=run.job_id in self._attachment.adopted_jobs
             ),
+            release_cause=partial(why_left_to_host, settings, is_adopted=True),
+            duplicate=duplicate,
             logs=self._outputs,
             clock=self._clock,
             offset=self._attachment.ahead_of_leader_ms,
@@ -225,6 +228,7 @@ class Worker:
         )
         self._agent, self._probe = self._execution.agent, self._execution.probe
         self._attachment.on_file_watches = self._execution.files.update
+        self._attachment.on_duplicate = duplicate.update
         self._is_dismissed = asyncio.Event()
         self._must_stop = asyncio.Event()
         self.starts_again = False
@@ -302,6 +306,7 @@ class Worker:
             await self._outputs.stop()
             await self._execution.scans.stop()
             self._execution.journal.close()
+            self._execution.store.close()
 
     def _parts(self) -> list[Coroutine[Any, Any, None]]:
         parts = [
@@ -328,6 +333,7 @@ class Worker:
             "this worker has stopped accepting runs and will become a Raft member when its active runs finish"
         )
         await self._agent.finish()
+        self._execution.store.close()
         self._node_dir.prepare_join_as_member()
         self.starts_again = not self._must_stop.is_set()
         self._end()
@@ -490,6 +496,7 @@ class Worker:
         if self._is_dismissed.is_set():
             return
         self._is_dismissed.set()
+        self._execution.store.close()
         if notice.may_rejoin:
             self._node_dir.deregister()
             self._say(f"{name} has deregistered from the cluster")

@@ -7,14 +7,18 @@ from typing import NamedTuple
 
 from croncord import __version__
 from croncord.clock import Clock
+from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.settings import Settings
 from croncord.domain.health import HealthCheck
 from croncord.domain.runs.record import Run
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import FileJournal
+from croncord.node.autonomous.ports import LocalHost
+from croncord.node.autonomous.store import FileStore
 from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
+from croncord.node.host.instance import DuplicateMark, instance_timer
 from croncord.node.host.systemd import MountWait, prepare_own_unit
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
@@ -28,6 +32,7 @@ from croncord.state.port import ReplicatedState
 class Execution(NamedTuple):
     runner: ProcessRunner
     journal: FileJournal
+    store: FileStore
     scans: ScanProcesses
     files: FileWatcher
     probe: VitalsProbe
@@ -48,13 +53,15 @@ def build_execution(
     ended_run: Callable[[str], Run | None],
     instance: str,
     skip_cause: Callable[[Run], str],
+    release_cause: Callable[[Run], str],
+    duplicate: DuplicateMark,
     checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
     counts: Callable[[], bool] = lambda: True,
     certificate_end: Callable[[], datetime | None] = lambda: None,
 ) -> Execution:
     """Connect the components. The caller opens the journal, and starts and stops the others.
 
-    `Agent` and `VitalsProbe` describe the arguments. Only a member has the last three.
+    `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last three.
     """
     runs = settings.data_dir / "runs"
     unit, mounts = prepare_own_unit(), MountWait()
@@ -91,6 +98,25 @@ def build_execution(
         mount_wait=lambda: mounts.reason,
         unit_fault=unit.fault,
     )
+    store = FileStore(settings.data_dir / AUTONOMOUS_STORE)
+
+    def obstacle() -> str:
+        if store.is_closed:
+            return "the node is leaving the cluster"
+        if duplicate.is_set:
+            return "the cluster refuses this copy of the node"
+        if not settings.run_jobs:
+            return "the node is configured to run no jobs"
+        return mounts.reason and f"the node is {mounts.reason}"
+
+    local = LocalHost(
+        store=store,
+        runner=runner,
+        instance_seconds=instance_timer(settings.data_dir),
+        off_periods=probe.boots.off_periods,
+        obstacle=obstacle,
+        release_cause=release_cause,
+    )
     agent = Agent(
         name=settings.name,
         replica=replica,
@@ -107,5 +133,6 @@ def build_execution(
         runs_jobs=settings.run_jobs,
         capabilities=settings.capabilities,
         check_files=scans.check,
+        local=local,
     )
-    return Execution(runner, journal, scans, files, probe, agent, mounts)
+    return Execution(runner, journal, store, scans, files, probe, agent, mounts)

@@ -400,6 +400,8 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     key: LogKey
     job_id: str = ""
     """Empty if the attempt does not count for its job's concurrency policy."""
+    is_local: bool = False
+    """Set by `LocalRunner.launch_local`."""
     script: bytes
     environment: Mapping[str, str]
     secrets: Mapping[str, str] = {}

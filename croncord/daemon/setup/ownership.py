@@ -24,7 +24,7 @@ _IMPORTED_ON_DEMAND: Final = (
 )
 """Imported before switching users, who may be unable to read an installation under /root."""
 _STORES: Final = ("raft", "ledger", "logs", "audit")
-_WRITTEN: Final = ("lock", "agent.journal", "runs", *_STORES)
+_WRITTEN: Final = ("lock", "agent.journal", "autonomous.journal", "runs", *_STORES)
 _READ: Final = (
     "node.json",
     "cluster.json",

@@ -21,7 +21,6 @@ line was never acknowledged and is ignored.
 
 import asyncio
 import logging
-import os
 from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from pathlib import Path
@@ -29,6 +28,7 @@ from typing import Final, Protocol
 
 from croncord.errors import StoreError
 from croncord.protocol.ports import LogKey
+from croncord.storage.append_file import AppendFile
 
 REWRITE_BYTES: Final = 1024 * 1024
 """After growing by this much, the file is rewritten without the finished attempts."""
@@ -88,7 +88,7 @@ class FileJournal:
         self._unwritten: list[str] = []
         self._writing = asyncio.Lock()
         self._next_flush: asyncio.Task[None] | None = None
-        self._file = -1
+        self._file = AppendFile(path)
         self._grown_bytes = 0
 
     def open(self) -> None:
@@ -102,9 +102,7 @@ class FileJournal:
             raise self._store_error(error) from error
 
     def close(self) -> None:
-        if self._file >= 0:
-            os.close(self._file)
-            self._file = -1
+        self._file.close()
 
     def note(self, key: LogKey) -> Note | None:
         """Return the latest note for an attempt."""
@@ -156,35 +154,18 @@ class FileJournal:
         """Append `text`, or rewrite the file if it has grown too much or the append fails."""
         if self._grown_bytes <= REWRITE_BYTES:
             try:
-                self._append(text)
+                self._file.append(text.encode())
             except OSError as error:
                 # The file's contents are unknown after a failed flush, so stop appending to it.
                 _log.info("rewriting %s after a failed write: %s", self._path, error)
             else:
+                self._grown_bytes += len(text)
                 return
         self._rewrite(whole)
 
-    def _append(self, text: str) -> None:
-        size = os.lseek(self._file, 0, os.SEEK_END)
-        try:
-            _write_all(self._file, text)
-        except OSError:
-            os.ftruncate(self._file, size)
-            raise
-        self._grown_bytes += len(text)
-
     def _rewrite(self, text: str) -> None:
-        draft = self._path.with_suffix(".new")
-        file = os.open(draft, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600)
-        try:
-            _write_all(file, text)
-            draft.rename(self._path)
-            _sync_directory(self._path.parent)
-        except OSError:
-            os.close(file)
-            raise
-        self.close()
-        self._file, self._grown_bytes = file, 0
+        self._file.rewrite([text.encode()])
+        self._grown_bytes = 0
 
     def _text(self) -> str:
         earlier = [_line(note, key) for key, note in self._notes.items() if key in self._earlier]
@@ -224,18 +205,3 @@ class FileJournal:
 
 def _line(word: str, key: LogKey) -> str:
     return f"{word} {key.run_id} {key.attempt}\n"
-
-
-def _write_all(file: int, text: str) -> None:
-    data = text.encode()
-    while data:
-        data = data[os.write(file, data) :]
-    os.fdatasync(file)
-
-
-def _sync_directory(directory: Path) -> None:
-    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)

@@ -68,7 +68,7 @@ class VitalsProbe:
         self._name = name
         self._version = version
         self._users = UserProbe(clock, requested_users)
-        self._boots = Boots(clock)
+        self.boots = Boots(clock)
         self.withheld = ""
         """A phrase that says why the node takes no new runs, apart from resource pressure."""
         self.pressure = mount_wait()
@@ -123,7 +123,7 @@ class VitalsProbe:
             clock_offset_ms=self._clock_offset_ms(),
             checks=self._checks(),
             faults=self.faults | {key: text for key, text in host_faults.items() if text},
-            off_periods=self._boots.off_periods(),
+            off_periods=self.boots.off_periods(),
             counts=self._counts(),
         )
 

@@ -32,9 +32,14 @@ class MemberIdentity:
         self._replica = replica
         self._clock = clock
 
-    async def run(self, on_superseded: Callable[[DuplicateMember], None]) -> None:
+    async def run(
+        self,
+        on_superseded: Callable[[DuplicateMember], None],
+        on_accepted: Callable[[], None] = lambda: None,
+    ) -> None:
         """Claim the identity, then watch it until another process takes over."""
         await self._take()
+        on_accepted()
         while True:
             me = self._own_record()
             if me is not None and me.instance not in ("", self._instance):

@@ -52,11 +52,11 @@ _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
 async def keep_files(
-    logs: ScriptOutputs, key: LogKey, directory: Path, order: Order
+    logs: ScriptOutputs | None, key: LogKey, directory: Path, order: Order
 ) -> tuple[RunFiles, str]:
     """Store a run's artifacts; return their summary and a message for the run record.
 
-    Idempotent. The run's result does not wait for a failing store.
+    Idempotent. The run's result does not wait for a failing store. Without `logs`, it only packs.
     """
     packed = None
     try:
@@ -64,7 +64,9 @@ async def keep_files(
         if packed is None or not (packed["count"] or packed["left_out"]):
             return NO_FILES, ""
         started_at = datetime.fromtimestamp(order["prepared_ms"] / 1000).astimezone()
-        stored = await _store(logs, key, directory / rundir.CONTENTS, started_at)
+        stored = NO_FILES.stored
+        if logs is not None:
+            stored = await _store(logs, key, directory / rundir.CONTENTS, started_at)
     except (CronCordError, OSError) as error:
         reason = error.message if isinstance(error, CronCordError) else os_error_text(error)
         lost = max(1, packed["count"] + packed["left_out"]) if packed else 1

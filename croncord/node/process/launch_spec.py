@@ -212,6 +212,8 @@ def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:
     return {
         "run_id": request.key.run_id,
         "attempt": request.key.attempt,
+        "job_id": request.job_id,
+        "is_local": request.is_local,
         "prepared_ms": prepared_ms,
         "timeout_seconds": request.timeout_seconds,
         "kill_grace_seconds": request.kill_grace_seconds,

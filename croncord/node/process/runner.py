@@ -1,4 +1,4 @@
-"""Starts and supervises scripts: the `Runner` port, built on the zygote and shims.
+"""Starts and supervises scripts: the ports `Runner` and `LocalRunner`, built on shims.
 
 The directory `RUNS/<run id>.<attempt>` holds all state of an attempt, so a restarted daemon
 recovers its attempts from there. See `croncord.node.shim.rundir` for the layout.
@@ -9,9 +9,11 @@ import contextlib
 import logging
 import shutil
 import sys
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Collection, Coroutine, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgspec
 
 from croncord.clock import Clock, SystemClock, sleep_in_step
 from croncord.domain.runs.record import Run, milliseconds
@@ -22,10 +24,11 @@ from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec, upstream_artifacts
 from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.process.ended_attempts import EndedAttempts
 from croncord.node.process.job_home import JobHome
 from croncord.node.process.launcher import Launcher
 from croncord.node.process.orphaned_attempt import plain_result
-from croncord.node.process.supervision import Supervision, process_end
+from croncord.node.process.supervision import Conclusion, Supervision, process_end
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import group_of
 from croncord.node.shim.order import read_order
@@ -50,6 +53,7 @@ BEGINNING_SECONDS: Final = 0.003
 compete with it."""
 
 _WAKE_SECONDS = 0.2
+_CONCLUDE_SECONDS = 5.0
 
 
 class _Attempt(NamedTuple):
@@ -58,6 +62,27 @@ class _Attempt(NamedTuple):
     supervision: Supervision
     launched: asyncio.Event
     end: asyncio.Task[ProcessEnd]
+    job_id: str
+
+    def has_script(self) -> bool:
+        return not (self.end.done() or (self.launched.is_set() and self.supervision.has_ended()))
+
+
+class _LocalKeys(Collection[LogKey]):
+    """A view, so that a lookup does not list thousands of directories."""
+
+    def __init__(self, in_memory: Collection[LogKey], ended: EndedAttempts) -> None:
+        self._in_memory, self._ended = in_memory, ended
+
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, LogKey) and (key in self._in_memory or key in self._ended)
+
+    def __iter__(self) -> Iterator[LogKey]:
+        yield from self._in_memory
+        yield from (it for it in self._ended if it not in self._in_memory)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
 
 
 class ProcessRunner:
@@ -96,14 +121,35 @@ class ProcessRunner:
                 runs, containers, python, self._pace, self._unfinished
             )
         self._attempts: dict[LogKey, _Attempt] = {}
+        self._awaited: dict[LogKey, asyncio.Future[None]] = {}
+        """For the local ones among them: done once `wait` was called."""
+        self._ended = EndedAttempts(runs)
+        self._changing_ended = asyncio.Lock()
         self._burst = Burst(0.0)
         self._is_host_stopping = False
         self._watch: asyncio.Task[None] | None = None
 
     def active_attempts(self) -> list[LogKey]:
-        """Return all attempts that have a run directory, including those from before a restart."""
+        """Return all attempts, also from before a restart, except local ones before their `wait`."""
         names = [path.name for path in self._runs.iterdir()] if self._runs.is_dir() else []
-        return [key for key in map(launch_spec.key_of, names) if key is not None]
+        keys = filter(None, map(launch_spec.key_of, names))
+        ordinary = [it for it in keys if it not in self._awaited and it not in self._ended.unsaved]
+        return [*ordinary, *filter(self._is_awaited, self._awaited)]
+
+    def local_attempts(self) -> Collection[LogKey]:
+        return _LocalKeys(self._awaited, self._ended)
+
+    def local_scripts(self) -> list[LogKey]:
+        return [
+            key
+            for key in self._awaited
+            if self._attempts[key].has_script() and key not in self._ended
+        ]
+
+    def scripts_of(self, job_id: str) -> list[LogKey]:
+        return [
+            key for key, it in self._attempts.items() if it.job_id == job_id and it.has_script()
+        ]
 
     @property
     def running(self) -> int:
@@ -153,9 +199,12 @@ class ProcessRunner:
             log.info("runs will not use cgroups: %s", self._groups.lacking)
         self._watch = asyncio.create_task(self._keep_awake(), name="shims-awake")
         for key in keys:
-            supervision, launched = self._supervision(key), asyncio.Event()
-            launched.set()
-            self._admit(supervision, launched, supervision.supervise())
+            supervision = self._supervision(key)
+            order = supervision.order = read_order(str(self._directory(key)))
+            if order.get("is_local"):
+                self._awaited[key] = asyncio.Future()
+            self._admit(supervision, self._supervise(supervision), order.get("job_id", ""))
+        keys = [key for key in keys if key not in self._awaited]
         if self._containers is not None:  # only now, or it would remove the adopted containers
             await self._containers.start()
         return keys
@@ -167,8 +216,19 @@ class ProcessRunner:
             supervision, launched = self._supervision(request.key), asyncio.Event()
             self._note_user(request.user)
             lifecycle = self._run(request, supervision, launched)
-            attempt = self._admit(supervision, launched, lifecycle)
+            attempt = self._admit(supervision, lifecycle, request.job_id, launched)
         await attempt.launched.wait()
+
+    async def launch_local(self, request: LaunchRequest) -> None:
+        if request.key not in self._attempts and request.key not in self._ended:
+            self._awaited[request.key] = asyncio.Future()
+            self._ended.keep_room()
+            await self.launch(msgspec.structs.replace(request, is_local=True))
+
+    async def rename(self, key: LogKey, new: LogKey) -> None:
+        await self._put_aside([key])
+        async with self._changing_ended:
+            await asyncio.to_thread(self._ended.rename, key, new)
 
     async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
         """Download the artifacts of upstream runs for that attempt. Raises CronCordError, OSError."""
@@ -196,6 +256,11 @@ class ProcessRunner:
 
     async def wait(self, key: LogKey) -> ProcessEnd:
         """Wait for the attempt to finish. Raises NotFound for an unknown attempt."""
+        if self._is_aside(key):
+            self._awaited[key] = asyncio.Future()
+            self._admit(self._supervision(key), self._deliver(key), "")
+        if key in self._awaited and not self._is_awaited(key):
+            self._awaited[key].set_result(None)
         return await asyncio.shield(self._known(key).end)
 
     def is_alive(self, key: LogKey) -> bool:
@@ -209,6 +274,8 @@ class ProcessRunner:
         Returns once SIGTERM is sent. Does nothing if the attempt has finished. Raises NotFound for
         an unknown attempt.
         """
+        if self._is_aside(key):
+            return
         attempt = self._known(key)
         shim = attempt.supervision.shim
         # A shim that is waiting for its scheduled start time already accepts connections.
@@ -221,8 +288,9 @@ class ProcessRunner:
 
     async def terminate(self, key: LogKey, *, grace_seconds: int) -> None:
         """Like `kill`, but because the node shuts down: the outcome is `node_stopped`."""
-        self._known(key).supervision.note_shutdown()
-        await self.kill(key, grace_seconds=grace_seconds)
+        if key not in self._ended:
+            self._known(key).supervision.note_shutdown()
+            await self.kill(key, grace_seconds=grace_seconds)
 
     def note_host_shutdown(self) -> None:
         """Name the host's shutdown in the results of the attempts that end from now on."""
@@ -230,15 +298,31 @@ class ProcessRunner:
 
     async def forget(self, *keys: LogKey) -> None:
         """Remove the directories of ended attempts. Raises Conflict when one still runs."""
+        await self._put_aside(keys)
         running = [key for key in keys if self._is_running(key)]
         ended = [key for key in keys if key not in running]
         for key in ended:
             self._attempts.pop(key, None)
+            self._awaited.pop(key, None)
         await asyncio.to_thread(self._remove, ended)
         if running:
             raise Conflict(
                 f"these runs have not finished: {', '.join(map(launch_spec.directory_name, running))}"
             )
+
+    def _is_awaited(self, key: LogKey) -> bool:
+        return (awaited := self._awaited.get(key)) is not None and awaited.done()
+
+    def _is_aside(self, key: LogKey) -> bool:
+        return key not in self._attempts and key in self._ended
+
+    async def _put_aside(self, keys: Iterable[LogKey], seconds: float | None = None) -> None:
+        """Wait for those of the attempts that are on their way to `EndedAttempts`."""
+        local = [
+            self._attempts[it] for it in keys if it in self._awaited and not self._is_awaited(it)
+        ]
+        if ends := [it.end for it in local if not it.has_script()]:
+            await asyncio.wait(ends, timeout=seconds)
 
     def _unfinished(self) -> list[LogKey]:
         return [key for key, attempt in self._attempts.items() if not attempt.end.done()]
@@ -249,6 +333,7 @@ class ProcessRunner:
 
     async def stop(self) -> None:
         """Stop supervising. Running scripts continue under their shims."""
+        await self._put_aside(self._awaited, _CONCLUDE_SECONDS)
         if self._containers is not None:  # first, or it would see its containers as leftovers
             await self._containers.stop()
         tasks: list[asyncio.Task[Any]] = [attempt.end for attempt in self._attempts.values()]
@@ -258,18 +343,23 @@ class ProcessRunner:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._attempts.clear()
+        self._awaited.clear()
         await self._processes.stop()
         await asyncio.to_thread(self._groups.close)
 
     def _admit(
         self,
         supervision: Supervision,
-        launched: asyncio.Event,
         lifecycle: Coroutine[Any, Any, ProcessEnd],
+        job_id: str,
+        launched: asyncio.Event | None = None,
     ) -> _Attempt:
+        if launched is None:
+            launched = asyncio.Event()
+            launched.set()
         end = asyncio.create_task(lifecycle)
         end.add_done_callback(lambda _: supervision.close())
-        attempt = self._attempts[supervision.key] = _Attempt(supervision, launched, end)
+        attempt = self._attempts[supervision.key] = _Attempt(supervision, launched, end, job_id)
         return attempt
 
     async def _run(
@@ -296,11 +386,48 @@ class ProcessRunner:
                     launch_spec.write_end, self._runs, request.key, result, now_ms
                 )
             except OSError:  # report the result even if the disk is full
-                return process_end(request.key, result)
+                end = process_end(request.key, result)
+                return await self._keep(supervision, Conclusion(end)) if request.is_local else end
         await asyncio.sleep(BEGINNING_SECONDS)
         await burst.all_started()
         await self._pace.turn()
+        return await self._supervise(supervision)
+
+    async def _supervise(self, supervision: Supervision) -> ProcessEnd:
+        awaited = self._awaited.get(supervision.key)
+        if awaited is not None and not awaited.done():
+            exited = asyncio.create_task(supervision.shim.exited())
+            try:
+                await asyncio.wait((awaited, exited), return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                exited.cancel()
+            if not awaited.done():
+                return await self._keep(supervision, await supervision.conclude())
         return await supervision.supervise()
+
+    async def _keep(self, supervision: Supervision, conclusion: Conclusion) -> ProcessEnd:
+        """Move a local attempt to `EndedAttempts`, unless `wait` is called before its turn."""
+        key = supervision.key
+        async with self._changing_ended:
+            if not self._is_awaited(key):
+                await asyncio.to_thread(self._move_to_ended, key, conclusion)
+        if not self._is_awaited(key):
+            del self._attempts[key], self._awaited[key]
+            return conclusion.end
+        return await (self._deliver(key) if key in self._ended else supervision.deliver(conclusion))
+
+    def _move_to_ended(self, key: LogKey, conclusion: Conclusion) -> None:
+        self._ended.add(key, conclusion)
+        if key not in self._ended.unsaved:
+            self._clean_up(key)
+        self._ended.trim(self._is_awaited)
+
+    async def _deliver(self, key: LogKey) -> ProcessEnd:
+        await self._pace.turn()
+        async with self._changing_ended:  # its log may be being dropped
+            conclusion = self._ended.conclusion(key)
+        with contextlib.closing(self._supervision(key, self._ended.directory(key))) as supervision:
+            return await supervision.deliver(conclusion)
 
     def _executor(self, request: LaunchRequest) -> Executor:
         if not request.container.image:
@@ -325,10 +452,12 @@ class ProcessRunner:
         self._runs.mkdir(mode=0o711, parents=True, exist_ok=True)
         launch_spec.remove_drafts(self._runs)
         keys = []
-        for directory in sorted(self._runs.iterdir()):
+        for directory in sorted(set(self._runs.iterdir()) - {self._ended.root}):
             key = launch_spec.key_of(directory.name)
             if key is None:
                 log.warning("ignoring %s: not a run directory", directory)
+            elif key in self._ended:
+                launch_spec.remove_directory(directory)
             elif rundir.take(str(directory), {}):
                 log.warning("attempt %d of run %s was prepared but never started", *_names(key))
                 launch_spec.remove_directory(directory)
@@ -340,8 +469,12 @@ class ProcessRunner:
 
     def _remove(self, keys: Iterable[LogKey]) -> None:
         for key in keys:
-            launch_spec.remove_directory(self._directory(key))
-            self._groups.let_go(launch_spec.directory_name(key))
+            self._clean_up(key)
+            self._ended.remove(key)
+
+    def _clean_up(self, key: LogKey) -> None:
+        launch_spec.remove_directory(self._directory(key))
+        self._groups.let_go(launch_spec.directory_name(key))
 
     def _known(self, key: LogKey) -> _Attempt:
         attempt = self._attempts.get(key)
@@ -349,10 +482,10 @@ class ProcessRunner:
             raise NotFound(f"attempt {key.attempt} of run {key.run_id} was not found on this node")
         return attempt
 
-    def _supervision(self, key: LogKey) -> Supervision:
+    def _supervision(self, key: LogKey, directory: Path | None = None) -> Supervision:
         return Supervision(
             key,
-            self._directory(key),
+            directory or self._directory(key),
             self._logs,
             self._groups.memory,
             lambda: self._is_host_stopping,

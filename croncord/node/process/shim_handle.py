@@ -19,6 +19,7 @@ from croncord.protocol.ports import LogKey
 log = logging.getLogger(__name__)
 
 _EXIT_SECONDS = 0.2
+_POLL_SECONDS = 0.05
 
 ANSWER_SECONDS: Final = 5.0
 """Timeout for a shim to confirm that it sent the first signal."""
@@ -158,6 +159,17 @@ class ShimHandle:
             if self._link is None or self._link.is_lost:
                 self._link = await connect(self._directory)
             return self._link
+
+    async def exited(self) -> None:
+        while self.process() is not None:
+            link = None
+            with contextlib.suppress(OSError):  # out of file descriptors, so poll
+                link = await self.link()
+            if link is None or link.is_lost:
+                await asyncio.sleep(_POLL_SECONDS)
+            else:
+                link.news.clear()
+                await link.news.wait()
 
     async def kill(self, grace_seconds: int) -> None:
         """Kill the process tree. Returns once the first signal is sent or nothing is left."""

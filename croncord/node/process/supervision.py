@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 
 from croncord.domain.runs.annotations import MessageReader
-from croncord.domain.runs.record import LogInfo, Messages, milliseconds
+from croncord.domain.runs.record import LogInfo, Messages, RunFiles, milliseconds
 from croncord.errors import CronCordError, Forbidden
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files, pack_files
@@ -126,11 +126,21 @@ _STOPPED_DETAIL = "the run did not finish within the node's shutdown_wait_second
 _HOST_STOPPED_DETAIL = (
     "the host shut down, and the run did not finish within the node's host_shutdown_wait_seconds"
 )
+_DROPPED_DETAIL = "the node dropped the log and artifacts, because it held too many unreported ones"
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _NO_MESSAGES = Messages()
 
 T = TypeVar("T")
+
+
+class Conclusion(msgspec.Struct, frozen=True):
+    """The end of an attempt whose log and artifacts are not stored yet."""
+
+    end: ProcessEnd
+    result: bytes = b""
+    """The payload of the log's end frame; empty if there is no log."""
+    prepared_ms: int = 0
 
 
 class Supervision:
@@ -154,10 +164,12 @@ class Supervision:
         self._log_end = LogEnd()
         self._log = LogInfo()
         self._terminated_for = ""
+        self._result: bytes | None = None
+        """Set once the shim has exited and its leftovers are gone."""
+        self._concluding = asyncio.Lock()
         self.shim = ShimHandle(key, directory)
         self.order = cast("Order", {})
         """Set by the executor, or read from the directory of an adopted attempt."""
-        """The launch spec. Read from the run directory unless the runner has set it."""
 
     @property
     def progress(self) -> float | None:
@@ -187,6 +199,45 @@ class Supervision:
         """
         spool = self.open_spool()
         self.order = self.order or read_order(str(self._directory))
+        note = await self._store(spool)
+        return await self._end(spool, self._logs, note, is_log_read=not note)
+
+    def has_ended(self) -> bool:
+        """Check whether the launched script has ended, even if its log is not stored."""
+        with suppress(OSError):  # out of file descriptors, so it is not known
+            if self._result is None and self.shim.process() is None:
+                self._result = self._written_result()
+        return self._result is not None
+
+    async def conclude(self) -> Conclusion:
+        """Do the part of `supervise` that needs no log store, after the shim has exited."""
+        spool = self.open_spool()
+        self.order = self.order or read_order(str(self._directory))
+        await self._replay(spool, sys.maxsize)
+        result = await self._ensure_result(spool, None)
+        end = await self._end(spool, None, "", is_log_read=True)
+        return Conclusion(end, result, self.order.get("prepared_ms", 0))
+
+    async def deliver(self, conclusion: Conclusion) -> ProcessEnd:
+        """Do the rest of `supervise`."""
+        end, self._result = conclusion.end, conclusion.result
+        self.order = cast("Order", {"prepared_ms": conclusion.prepared_ms})
+        files, note, left_out = end.files, "", ""
+        try:
+            if conclusion.result:
+                note = await self._store(self.open_spool())
+        except OSError as error:
+            note = f"could not store the run's logs: {error.strerror}"
+        if (self._directory / rundir.DROPPED).exists():
+            files, left_out = RunFiles(left_out=files.count + files.left_out), _DROPPED_DETAIL
+        elif (self._directory / rundir.PACKED).exists():
+            files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
+        notes = (end.detail, note, "" if left_out in end.detail else left_out)
+        detail = "; ".join(filter(None, notes))
+        return msgspec.structs.replace(end, key=self.key, log=self._log, files=files, detail=detail)
+
+    async def _store(self, spool: Spool) -> str:
+        """Store the log, or return why that failed."""
         note = ""
         try:
             await self._follow_and_pack(spool)
@@ -196,10 +247,15 @@ class Supervision:
         except CronCordError as error:  # the result matters more than the log
             log.exception("could not store the logs of run %s", self.key.run_id)
             note = f"could not store the run's logs: {error.message}"
+        return note
+
+    async def _end(
+        self, spool: Spool, logs: ScriptOutputs | None, note: str, *, is_log_read: bool
+    ) -> ProcessEnd:
         text = spool.result or self._written_result() or await self._ensure_result(spool, None)
         result = self._with_cause(json.loads(text))
-        files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
-        messages, unmasked = await self._final_messages(spool, result, is_log_read=not note)
+        files, left_out = await keep_files(logs, self.key, self._directory, self.order)
+        messages, unmasked = await self._final_messages(spool, result, is_log_read=is_log_read)
         if cause := result.get("log_gap"):
             rejected = messages.rejected_outputs | {UNNAMED: cause}
             messages = msgspec.structs.replace(
@@ -279,7 +335,8 @@ class Supervision:
         try:
             while not following.done():
                 await asyncio.wait([following], timeout=PACK_SECONDS)
-                if not following.done() and self._written_result():
+                if not following.done() and self.shim.process() is None:
+                    await self._ensure_result(spool, None)
                     with suppress(CronCordError, OSError):  # `keep_files` retries and reports it
                         await pack_files(self._directory, self.order)
                     break
@@ -303,6 +360,7 @@ class Supervision:
         opening = functools.partial(self._logs.open, self.key, started_at=started_at)
         at = await self._with_retries(opening)
         await self._replay(spool, at)
+        spool.result = None
         result = self._written_result() if at else None
         if result is None or not spool.ends_at(at, result):
             await self._copy(spool, at)
@@ -335,7 +393,6 @@ class Supervision:
             self._parse_frames(spool)
             at += len(frames)
             await asyncio.sleep(0)
-        spool.result = None
 
     def _parse_frames(self, spool: Spool) -> None:
         self._log_end.feed(spool.frames)
@@ -361,24 +418,26 @@ class Supervision:
 
     async def _ensure_result(self, spool: Spool, at: int | None) -> bytes:
         """Return the result, creating it if missing. With `at`, also write the end frame."""
-        result = self._written_result()
-        if result is None:
-            shim = self.shim
-            found = await orphaned_attempt.conclude(
-                self._directory, self.key, shim.meta, shim.forced_at
-            )
-            result = json.dumps(found).encode()
-            try:
-                rundir.write_json(str(self._directory), rundir.RESULT, found)
-            except OSError as error:  # the disk is full, or the run directory was deleted
-                log.warning("cannot write the result file of run %s: %s", self.key.run_id, error)
+        async with self._concluding:
+            self._result = self._written_result() or spool.result or await self._end_orphan()
         if at is not None:
-            spool.complete(at, result)
-        return result
+            spool.complete(at, self._result)
+        return self._result
+
+    async def _end_orphan(self) -> bytes:
+        shim = self.shim
+        found = await orphaned_attempt.conclude(
+            self._directory, self.key, shim.meta, shim.forced_at
+        )
+        try:
+            rundir.write_json(str(self._directory), rundir.RESULT, found)
+        except OSError as error:  # the disk is full, or the run directory was deleted
+            log.warning("cannot write the result file of run %s: %s", self.key.run_id, error)
+        return json.dumps(found).encode()
 
     def _written_result(self) -> bytes | None:
         found = rundir.read_json(str(self._directory), rundir.RESULT)
-        return None if found is None else json.dumps(found).encode()
+        return self._result if found is None else json.dumps(found).encode()
 
 
 def process_end(

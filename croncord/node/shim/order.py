@@ -14,6 +14,9 @@ class _CommonFields(TypedDict):
 
     run_id: str
     attempt: int
+    job_id: str
+    is_local: bool
+    """Release 0.5.0 omits it and `job_id`."""
     prepared_ms: int
     not_before: float
     """Seconds on the host's monotonic clock."""

@@ -26,6 +26,8 @@ Each file, with its writer:
 - `container` (container driver): its latest report, as JSON.
 - `docker-config` (container driver): the Docker client's settings without its proxies.
 - `oom` (Podman's conmon): exists if a process of the container ran out of memory.
+- `conclusion` (daemon): the final result of one of the `EndedAttempts`, as JSON.
+- `dropped` (daemon): exists if the log and artifacts of such an attempt were dropped.
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -67,6 +69,8 @@ SIGTERM: Final = "sigterm"
 CONTAINER: Final = "container"
 DOCKER_CONFIG: Final = "docker-config"
 OOM: Final = "oom"
+CONCLUSION: Final = "conclusion"
+DROPPED: Final = "dropped"
 
 RESULT_BYTES: Final = 16 * 1024
 """Space reserved for the result, so that it can be written even if the disk fills up."""

@@ -113,6 +113,8 @@ class Attachment:
         self._on_dismissed = on_dismissed
         self._stores = stores
         self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
+        self.on_duplicate: Callable[[bool], None] = lambda _: None
+        """Called with True when the cluster refuses this copy, and False when it accepts it."""
         self._state = ClusterState()
         self._upstream_runs: dict[str, Run] = {}
         self.adopted_jobs: tuple[str, ...] = ()
@@ -250,9 +252,11 @@ class Attachment:
                 if _is_rejection(error):
                     refusal = error.message
                 if isinstance(error, DuplicateNode):  # the other members would reject it too
+                    self.on_duplicate(True)
                     break
             else:
                 self._credentials.note_accepted()
+                self.on_duplicate(False)
                 self._connected.set()
                 log.info("connected to %s", url)
                 self._logged.clear()

@@ -25,6 +25,7 @@ NODE_FILES = (
     *("ledger", "logs", "audit", "sources", "age", "introduced", "reserve", "admin.token"),
     *("address", "tls", "runs", "agent.journal", "agent.new", "worker.key", "ca.pem"),
     *("cluster-ca.pem", "node.json", "vault.json", "restoring"),
+    *("autonomous.journal", "autonomous.new", "autonomous.damaged", "autonomous.refused"),
     # These come last, so that the directory still counts as used if a move is interrupted.
     *("raft", "cluster.json", "removed.json", "cluster.secret"),
 )
