@@ -22,6 +22,8 @@ def edited_definition(saved: Reply[JobAnswer], edited: JobAnswer, version: int) 
         # The caller left `paused` as it was read, and a pause or resume creates no version.
         edited = msgspec.structs.replace(edited, paused=before.paused, state=before.state)
     after = msgspec.to_builtins(edited)
+    if before.autonomous:  # an adopted job keeps it unless it is set to false
+        after["autonomous"] = edited.autonomous
     container = after.get("container", {})
     replaces_script = container.get("command") or container.get("args")
     after.setdefault("script", "" if replaces_script else before.script)  # a listed job has none

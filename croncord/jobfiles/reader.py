@@ -62,8 +62,9 @@ class Definition:
     def fields(self) -> dict[str, Any]:
         """The job as an entry of `DesiredJobs.jobs`."""
         fields = msgspec.json.decode(msgspec.json.encode(self.spec))
-        if "paused" in self.lines.keys:  # unlike other fields, omitting it is not the same as false
-            fields["paused"] = self.spec.paused
+        for name in ("paused", "autonomous"):  # omitting these is not the same as false
+            if name in self.lines.keys:
+                fields[name] = getattr(self.spec, name)
         return with_former_name(fields, self.renamed_from)
 
 

@@ -55,6 +55,10 @@ class QuietBody(Value, frozen=True, kw_only=True):
         return self.for_seconds is not None or bool(self.until)
 
 
+STOP_THE_HOST = (
+    "Make sure that the host or its CronCord service is stopped. A node that is only cut off keeps "
+    "starting its autonomous jobs, and those runs are never recorded."
+)
 INDEFINITELY: Final = QuietBody()
 QUIET_FIELD: Final = re.compile(
     rb'(?<![\w-])(note|(?i:untill?|for([_-]?(sec|min|hour|day)[a-z]*)?))("\s*:|=)'

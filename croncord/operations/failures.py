@@ -136,6 +136,8 @@ class FailureResult(View, frozen=True, kw_only=True):
     """The ID of the run that repeats it."""
     awaits_approval: bool = False
     work: str = ""
+    is_unreported: bool = False
+    """Its node has not reported the run, and may have run it."""
 
 
 class FailureReport(View, frozen=True, kw_only=True):

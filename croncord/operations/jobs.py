@@ -1,10 +1,11 @@
 """API operations for jobs: definitions, checks, manual runs and explanations."""
 
+from collections.abc import Sequence
 from typing import Annotated, Any, Literal
 
 import msgspec
 
-from croncord.domain.model import JobSpec, Value
+from croncord.domain.model import JobSpec, Value, join_names
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import (
     INDEFINITELY,
@@ -109,6 +110,11 @@ class JobRef(Input, frozen=True, kw_only=True):
 
 class JobQuiet(JobRef, frozen=True, kw_only=True):
     body: QuietBody = INDEFINITELY
+
+
+class JobReclaim(JobRef, frozen=True, kw_only=True):
+    node: tuple[str, ...] = ()
+    """Default: all of the job's nodes that are down."""
 
 
 class JobFields(Input, frozen=True, kw_only=True):
@@ -260,7 +266,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     managed_by: ManagedBy | None = None
     """Omitted if no source manages the job."""
     warnings: list[str] = msgspec.field(default_factory=list)
-    """Only in the response to a save: why the script cannot work. Omitted if there are none."""
+    """Only in the response to a save: why the script cannot work, and which jobs are no longer
+    autonomous. Omitted if there are none."""
     pause_note: str = ""
     """Why the job is paused. Omitted without a note."""
     paused_until: Time | None = None
@@ -271,6 +278,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """The job's open problems besides its failures. Omitted if there are none."""
     next_ping: NextPing | None = None
     """Omitted unless it is a heartbeat job that expects a ping."""
+    unconfirmed_nodes: list[str] = msgspec.field(default_factory=list)
+    """Nodes that start the job themselves and lack its latest change. Omitted if there are none."""
 
     @property
     def exact_state(self) -> str:
@@ -442,6 +451,49 @@ class JobWarningList(View, frozen=True, kw_only=True):
     """How that entry conflicts with the job; empty if it does not."""
 
 
+class UnconfirmedJob(View, frozen=True, kw_only=True):
+    """A job, which may be deleted, and the nodes that have not confirmed its latest change."""
+
+    id: str
+    name: str
+    nodes: list[str]
+
+
+class UnconfirmedJobs(View, frozen=True, kw_only=True):
+    """The jobs with unconfirmed changes, sorted by name."""
+
+    items: list[UnconfirmedJob]
+
+
+class ReclaimedJob(View, frozen=True, kw_only=True):
+    """A job, and the nodes from which the cluster took it back."""
+
+    name: str
+    nodes: list[str]
+
+    @property
+    def text(self) -> str:
+        if not self.nodes:
+            return (
+                f"Nothing was changed: no selected node of {self.name} is down and holds the job."
+            )
+        return f"Reclaimed {self.name} from {join_names(self.nodes)}. Unreported runs stay lost."
+
+
+STOP_THE_SERVICE = "Stopping the CronCord service there stops further runs."
+
+
+def unconfirmed_text(jobs: Sequence[UnconfirmedJob]) -> str:
+    """Return one warning for all of the jobs; empty without jobs."""
+    nodes = {name for job in jobs for name in job.nodes}
+    if not nodes:
+        return ""
+    return (
+        f"{join_names(nodes)} {'has' if len(nodes) == 1 else 'have'} not confirmed the latest change "
+        f"and may still run {join_names(it.name for it in jobs)} as before. {STOP_THE_SERVICE}"
+    )
+
+
 class Sentence(View, frozen=True, kw_only=True):
     """One event or scheduler decision in the explanation of a run.
 
@@ -575,6 +627,21 @@ RESUME_JOB = Operation(
     "Resume a paused job",
     role="operator",
     is_idempotent=True,
+)
+RECLAIM_JOB = Operation(
+    "POST /api/v1/jobs/{job}/reclaim",
+    JobReclaim,
+    ReclaimedJob,
+    "Take an autonomous job back from nodes that are down. Their unreported runs stay lost. Stop "
+    "those hosts first, or the job can run twice",
+    role="operator",
+)
+LIST_UNCONFIRMED = Operation(
+    "GET /api/v1/jobs:unconfirmed",
+    ReadInput,
+    UnconfirmedJobs,
+    "List the autonomous jobs whose latest change a node has not confirmed. Waits up to 2.5 "
+    "seconds for nodes that are up",
 )
 MUTE_JOB = Operation(
     "POST /api/v1/jobs/{job}/mute",

@@ -151,6 +151,8 @@ class NodeView(View, frozen=True, kw_only=True):
     """What its settings enable: `containers`, `vault` and `secret-command:NAME`."""
     adopted_entries: int
     """The number of its cron jobs and timers that are disabled there, because jobs run them."""
+    autonomous_jobs: int = 0
+    """The number of jobs that it starts itself, also without the cluster."""
 
 
 class NodeList(View, frozen=True, kw_only=True):

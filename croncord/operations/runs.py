@@ -305,6 +305,8 @@ class RunView(View, frozen=True, kw_only=True):
     locks: list[str]
     """Held from assignment until the run ends."""
     target: str
+    delegated_to: str = ""
+    """The node that starts the first attempt itself, if the job is autonomous."""
     item: str
     """Its entry of the job's `for_each` list."""
     group: str

@@ -68,6 +68,10 @@ class NameTaken(Conflict):
     """Another object had the name when the command was applied."""
 
 
+class StillDelegated(Conflict):
+    """`target.every_node` cannot change while a node starts the job itself."""
+
+
 class ReadNote:
     """Records whether a request was served from possibly stale local state."""
 
@@ -109,6 +113,20 @@ _HINTED: Final[Mapping[str, tuple[type[CronCordError], str]]] = MappingProxyType
             ),
         ),
         "active_runs": (Conflict, "Wait for the runs to finish, or kill them."),
+        "delegated": (
+            StillDelegated,
+            (
+                "To change target.every_node, pause the job until its nodes have confirmed that. "
+                "For a node that stays down, run `croncord job reclaim NAME`."
+            ),
+        ),
+        "unreported": (
+            Conflict,
+            (
+                "Its node starts this run itself. Kill it after the node has reported the start, "
+                "or pause the job to prevent later runs."
+            ),
+        ),
         "handover": (
             Conflict,
             (
@@ -347,6 +365,11 @@ def error_of(refusal: Refusal) -> CronCordError:
         return key_reused()
     if refusal.code == "invalid":
         return Invalid([FieldError(refusal.field, refusal.message)])
+    if refusal.code == "autonomous":
+        step = "remove that, or turn off autonomous (--no-autonomous)"
+        if refusal.field == "after":
+            step = "use wait_for instead, or edit that job with --no-autonomous"
+        return Invalid([FieldError(refusal.field, f"{refusal.message}; {step}")])
     if refusal.code in _HINTED:
         hinted, hint = _HINTED[refusal.code]
         return hinted(refusal.message, hint=hint)

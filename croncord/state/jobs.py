@@ -26,6 +26,7 @@ from croncord.state.audit import code_text, container_changes, job_audit, script
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.delegations.qualifying import refuse_dependency, turn_off_upstream
 from croncord.state.deleted_jobs import bring_back, forget_job, job_event, keep_deleted
 from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.interning import with_shared_text
@@ -123,7 +124,9 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if moving := refuse_during_handover(state, self.job_id):
             return moving
         managed = refuse_managed(state, old, self.spec, self.by, self.override)
-        return managed or _check_names(state, self, old) or self.check_version(state)
+        refusal = managed or _check_names(state, self, old) or self.check_version(state)
+        suspended = _rights(state.job_or_deleted(self.job_id), self).suspended
+        return refusal or refuse_dependency(state, self.spec, old, suspended)
 
     def check_version(self, state: ClusterState) -> Outcome[Never] | None:
         old = state.jobs.get(self.job_id)
@@ -144,7 +147,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         """Make the checked change. This must not reject it: a batch would be half applied."""
         if deleted := state.deleted_jobs.get(self.job_id):
             if self.restores:
-                return Outcome(self._restore(state, deleted))
+                job = self._restore(state, deleted)
+                return Outcome(job, steps=turn_off_upstream(state, job, self))
             forget_job(state, self.job_id)
         old = state.jobs.get(self.job_id)
         retimed, spec = self.is_retiming(old), _following_own_rename(state, self.spec, old)
@@ -193,7 +197,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             suspend_downstream(state, job, downstream.difference(self.keeps_downstream))
         rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
-        return Outcome(job, rows=(*rows, *update_held_runs(state, job, was_held, self)))
+        rows += update_held_runs(state, job, was_held, self)
+        return Outcome(job, rows=tuple(rows), steps=turn_off_upstream(state, job, self))
 
     def _remove_pause_end(self, state: ClusterState) -> bool:
         """Let `paused: true` outlast a timed pause. `write_records` does this for a source."""
@@ -248,11 +253,16 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             update_next_due(state, state.jobs[old.id].with_last_end(None), self.at)
         return rows
 
+    def check_delegations(self, state: ClusterState) -> Outcome[Never] | None:
+        if _changes_delegated_ids(state, self):
+            return refuse("delegated", "a node still starts the job itself", "target.every_node")
+        return None
+
     def check_times(self, state: ClusterState) -> Outcome[Never] | None:
         """Reject a `next_due` that was computed from an earlier state, or a change that must wait."""
         old = state.jobs.get(self.job_id)
-        if _changes_delegated_ids(state, self):
-            return refuse("delegated", "a node still starts the job itself", "target.every_node")
+        if refusal := self.check_delegations(state):
+            return refusal
         if not self.is_retiming(old):
             return None
         if self.spec.heartbeat and state.count_runs(self.job_id):

@@ -48,6 +48,7 @@ NOTICES = MappingProxyType(
 REASONS = MappingProxyType(
     {
         "overlap": "the previous run was still active",
+        "unreported": "its node has not reported it",
         "file_replaced": "its file was replaced",
         "wait_expired": "the wait expired",
         "rollout_stopped": "the rollout stopped",
@@ -140,6 +141,8 @@ _cached = lru_cache(maxsize=4096)
 
 
 def run_state(run: RunView | LastRun) -> str:
+    if (run.state, run.reason) == ("pending", "unreported"):  # it is in no queue
+        return "unreported"
     return shown_state(run.state, run.reason)
 
 

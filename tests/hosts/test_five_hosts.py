@@ -98,5 +98,5 @@ def says_no_quorum(lab, host, cookie):
         text = re.sub(r"<[^>]+>", "", page.body.decode())
         assert page.status == 200, (path, page)
         assert "No leader since" in text, (path, text)
-        assert "no new runs start and changes are rejected" in text
+        assert "no other runs start and changes are rejected" in text
     return True

@@ -22,6 +22,7 @@ from croncord.cli.parser import (
     whole_number,
 )
 from croncord.cli.quiet import add_quiet_options, quiet_body
+from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.client.typed import T
 from croncord.domain.health import named
@@ -119,6 +120,7 @@ async def _pause(client: Transport, args: argparse.Namespace) -> None:
     end = reply.value.paused_until
     until = f" until {fmt.absolute(end, datetime.now(UTC))}" if end else ""
     print_reply(args, reply, lambda _: echo(f"Cluster paused{until}. {PAUSE_EFFECT}"))
+    await note_unconfirmed(client)
 
 
 def _add_changes(verbs: Verbs[Any]) -> None:

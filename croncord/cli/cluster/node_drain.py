@@ -10,6 +10,7 @@ from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, option_type
 from croncord.cli.progress import Progress, Steps
+from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.client.waiting import OUTAGE_SECONDS
 from croncord.domain.health import named
@@ -93,6 +94,7 @@ async def change_draining(client: Transport, args: argparse.Namespace) -> None:
         echo(_MESSAGES[args.verb].format(fmt.cell(args.node)))
     if args.verb == "drain":
         _warn_of_adopted_entries([reply.value])
+        await note_unconfirmed(client, nodes={args.node})
         if args.wait:
             await _wait_until_idle(client, {args.node})
     if args.json:
@@ -123,6 +125,7 @@ async def _change_labelled(client: Transport, args: argparse.Namespace) -> None:
                 f"Already draining: {_named(before)}. A later `node undrain` with the same --label will undrain these nodes too."
             )
         _warn_of_adopted_entries(found)
+        await note_unconfirmed(client, nodes=names)
         await _warn_of_quorum_loss(client, names)
         if args.wait:
             await _wait_until_idle(client, names)

@@ -22,7 +22,7 @@ from croncord.cli.output import (
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.client.http import Transport
 from croncord.errors import CronCordError, NotFound
-from croncord.operations import ReadInput
+from croncord.operations import STOP_THE_HOST, ReadInput
 from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import (
     GET_NODE,
@@ -212,6 +212,7 @@ def _print_node(node: NodeView) -> None:
             ("credential", _credential(node, now)),
             ("version", fmt.cell(node.version)),
             ("adopted entries", fmt.cell(node.adopted_entries or None)),
+            ("autonomous jobs", fmt.cell(node.autonomous_jobs or None)),
             ("running runs", _number(node.running_runs)),
             ("CPU", _number(node.cpu_percent, " %")),
             ("memory", _used(node.memory)),
@@ -300,6 +301,8 @@ async def _remove(client: Transport, removal: NodeRemoval) -> None:
     """Remove a node, and warn if that leaves cron jobs or timers without a scheduler."""
     nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
     await client.call(REMOVE_NODE, removal)
+    if any(it.autonomous_jobs for it in nodes if it.name == removal.name):
+        note(f"warning: {STOP_THE_HOST}")
     if adopted := sum(it.adopted_entries for it in nodes if it.name == removal.name):
         note(
             f"warning: nothing runs {count(adopted, 'adopted entry', 'adopted entries')} of "

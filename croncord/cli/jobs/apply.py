@@ -14,6 +14,7 @@ from croncord.cli.jobs.saving import Saving, plan_to_apply
 from croncord.cli.jobs.selection import add_selection, listed_jobs, selected_jobs
 from croncord.cli.output import ask, can_ask, echo, note, print_bytes, print_json
 from croncord.cli.parser import Verbs, add_verb, existing_path
+from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden
@@ -111,6 +112,8 @@ async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
             _print_rows(plan.items, saving.errors, {*saving.done, *unchanged})
     if (total := len(plan.items) - len(unchanged)) and not args.json:
         echo(f"Applied {len(saving.done)} of {fmt.plural(total, 'change')}.")
+    if saving.done:
+        await note_unconfirmed(client, jobs={*saving.done})
     return 1 if saving.errors else 0
 
 

@@ -15,6 +15,7 @@ from croncord.cli.jobs.options import fields_of, replace_code, uses_container
 from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import note
+from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.domain.fields import merge_patch, write_fields
 from croncord.domain.jobs.validation import read_job_without_patterns
@@ -47,7 +48,9 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
         apply_list_changes(patch, item.job, changes)
         edit.add(item, patch, args.command)
     at_once = edit.save_all if await edit.check() else None
-    return await run_bulk(args, items, edit.save_one, confirm="on a terminal", at_once=at_once)
+    status = await run_bulk(args, items, edit.save_one, confirm="on a terminal", at_once=at_once)
+    await note_unconfirmed(client, jobs={it.name for it in items})
+    return status
 
 
 class _Edit:

@@ -236,6 +236,8 @@ async def _save(
         fields |= {"paused": now.paused, "state": now.state}
     else:
         fields["state"] = job.state
+    if job.autonomous:
+        fields.setdefault("autonomous", False)
     # Address the job by ID, so that its name can change too.
     update = ops.JobUpdate(job=job.id, body=fields, override=override)
     return await client.call(ops.PUT_JOB, update, if_match=job.version)

@@ -1,4 +1,4 @@
-"""`croncord job pause`, `resume`, `mute` and `unmute`, for one job or many."""
+"""`croncord job pause`, `resume`, `mute` and `unmute`, for one job or many, and `job reclaim`."""
 
 import argparse
 import shlex
@@ -12,12 +12,13 @@ from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk
 from croncord.cli.jobs.checks import warnings_of
 from croncord.cli.jobs.printing import print_saved
 from croncord.cli.jobs.selection import Job, selected_jobs
-from croncord.cli.output import echo
+from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.cli.quiet import add_quiet_options, quiet_body
+from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.errors import Conflict, CronCordError
-from croncord.operations import AnyOperation, QuietBody
+from croncord.operations import STOP_THE_HOST, AnyOperation, QuietBody
 from croncord.operations import jobs as ops
 from croncord.operations.job_plans import RUNS_TWICE
 
@@ -37,6 +38,27 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         if ending:
             add_quiet_options(verb, ending, "the job's time zone")
     add_old_name(verbs, "snooze", of="mute")
+    about = "take an autonomous job back from nodes that are down; stop those hosts first"
+    verb = add_verb(
+        verbs, "reclaim", connected(reclaim), about, example="croncord job reclaim backup"
+    )
+    verb.add_argument("job", metavar="NAME", help="job name")
+    verb.add_argument(
+        "--node", action="append", metavar="NAME", help="only from this node; repeatable"
+    )
+    verb.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+async def reclaim(client: Transport, args: argparse.Namespace) -> int:
+    if not args.yes:
+        note(STOP_THE_HOST)
+        if can_ask() and not ask(f"Reclaim {fmt.cell(args.job)}?"):
+            note("Nothing was changed.")
+            return 1
+    request = ops.JobReclaim(job=args.job, node=tuple(args.node or ()))
+    reply = await client.call(ops.RECLAIM_JOB, request)
+    print_reply(args, reply, lambda it: echo(fmt.printable(it.text)))
+    return 0
 
 
 async def pause(client: Transport, args: argparse.Namespace) -> int:
@@ -46,7 +68,9 @@ async def pause(client: Transport, args: argparse.Namespace) -> int:
         await print_saved(client, reply, "Paused", as_json=args.json)
         return 0
     items = [_pause_item(job, body) for job in await selected_jobs(client, args)]
-    return await _for_each(client, args, items, ops.PAUSE_JOB, body=body)
+    status = await _for_each(client, args, items, ops.PAUSE_JOB, body=body)
+    await note_unconfirmed(client, jobs={it.name for it in items})
+    return status
 
 
 def _pause_item(job: Job, body: QuietBody) -> Item:

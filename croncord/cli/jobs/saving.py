@@ -89,6 +89,9 @@ class Saving:
         ]
         self._deletions = [it for it in self._changes if it.change == "delete"]
         self._pause_changes = {it.job for it in self._changes if _changes_pause(it)}
+        self._turned_off = {
+            it.job for it, job in self._saves if job.fields.get("autonomous") is False
+        }
         self.done: list[str] = []
         self.errors: list[plans.PlanError] = []
 
@@ -142,6 +145,8 @@ class Saving:
             body = write_compatible(change.spec)
             if not (change.spec.paused or change.name in self._pause_changes):
                 del body["paused"]
+            if change.name in self._turned_off:
+                body["autonomous"] = False
             update = ops.JobUpdate(job=change.name, body=body, override=self._override)
             await self._client.call(ops.PUT_JOB, update, if_match=change.version)
 

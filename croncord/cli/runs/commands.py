@@ -282,6 +282,10 @@ async def show_run(client: Transport, args: argparse.Namespace) -> None:
 
 def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
     echo(summary(run))
+    if run.reason == "unreported":
+        echo(
+            f"  The job is autonomous, so the script may have run on {fmt.cell(run.delegated_to)}."
+        )
     if run.error and run.error != run.detail:
         echo(f"  {fmt.printable(run.error)}")
     if run.execution and run.exit_code == 127:

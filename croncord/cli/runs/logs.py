@@ -50,7 +50,10 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
     args.run = await find_run(client, args.run, "newest" if args.follow else "newest started")
     attempt = args.attempt
     if attempt is None:
-        attempt = (await client.call(GET_RUN, RunQuery(run=args.run))).value.attempt
+        run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
+        attempt = run.attempt
+        if run.reason == "unreported":
+            note(f"note: any logs stay on {fmt.cell(run.delegated_to)} until it reports this run")
     query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
     position = Position()
     if args.tail is not None:

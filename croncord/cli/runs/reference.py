@@ -87,6 +87,8 @@ async def find_active_runs(client: Transport, ref: str, *, several: bool) -> lis
         return [ref]
     job = await _job(client, ref)
     runs = await _runs(client, job.id, OPEN_STATES)
+    # An unreported run cannot be killed. If there is no other, the node's refusal explains that.
+    runs = [run for run in runs if run.reason != "unreported"] or runs[:1]
     if not runs:
         raise _no_run(job, "active run")
     if len(runs) > 1 and not several:

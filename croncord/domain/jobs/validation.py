@@ -75,6 +75,7 @@ READ_ONLY = frozenset(
         "paused_until",
         "mute",
         "problems",
+        "unconfirmed_nodes",
     }
 )
 """Fields that the cluster adds to a job. They are ignored in a request body."""

@@ -38,7 +38,7 @@ def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
             Step(at=run.nominal_time, text=f"A success ping was due at {when(run.nominal_time)}."),
             Step(at=run.decided_at, text=f"The run was missed: {run.detail}."),
         ]
-    timeline = [_due(run, spec), _decision(run, spec)]
+    timeline = [_due(run, spec), _delegation(run) if run.delegated_to else _decision(run, spec)]
     if run.approval is not None and run.approval.at is not None:
         text = f"{actor(run.approval.by)} approved the run."
         timeline.append(Step(at=run.approval.at, text=text, rule="approver"))
@@ -166,6 +166,16 @@ def _due(run: Run, spec: JobSpec | None) -> Step:
     return Step(at=run.nominal_time, text=f"{text}.", rule=rule)
 
 
+def _delegation(run: Run) -> Step:
+    text = f"The job is autonomous, so {run.delegated_to} itself decides whether to start the run."
+    return Step(at=run.decided_at, text=text, node=run.delegated_to, rule="autonomous")
+
+
+def unreported_text(run: Run) -> str:
+    """Complete the sentence "The run ..." for a pending run that its node has not reported."""
+    return f"has not been reported by {run.delegated_to}, which may already have started it"
+
+
 def _decision(run: Run, spec: JobSpec | None) -> Step:
     node = _node(run.decided_by)
     term = run.decided_term or None
@@ -221,7 +231,7 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
             term=run.assigned_term or None,
             rule=f"target.strategy {spec.target.strategy}" if spec else "target",
         )
-    if run.claimed_at is not None:
+    if run.claimed_at is not None and (run.attempts or not run.delegated_to):
         text = f"{run.node} accepted the run, and the cluster confirmed the assignment."
         yield Step(at=run.claimed_at, text=text, node=run.node)
     if run.started_at is not None:
@@ -261,7 +271,7 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     if run.awaits_approval:
         text = f"The run is waiting for {approver(run)} to approve it."
         return Step(at=None, text=text, rule="approver")
-    if run.is_waiting or run.awaits_turn or run.is_held:
+    if run.is_waiting or run.awaits_turn or run.is_held or (run.is_open and run.is_unreported):
         return _held_back(run)
     if run.state is RunState.PENDING:
         until = (
@@ -275,7 +285,9 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         reason, rule = "", None
     if spec and catch_up_host(spec) and run.reason in WITHOUT_NODE and is_missed_time(run):
         detail += f"; {_misfire(spec)}"
-    by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
+    by_itself = (
+        run.claimed_at or run.delegated_to or run.trigger is Trigger.ELSEWHERE or not run.ended_by
+    )
     by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
     return Step(
         at=run.finished_at,
@@ -286,10 +298,12 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     )
 
 
-def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | None:
+def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | None:  # noqa: PLR0911 - one for each cause
     """Return the clause and the setting for an end that its reason alone would misdescribe."""
     if run.variant == "nothing_after_failure":  # the detail explains it
         return "", "exit_codes.nothing"
+    if run.reason is Reason.LATE and run.delegated_to:
+        return f": {run.delegated_to} could not start it on time; {_misfire(spec)}", "misfire"
     if run.reason is Reason.WARNING:
         return _warning_cause(run)
     if run.reason is Reason.NOTHING_TO_DO and run.state is RunState.SKIPPED:
@@ -312,6 +326,8 @@ def _warning_cause(run: Run) -> tuple[str, str | None] | None:
 
 
 def _held_back(run: Run) -> Step:
+    if run.is_unreported:
+        return Step(at=None, text=f"The run {unreported_text(run)}.", rule="autonomous")
     if run.wait is not None and run.is_waiting:
         return Step(at=None, text=f"The run is {wait_text(run.wait)}.", rule="wait_for")
     if run.is_held:
@@ -422,6 +438,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
             "every matching node was at its run limit, or low on memory, disk or processes"
         ),
         Reason.NODE_DOWN: _plain("its node was unavailable"),
+        Reason.UNREPORTED: _plain("its node has not reported whether it started the script"),
         Reason.HOST_OFF: _plain("its host was off at the scheduled time, so it is not caught up"),
         Reason.NODE_LEFT: _plain(
             "its ephemeral worker left before it started; the runs on the other nodes decide the result"
@@ -484,6 +501,7 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.NO_TARGET: "target",
         Reason.NO_CAPACITY: "node capacity",
         Reason.NODE_DOWN: "node availability",
+        Reason.UNREPORTED: "autonomous",
         Reason.HOST_OFF: "misfire.if_host_was_up",
         Reason.NODE_LEFT: "ephemeral worker",
         Reason.NODE_RESTARTED: "delivery",

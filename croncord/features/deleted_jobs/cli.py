@@ -21,11 +21,13 @@ from croncord.cli.output import (
     print_table,
 )
 from croncord.cli.parser import Verbs, add_trailing_arguments, add_verb, at_least_one
+from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.errors import ConfigError, NotFound
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.cli_delete import add_delete_verb
 from croncord.features.deleted_jobs.definition_text import settings_text
+from croncord.operations import STOP_THE_HOST
 
 
 def add_verbs(verbs: Verbs[Any]) -> None:
@@ -94,6 +96,7 @@ async def show_deleted(client: Transport, args: argparse.Namespace) -> None:
         print_json(reply.json)
     else:
         _print_job(reply.value)
+        await note_unconfirmed(client, jobs={reply.value.id})
 
 
 async def _list(client: Transport, args: argparse.Namespace) -> None:
@@ -112,6 +115,7 @@ async def _list(client: Transport, args: argparse.Namespace) -> None:
         Column("ID", lambda it: it.id, priority="low"),
     ]
     print_table(columns, reply.value, "No deleted jobs found.")
+    await note_unconfirmed(client, jobs={it.id for it in reply.value})
 
 
 def _print_job(job: ops.DeletedJobDetails) -> None:
@@ -161,6 +165,8 @@ def _version(args: argparse.Namespace) -> int | None:
 
 async def purge_jobs(client: Transport, args: argparse.Namespace) -> int:
     refs = await _selected(client, args, args.jobs)
+    if await note_unconfirmed(client, jobs={*refs}):
+        note(STOP_THE_HOST)
     question = f"Purge {fmt.plural(len(refs), 'deleted job')}? This cannot be undone."
     if not args.yes and can_ask() and not ask(question):
         note("Nothing was changed.")

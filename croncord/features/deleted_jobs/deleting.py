@@ -15,6 +15,7 @@ from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
 from croncord.service import Caller, Services
 from croncord.service.adoption_status import deletion_warnings
+from croncord.service.autonomous.nodes import contact_warnings, unconfirmed_jobs
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.saving import delete_job
@@ -90,6 +91,7 @@ class Deleter:
             await commit_parts(in_parts(plan.jobs), delete_all, "deleted")
         else:
             await commit_parts([[job] for job in plan.jobs], delete_one, "deleted")
+        await unconfirmed_jobs(cluster, caller, [it.id for it in plan.jobs])
         return _result(cluster.state, plan.jobs, total=len(plan.jobs))
 
     def _is_batch(self, body: ops.DeletionBody) -> bool:
@@ -159,4 +161,5 @@ def _affected(state: ClusterState, job: Job) -> ops.AffectedJob:
     running = sum(run.kill is None for run in state.active_runs(job.id))
     warnings = [f"{count(running, 'run is', 'runs are')} {ops.STILL_ACTIVE}"] if running else []
     warnings += deletion_warnings(state, job)
+    warnings += contact_warnings(state, job)
     return ops.AffectedJob(id=job.id, name=job.name, warnings=warnings)

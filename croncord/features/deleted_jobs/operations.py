@@ -90,6 +90,8 @@ class DeletedJobView(View, frozen=True, kw_only=True):
     deleted_by: str
     purge_at: Time
     """When the job is purged, unless newer deletions exceed the limit before."""
+    unconfirmed_nodes: list[str] = msgspec.field(default_factory=list)
+    """Nodes that have not confirmed the deletion of an autonomous job, and may still run it."""
 
 
 class DeletedJobDetails(DeletedJobView, frozen=True, kw_only=True):

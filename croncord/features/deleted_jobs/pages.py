@@ -13,7 +13,9 @@ from croncord.features.deleted_jobs.definition_text import settings_text
 from croncord.features.deleted_jobs.deleting import Deleter, undo_text
 from croncord.features.deleted_jobs.restoring import Restorer
 from croncord.features.deleted_jobs.service import DeletedJobService, deleted_view
+from croncord.operations import STOP_THE_HOST
 from croncord.service import Caller
+from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.text.format import count
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
@@ -76,6 +78,7 @@ class DeletionPages:
         if is_confirmed:
             result = await self._deleter.commit(caller, plan)
             note = f"{count(len(jobs), 'job was', 'jobs were')} deleted. {result.undo}"
+            note = await with_unconfirmed(note, services.state_client, caller, body.jobs)
             return see_other(selection.back, note, undo=result.deletion or "")
         undo = self._deleter.preview(plan).undo
         context = {
@@ -112,6 +115,7 @@ class Deletion(NamedTuple):
     jobs: list[ops.DeletedJobView]
     """Those on this page."""
     may_edit: bool
+    is_unconfirmed: bool
 
 
 class DeletedJobPages:
@@ -151,6 +155,7 @@ class DeletedJobPages:
             "deletions": deletions,
             "search": query,
             "is_kept": self._frame.services.replica.state.has(Rule.JOB_IDENTITY),
+            "stop_the_host": STOP_THE_HOST,
             "days": KEPT_FOR.days,
             "pages": shown(_PATH, given, page, size),
         }
@@ -165,6 +170,7 @@ class DeletedJobPages:
             total=len(jobs),
             jobs=[deleted_view(state, it) for it in listed],
             may_edit=any(caller.may_job("edit", it.job.spec.tags) for it in jobs),
+            is_unconfirmed=any(state.delegations.of_job(it.job.id) for it in jobs),
         )
 
     async def show_job(self, request: web.Request) -> web.Response:
@@ -172,6 +178,10 @@ class DeletedJobPages:
         job = await self._service.get(auth.caller(request), query)
         context = {
             "job": job,
+            "stop_the_host": STOP_THE_HOST,
+            "warning": await with_unconfirmed(
+                "", self._frame.services.state_client, auth.caller(request), [job.id]
+            ),
             "settings": settings_text(job.definition),
             "is_name_taken": self._frame.services.replica.state.job_named(job.name) is not None,
         }

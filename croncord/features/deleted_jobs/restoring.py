@@ -17,6 +17,7 @@ from croncord.features.deleted_jobs.changes import Rejection, commit_parts, requ
 from croncord.service import Caller, Services
 from croncord.service.adoption_status import handover_text
 from croncord.service.auth.visibility import sees, sees_tags
+from croncord.service.autonomous.definitions import turned_off_warnings
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.saving import restorable_spec
@@ -55,7 +56,7 @@ class Restorer:
         if self._cluster.original_outcome(ApplyJobs) is not None:
             refs = [body.name] if body.name else body.jobs
             found = (find_job(state, caller, ref, missing_ok=True) for ref in refs)
-            return [_affected(state, job) async for job in paced(filter(None, found))]
+            return [_affected(state, caller, job) async for job in paced(filter(None, found))]
         plan = await self.plan(caller, body)
         require_none(plan.rejections, is_single=len(body.jobs) == 1)
         return await self.commit(caller, plan)
@@ -118,7 +119,7 @@ class Restorer:
         state = cluster.state
         restored = filter(None, (state.jobs.get(it.job_id) for it in plan.saves))
         return [
-            _affected(state, job, replaced.get(job.id, ()))
+            _affected(state, caller, job, replaced.get(job.id, ()))
             async for job in paced([*restored, *plan.existing])
         ]
 
@@ -200,13 +201,17 @@ def _sees_upstream(caller: Caller, deleted: DeletedJob) -> bool:
     return all(sees_tags(caller, it.tags) for it in deleted.upstream)
 
 
-def _affected(state: ClusterState, job: Job, replaced: Sequence[str] = ()) -> ops.AffectedJob:
+def _affected(
+    state: ClusterState, caller: Caller, job: Job, replaced: Sequence[str] = ()
+) -> ops.AffectedJob:
     others = (
         f"The upstream job {name!r} is now another job of that name."
         for name in replaced
         if name in job.spec.upstream_jobs and name not in job.rights.suspended
     )
-    return ops.AffectedJob(id=job.id, name=job.name, warnings=[*others, *_warnings(state, job)])
+    turned_off = turned_off_warnings(state, caller, job.spec, job, job.updated_at)
+    warnings = [*others, *turned_off, *_warnings(state, job)]
+    return ops.AffectedJob(id=job.id, name=job.name, warnings=warnings)
 
 
 def _warnings(state: ClusterState, job: Job) -> Iterator[str]:

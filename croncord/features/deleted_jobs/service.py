@@ -118,6 +118,7 @@ def deleted_view(state: ClusterState, deleted: DeletedJob) -> ops.DeletedJobView
         tags=list(job.spec.tags),
         paused=job.spec.paused,
         active_runs=len(state.active_runs(job.id)),
+        unconfirmed_nodes=state.delegations.unconfirmed_nodes(job.id),
         deletion=deleted.deletion,
         deleted_at=iso_utc(deleted.at),
         deleted_by=deleted.by,

@@ -32,7 +32,7 @@ class ReadRequest(msgspec.Struct):
 
 class CommitJob(msgspec.Struct):
     spec: Any
-    """A `JobSpec` in the subprocess, and its JSON object in the daemon."""
+    """The JSON object of a `JobSpec`. In the subprocess, usually the `JobSpec` itself."""
     renamed_from: str
     location: Location
     encoded_lines: bytes
@@ -111,8 +111,17 @@ def content_digest(job_digests: Iterable[bytes], errors: Sequence[PlanError]) ->
 
 def _commit_job(it: Definition) -> CommitJob:
     lines = msgspec.msgpack.encode(it.lines)
-    return CommitJob(it.spec, it.renamed_from, it.location, lines, _digest(it))
+    return CommitJob(_spec(it), it.renamed_from, it.location, lines, _digest(it))
+
+
+def _spec(it: Definition) -> Any:
+    if it.spec.autonomous or "autonomous" not in it.lines.keys:
+        return it.spec
+    # An adopted job keeps the field if its definition omits it.
+    return msgspec.to_builtins(it.spec) | {"autonomous": False}
 
 
 def _digest(it: Definition) -> bytes:
-    return hashlib.sha256(msgspec.json.encode((it.spec, it.renamed_from), order="sorted")).digest()
+    return hashlib.sha256(
+        msgspec.json.encode((_spec(it), it.renamed_from), order="sorted")
+    ).digest()

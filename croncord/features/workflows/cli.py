@@ -111,6 +111,10 @@ async def report_retry(
 
 async def rerun(client: Transport, args: argparse.Namespace) -> int:
     """Run a run's job again with the same inputs."""
+    earlier = (await client.call(GET_RUN, RunQuery(run=args.run))).value
+    if earlier.reason == "unreported":
+        node = fmt.cell(earlier.delegated_to)
+        note(f"warning: {node} has not reported that run, and may already have run it.")
     reply = await client.call(RERUN, RunRef(run=args.run))
     run = reply.value
     message = f"Rerunning {fmt.cell(run.job)} as run {run.id}."

@@ -73,6 +73,7 @@ class NodeWatch:
                     seen.clock_offset_ms,
                     state.workers.stamp(name),
                     adopted.get(name),
+                    len(state.delegations.of_node(name)),
                 )
                 known = self._idle_workers.get(name)
                 if known is None or known[0] != stamp:
@@ -188,6 +189,7 @@ class NodeWatch:
             runs_jobs=node.runs_jobs,
             capabilities=node.capabilities,
             adopted_entries=self._adopted_entries()[node.name],
+            autonomous_jobs=len(state.delegations.of_node(node.name)),
         )
 
     def _adopted_entries(self) -> Counter[str]:

@@ -29,6 +29,8 @@ from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import deletion_blockers, redact_job
 from croncord.service.auth.variable_permissions import settable_variables
 from croncord.service.auth.visibility import sees
+from croncord.service.autonomous.definitions import turned_off_warnings, with_omitted
+from croncord.service.autonomous.nodes import unconfirmed_jobs
 from croncord.service.concurrency_limit import Slots
 from croncord.service.implements import implements
 from croncord.service.jobs import pauses
@@ -40,7 +42,7 @@ from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job, new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.script_checker import Script, ScriptChecker, ScriptWarnings
-from croncord.service.state_client import StateClient
+from croncord.service.state_client import StateClient, StillDelegated
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.state import ClusterState
@@ -70,6 +72,7 @@ class JobCheck:
     async def warnings(self, caller: Caller, query: ops.JobQuery) -> ops.JobWarningList:
         state = await self._state_client.read(stale=bool(query.stale))
         job = find_job(state, caller, query.job)
+        await unconfirmed_jobs(self._state_client, caller, [job.id])
         [found] = await self.warnings_of(caller, [job])
         adoption = ADOPTIONS.of(state).get(job.id)
         origin = (
@@ -85,10 +88,14 @@ class JobCheck:
         warner = await self._warner(caller, (it.spec for it in seen))
         return [await warner.of(it.spec, it) async for it in paced(seen)]
 
-    async def script_warnings(self, caller: Caller, job: ops.JobAnswer) -> list[str]:
-        """Return the warnings about the script and variables of a job that the caller has saved."""
-        saved = self._state_client.state.job_version(job.id, job.version)
-        return await ScriptWarnings(self._scripts, caller.name).of(saved.spec) if saved else []
+    async def saved_warnings(self, caller: Caller, job: ops.JobAnswer) -> list[str]:
+        """Return the warnings for the response to a save."""
+        state, now = self._state_client.state, self._state_client.now()
+        saved = state.job_version(job.id, job.version)
+        if saved is None:
+            return []
+        found = await ScriptWarnings(self._scripts, caller.name).of(saved.spec)
+        return [*found, *turned_off_warnings(state, caller, saved.spec, saved, now)]
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
         """Whether the job depends on a job that the caller cannot see. Reads the local state."""
@@ -129,6 +136,7 @@ class JobCheck:
         async def save(name: str, fields: Json) -> None:
             old = draft.find(name)
             spec = await self._patterns.read_job(caller, fields, old.spec if old else None)
+            spec = with_omitted(draft.state, spec, fields, old)
             decided = pauses.replaced(self._state_client.state, caller, spec, fields, old)
             await draft.save(decided.spec, old)
             accepted[len(items)] = decided, old
@@ -190,7 +198,7 @@ class JobCheck:
             old = None
         warnings: tuple[str, ...] = ()
         if spec is not None:
-            spec = normalize_names(spec, old)
+            spec = with_omitted(state, normalize_names(spec, old), fields, old)
             try:
                 spec, _, warnings = pauses.replaced(state, caller, spec, fields, old)
             except Forbidden as error:
@@ -313,6 +321,8 @@ def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> l
         field = "user"
     elif isinstance(error, AdminsOnly):
         field = "approver"
+    elif isinstance(error, StillDelegated):
+        field = "target.every_node"
     elif isinstance(error, Forbidden):
         field = "target.labels" if caller.may_job("edit", tags) else "tags"
     else:

@@ -23,6 +23,7 @@ from croncord.service.state_client import StateClient, error_of, require_replica
 from croncord.state.apply import as_worded
 from croncord.state.cluster.feature_level import check_level
 from croncord.state.command import Command
+from croncord.state.jobs import PutJob
 from croncord.state.plans.draft import DraftState, Step
 
 
@@ -99,7 +100,9 @@ class JobDraft:
         require_replicable(command)
         check_level(self._state_client.state, command)
         assert isinstance(command, Step)
-        outcome = as_worded(self.state, self.state.attempt(command))
+        real = self._state_client.state  # a draft has no delegations
+        refused = command.check_delegations(real) if isinstance(command, PutJob) else None
+        outcome = as_worded(self.state, refused or self.state.attempt(command))
         if outcome.refusal is not None:
             raise error_of(outcome.refusal)
         self.steps.append(command)

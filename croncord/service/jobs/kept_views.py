@@ -70,7 +70,8 @@ class KeptViews:
                 if job.spec.heartbeat
                 else next_run
             )
-            stamp = (seen, quiet, problems, due, managed, failures, run_stamp(state, job.id))
+            runs = run_stamp(state, job.id), state.delegations.unconfirmed_nodes(job.id)
+            stamp = (seen, quiet, problems, due, managed, failures, runs)
             view: JobAnswer | None = self._cache.find(key, stamp)
             if view is None:
                 definition = self.definition(seen)

@@ -77,15 +77,19 @@ def user_warnings(admission: Admission, needs: Requirements) -> list[str]:
     return [f"This job {it.cause}. {it.remedy}" for it in user_failures(admission, needs)]
 
 
-def node_warnings(admission: Admission, needs: Requirements) -> Iterator[str]:
+def node_warnings(
+    admission: Admission, needs: Requirements, *, is_delegated: bool = False
+) -> Iterator[str]:
     """Explain why the nodes would not run a job, or not everywhere that it must run."""
     nodes = eligible_nodes(admission, needs)
     if not nodes and (excluded := admission.exclusions(needs)):
         yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
     elif not nodes:
         yield NO_MATCHING_NODE
-    elif (obstacle := obstacle_for(admission, needs)) and obstacle.reason is not Reason.NO_CAPACITY:
-        yield obstacle.sentence
+    elif not is_delegated:
+        obstacle = obstacle_for(admission, needs)
+        if obstacle and obstacle.reason is not Reason.NO_CAPACITY:
+            yield obstacle.sentence
     if nodes and needs.spec.target.every_node and (missing := admission.missing_settings(needs)):
         yield (
             f"This job does not run on every node of its target: {missing}. Configure and "

@@ -4,17 +4,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.model import Job
+from croncord.domain.model import Job, join_names
 from croncord.domain.runs.explanation import RULES, Step, actor, span, when
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import conditions
 from croncord.domain.runs.record import Run
-from croncord.operations.jobs import NextView
+from croncord.operations.jobs import NextView, PlacementView
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import Obstacle, obstacle_for
 from croncord.service.adoption_status import handover_text
 from croncord.service.auth.rbac import Caller
+from croncord.service.autonomous.nodes import contact_warnings, starting_nodes, undelegated_warnings
 from croncord.service.jobs.heartbeats import next_ping_text
 from croncord.service.jobs.matching_nodes import placement, user_warnings
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
@@ -45,16 +46,23 @@ def next_view(
         if job.next_due is not None and not job.spec.paused:
             text = "No run is scheduled: the job's calendars block all upcoming scheduled times."
     else:
-        target = job.spec.target
-        names = ", ".join(where.available)
-        if not where.available:
-            on = "but no node is available"
-        elif target.every_node:
-            on = f"on each of {names}"
-        else:
-            on = f"on one of {names} (selected by the {target.strategy} strategy)"
-        text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
+        text = f"The next run is scheduled for {when(due)}, {_where_next(state, job, where)}."
     return NextView(at=iso_or_none(due), placement=where, text=text)
+
+
+def _where_next(state: ClusterState, job: Job, where: PlacementView) -> str:
+    target, names = job.spec.target, ", ".join(where.available)
+    if owners := starting_nodes(state, job.id):
+        return (
+            f"and starts on {join_names(owners)} even without the cluster, if CronCord runs there"
+        )
+    if (former := state.delegations.of_job(job.id)) and not target.every_node:
+        return f"but only {join_names(former)} can start it until it reports or you reclaim the job"
+    if not where.available:
+        return f"but no node is available; {where.text}"
+    if target.every_node:
+        return f"on each of {names}; {where.text}"
+    return f"on one of {names} (selected by the {target.strategy} strategy); {where.text}"
 
 
 def next_run_awaits(state: ClusterState, job: Job) -> str:
@@ -79,11 +87,9 @@ def explain_job_status(
     caller: Caller | None = None,
 ) -> list[Step]:
     """Explain why the job is not running now, or describe its active runs."""
-    steps = (
-        []
-        if leader
-        else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
-    )
+    which = "only the scheduled runs" if starting_nodes(state, job.id) else "no runs"
+    no_leader = f"The cluster has no leader or has lost quorum, so {which} can start."
+    steps = [] if leader else [_plain(no_leader)]
     steps += _rules(state, job, leader, node_reports)
     runs = sorted(open_runs, key=lambda run: (run.lacks_turn, run.group or run.id, run.shard_index))
     for run in runs[:_RUNS_SHOWN]:
@@ -96,6 +102,8 @@ def explain_job_status(
     if not steps:
         steps.append(_idle(job, now))
         steps += _idle_upstream(state, job)
+    if job.spec.autonomous:
+        steps += (_plain(text, "autonomous") for text in undelegated_warnings(state, job))
     return steps
 
 
@@ -103,7 +111,7 @@ def node_obstacle(
     state: ClusterState, job: Job, leader: str | None, node_reports: Sequence[NodeReport]
 ) -> Obstacle | None:
     """Return why no node can run the job, unless the job's own runs fill its nodes."""
-    if job.spec.heartbeat:
+    if job.spec.heartbeat or state.delegations.of_job(job.id):
         return None
     admission = Admission.from_reports(state, node_reports, leader or "")
     obstacle = obstacle_for(admission, Requirements.of(state, job))
@@ -127,6 +135,7 @@ def _rules(
     if job.spec.heartbeat:
         yield from _external_status(state, job)
         return
+    yield from (_plain(text, "autonomous") for text in contact_warnings(state, job))
     failures = user_warnings(
         Admission.from_reports(state, node_reports), Requirements.of(state, job)
     )

@@ -21,12 +21,14 @@ from croncord.service.auth.dependency_permissions import (
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
+from croncord.service.autonomous.definitions import as_saved, require_qualified
 from croncord.service.lookup import new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.command import Command
+from croncord.state.delegations.qualifying import dependents
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
@@ -161,8 +163,14 @@ def _allowed(
         caller.require_job("edit", authorized.spec.tags)
         spec = with_hidden_upstream(state, caller, spec, authorized)
     spec = normalize_names(spec, old)
+    current = state.jobs.get(job_id)
+    if spec.autonomous:
+        has_dependents = bool(dependents(state, spec, current))
+        spec = as_saved(cluster.state, job_id, spec, has_dependents=has_dependents)
     rights = require_definition(cluster, caller, spec, old)
     DependencyRights(state, cluster.state, caller).require(spec, authorized)
     if errors := list(new_value_errors(spec, old)):
         raise Invalid(errors)
+    if spec.autonomous:
+        require_qualified(state, spec, current)
     return spec, rights

@@ -27,7 +27,7 @@ from croncord.domain.runs.business_date import date_for_command, read_business_d
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
-from croncord.operations import INDEFINITELY, Json, QuietBody
+from croncord.operations import INDEFINITELY, Json, QuietBody, ReadInput
 from croncord.operations import jobs as ops
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
@@ -41,6 +41,8 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.auth.visibility import sees
+from croncord.service.autonomous.definitions import require_qualified, with_omitted
+from croncord.service.autonomous.nodes import down_owners, unconfirmed_jobs
 from croncord.service.filters import values_of
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
@@ -73,6 +75,7 @@ from croncord.service.script_checker import ScriptChecker
 from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.auth.accounts import find_account
+from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.quiet.commands import MuteJob
 from croncord.state.runs.manual import TriggerRun
@@ -326,6 +329,7 @@ class JobService:
             # If `old` is deleted first, edits that are based on it must not apply to the new job.
             if if_match == 0 and spec.name == old.name:
                 return await self._create(caller, spec), True
+            spec = with_omitted(state, spec, fields, old)
             decided = pauses.replaced(state, caller, spec, fields, old)
             return await self._put(caller, old.id, decided, expect_version=if_match), False
         if if_match:
@@ -351,6 +355,8 @@ class JobService:
         job = find_job(state, caller, ref, "edit")
         fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
         spec = await self._patterns.read_job(caller, fields, job.spec)
+        if patch.get("autonomous"):  # an adopted job would ignore the request
+            require_qualified(state, spec, job)
         decided = pauses.patched(caller, spec, patch, job)
         return await self._put(caller, job.id, decided, expect_version=_base_version(job, if_match))
 
@@ -402,6 +408,25 @@ class JobService:
 
     async def resume(self, caller: Caller, ref: str) -> JobAnswer:
         return await self._set_paused(caller, ref, INDEFINITELY, paused=False)
+
+    @implements(ops.RECLAIM_JOB)
+    async def reclaim(self, caller: Caller, request: ops.JobReclaim) -> ops.ReclaimedJob:
+        """Reclaim nothing if no node is down, so that the request can be repeated."""
+        state = await self._state_client.read()
+        job = find_job(state, caller, request.job, "edit")
+        wanted = values_of(request.node) or down_owners(state, job.id)
+        nodes = sorted(state.delegations.of_job(job.id).keys() & wanted)
+        if nodes:
+            await self._state_client.propose(
+                lambda at: ReclaimJob(at=at, by=caller.name, job_id=job.id, nodes=tuple(nodes))
+            )
+        return ops.ReclaimedJob(name=job.name, nodes=nodes)
+
+    @implements(ops.LIST_UNCONFIRMED)
+    async def unconfirmed(self, caller: Caller, query: ReadInput) -> ops.UnconfirmedJobs:
+        caller.require("viewer")
+        await self._state_client.read(stale=bool(query.stale))
+        return ops.UnconfirmedJobs(items=await unconfirmed_jobs(self._state_client, caller))
 
     async def mute(self, caller: Caller, ref: str, body: QuietBody = INDEFINITELY) -> JobAnswer:
         return await self._set_muted(caller, ref, body, muted=True)

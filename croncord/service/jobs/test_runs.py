@@ -28,7 +28,12 @@ TRIALS_AT_ONCE: Final = 20
 """For each user or API token."""
 _START_SECONDS: Final = 30
 """The user is waiting, so a test run must get a node within this time."""
-_MANUAL_ONLY: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
+_MANUAL_ONLY: Final[Json] = {
+    "schedule": "@manual",
+    "after": [],
+    "calendars": [],
+    "autonomous": False,
+}
 
 
 class JobTestService:

@@ -162,6 +162,7 @@ def job_view(
             if it.kind in JOB_STATE_KINDS
         ],
         next_ping=NextPing(at=iso_utc(ping.at), late_at=iso_utc(ping.late_at)) if ping else None,
+        unconfirmed_nodes=state.delegations.unconfirmed_nodes(job.id),
         pause_note=pause.note,
         paused_until=iso_or_none(pause.until),
         mute=MuteView.of(mute) if mute else None,

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import needs_dates
+from croncord.domain.delegation import cluster_fields
 from croncord.domain.jobs.after_end import after_end_delay, due_after_end, is_replaced_by_edit
 from croncord.domain.jobs.container_rules import command_warnings, removal_warnings, user_warnings
 from croncord.domain.jobs.dependency_order import upstream_first
@@ -30,6 +31,8 @@ from croncord.scheduler.admission import Admission
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
+from croncord.service.autonomous.definitions import turned_off_warnings
+from croncord.service.autonomous.nodes import contact_warnings, starting_nodes, undelegated_warnings
 from croncord.service.jobs.heartbeats import heartbeat_warnings
 from croncord.service.jobs.matching_nodes import (
     node_warnings,
@@ -115,6 +118,7 @@ class JobWarnings:
         found += _unused_catch_up(spec)
         found += _unused_by_service(spec)
         found += _lost_run_like(spec, old)
+        found += () if invalid_fields else self._autonomy(spec, old)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
         found += self._dependencies(spec, old, invalid_fields)
@@ -195,7 +199,17 @@ class JobWarnings:
             self._admission = digest, Admission.from_reports(self._state, self._node_reports)
         spec = without_hidden_secrets(self._state, self._caller, spec, old)
         needs = requirements(self._state, spec, old)
-        return node_warnings(self._admission[1], needs)
+        keeps_nodes = old and spec.autonomous and spec.target == old.spec.target
+        is_delegated = bool(old and keeps_nodes and starting_nodes(self._state, old.id))
+        return node_warnings(self._admission[1], needs, is_delegated=is_delegated)
+
+    def _autonomy(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+        yield from turned_off_warnings(self._state, self._caller, spec, old, self._now)
+        if old is not None:
+            yield from contact_warnings(self._state, old)
+        if spec.autonomous and not cluster_fields(spec):
+            job = replace(old, spec=spec) if old else self._timetable(spec, None).job
+            yield from undelegated_warnings(self._state, job)
 
     def _secrets(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         for name in spec.secrets:

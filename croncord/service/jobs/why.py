@@ -303,6 +303,8 @@ class _Explainer:
                 "This run is due, but no leader has processed it yet. When a leader is available, "
                 "it processes overdue runs first."
             )
+            if self._state.delegations.of_job(job.id):
+                text = "This run is due. Its node starts it without a leader, and reports it later."
             return "undecided", [*explanation, _step(text, tick)]
         if tick <= job.anchor:
             text = f"The schedule was changed at {when(job.anchor)}, after this scheduled time."

@@ -90,7 +90,16 @@ class StepCheck:
         names = upstream_first(self._steps, self._upstream)
         steps = [self._steps[name] for name in names if name in self._steps]
         deletions = [step for step in reversed(steps) if step.change == "delete"]
-        return [step for step in steps if step.change != "delete"] + deletions
+        last = dict.fromkeys(filter(self._must_lose_dependents, steps))
+        return [
+            *(it for it in steps if it.change != "delete" and it not in last),
+            *deletions,
+            *last,
+        ]
+
+    def _must_lose_dependents(self, step: Step) -> bool:
+        is_autonomous = step.old and step.spec and step.spec.autonomous
+        return bool(is_autonomous and self._comparison.state.jobs_after(step.name))
 
     def _upstream(self, name: str) -> Sequence[str]:
         step, job = self._steps.get(name), self._comparison.state.job_named(name)

@@ -19,9 +19,11 @@ from croncord.operations.job_plans import DesiredJobs, Location, PlanError
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, with_hidden_upstream
 from croncord.service.auth.visibility import sees
+from croncord.service.autonomous.definitions import as_saved, with_omitted
 from croncord.service.jobs import pauses
 from croncord.service.lookup import normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
+from croncord.state.delegations.qualifying import dependents
 from croncord.state.quiet.table import pause_details
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
@@ -95,21 +97,36 @@ class Comparison:
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
             self.steps.append(self._match(fields.get("name"), location))
+        upstream: set[str] = set()
         async for step, fields in paced(zip(self.steps, desired.jobs, strict=True)):
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
             await self._parse(step, fields, is_validated=is_validated)
             if not self.caller.source_name:
                 self._decide_pause(step, fields, keep_paused=desired.keep_paused)
-            if (
-                step.spec
-                and step.old
-                and self.is_unchanged(step.spec, step.old)
-                and not self.removed_pause_end(step)
-            ):
-                step.change = "unchanged"
+            if step.spec:
+                step.spec = with_omitted(self.state, step.spec, fields, step.old)
+                upstream.update(it.job for it in step.spec.after)
             self._count_errors(step)
         await self._add_deletions(desired)
+        replaced = {step.job_id for step in self.steps}
+        async for step in paced(self.steps):
+            self._compare(step, upstream, replaced)
+
+    def _compare(
+        self, step: Step, upstream: Container[str] = (), replaced: Container[str] = ()
+    ) -> None:
+        """`upstream` has the names in the new `after` lists of the jobs with the IDs `replaced`."""
+        if step.spec is None or step.old is None:
+            return
+        if step.spec.autonomous:
+            others = dependents(self.state, step.spec, step.old)
+            is_upstream = step.name in upstream or any(it.id not in replaced for it in others)
+            step.spec = as_saved(self.state, step.job_id, step.spec, has_dependents=is_upstream)
+            if not (step.spec.autonomous or step.old.spec.autonomous):
+                step.warnings.append("autonomous stays off, because this job needs the cluster.")
+        if self.is_unchanged(step.spec, step.old) and not self.removed_pause_end(step):
+            step.change = "unchanged"
 
     async def add_edit(self, job: Job, fields: Json) -> Step:
         """Add a patched definition of this version of a job, with `paused` only if it is patched."""
@@ -123,8 +140,7 @@ class Comparison:
                 )
             except Forbidden as error:
                 step.reject(error, "paused")
-            if self.is_unchanged(step.spec, job) and not self.removed_pause_end(step):
-                step.change = "unchanged"
+        self._compare(step)
         self._count_errors(step)
         return step
 

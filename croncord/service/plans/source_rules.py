@@ -34,6 +34,7 @@ from croncord.service.plans.source_identity import (
     KnownJob,
     belongs_to_same_team,
 )
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.sources.managed_jobs import MANAGED_JOBS, RecordChange
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
@@ -157,6 +158,8 @@ class SourceRules:
             )
 
     def _stays_drifted(self, owned: KnownJob, spec: JobSpec) -> bool:
+        if owned.job_id in ADOPTIONS.of(self._state):  # the override itself may have changed it
+            spec = replace(spec, autonomous=owned.spec.autonomous)
         is_same = is_same_definition(owned.spec, spec) and owned.record.paused == spec.paused
         return is_same and owned.record.definition is not None and not self._options.reset
 

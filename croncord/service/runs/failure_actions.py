@@ -195,5 +195,10 @@ def _reject_note(wanted: ops.FailureSelection) -> None:
 def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:
     run = failure.run
     return ops.FailureResult(
-        run=run.id, job=failure.job.name, node=run.target, work=failure.entry.work.text, **fields
+        run=run.id,
+        job=failure.job.name,
+        node=run.target,
+        work=failure.entry.work.text,
+        is_unreported=run.reason == "unreported",
+        **fields,
     )

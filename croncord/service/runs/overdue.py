@@ -63,6 +63,7 @@ def _is_late(run: Run, since: datetime) -> bool:
     if (
         run.state is not RunState.PENDING
         or run.lacks_turn
+        or run.is_unreported
         or run.awaits_approval
         or run.is_waiting
         or run.due_at >= since

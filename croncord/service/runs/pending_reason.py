@@ -5,7 +5,15 @@ from datetime import datetime
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
-from croncord.domain.runs.explanation import RULES, Step, approver, hold_text, wait_text, when
+from croncord.domain.runs.explanation import (
+    RULES,
+    Step,
+    approver,
+    hold_text,
+    unreported_text,
+    wait_text,
+    when,
+)
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
@@ -35,6 +43,8 @@ def waits_for(  # noqa: PLR0911 - one for each gate
 
     A missing node comes before the concurrency policy and locks, because it holds up those runs too.
     """
+    if run.is_unreported:
+        return _step(run, unreported_text(run), node=run.delegated_to, rule="autonomous")
     if leader is None:
         return _step(run, "is waiting because the cluster has no leader or has lost quorum")
     if run.awaits_approval:

@@ -302,7 +302,7 @@ class RunService:
         run = state.open_runs.get(run_id)
         if run is None or is_own_test_run(caller, run):
             return run is not None and caller.may_some_job("run")
-        return caller.may_job("run", tags_of(state, run.job_id))
+        return not run.is_unreported and caller.may_job("run", tags_of(state, run.job_id))
 
     def may_resolve(self, caller: Caller, run_id: str) -> bool:
         """Whether the run is lost and the caller can still set its result. Reads the local state."""
@@ -370,6 +370,11 @@ class RunService:
         original = self._state_client.original_outcome(FinishRuns)
         if original and run.id in original.value:
             return run_view(run)
+        if run.is_unreported:
+            raise Conflict(
+                f"only {run.delegated_to} can report the result of this run",
+                hint="Reconnect the node, or acknowledge the failure with `croncord failure acknowledge`.",
+            )
         if run.state is not RunState.LOST or run.node is None:
             raise Conflict(
                 f"the run's state is {run.state}, not lost", hint="Only lost runs can be resolved."

@@ -77,6 +77,7 @@ def apply_batch(state: ClusterState, command: Command, batch: JobBatch) -> Outco
         counts["deleted" if isinstance(step, DeleteJob) else saved] += 1
         rows += outcome.rows
         reports.append(StepReport(audit, tuple(step.events(outcome))))
+        reports += outcome.steps
         reports += (_rename_report(state.jobs[it.id]) for it in followers)
     return Outcome(dict(counts), rows=tuple(rows), steps=tuple(reports))
 

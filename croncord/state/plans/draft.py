@@ -55,7 +55,8 @@ class DraftState(ClusterState):
             self.deleted_jobs[job_id] = deleted
         names = [it.name for it in (old, spec) if it is not None]
         self.copy_jobs([*names, *(spec.upstream_jobs if spec else ())])
-        if old and (spec is None or (old.name, old.spec.tags) != (spec.name, spec.tags)):
+        is_moved = old and (spec is None or (old.name, old.spec.tags) != (spec.name, spec.tags))
+        if is_moved or (spec and spec.autonomous):
             for name in names:
                 downstream = self._real.downstream_jobs(name, with_suspended=True)
                 self.copy_jobs(job.name for job in downstream)

@@ -14,6 +14,7 @@ from croncord.errors import NotFound, VersionChanged
 from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.service import Caller
+from croncord.service.lookup import find_job
 from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import NameTaken
 from croncord.web.api.body import read_bytes
@@ -42,6 +43,7 @@ def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
         job = msgspec.structs.replace(
             job, pause_note="", paused_until=None, mute=None, problems=[], next_ping=None
         )
+        job = msgspec.structs.replace(job, autonomous=False, unconfirmed_nodes=[])
     if job.managed_by and _is_old_cli(call):
         return msgspec.structs.replace(job, managed_by=None)
     return job
@@ -54,7 +56,7 @@ def _is_old_cli(call: Call[Any], versions: re.Pattern[str] = _CLI_BEFORE_0_4) ->
 async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
     """Respond with a saved job and the warnings about its script, which an old CLI cannot read."""
     if not _is_old_cli(call):
-        warnings = await call.services.jobs.checks.script_warnings(call.caller, job)
+        warnings = await call.services.jobs.checks.saved_warnings(call.caller, job)
         job = msgspec.structs.replace(job, warnings=warnings)
     return _job(call, job, status=status)
 
@@ -83,10 +85,12 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
 @handles(ops.PUT_JOB)
 async def replace(call: Call[ops.JobUpdate]) -> web.Response:
     ref, version = await target_of(call)
+    fields = call.input.body
+    if _is_old_cli(call, _CLI_BEFORE_0_6):  # it has not seen the field
+        old = find_job(await call.services.state_client.read(), call.caller, ref, missing_ok=True)
+        fields = {"autonomous": bool(old and old.spec.autonomous), **fields}
     try:
-        job, is_new = await call.services.jobs.put(
-            _editor(call), ref, call.input.body, if_match=version
-        )
+        job, is_new = await call.services.jobs.put(_editor(call), ref, fields, if_match=version)
     except (VersionChanged, NameTaken):
         if version != 0:
             raise

@@ -8,6 +8,7 @@ from croncord.operations import Input, ReadInput
 from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
 from croncord.service.auth.rbac import Caller
+from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.text.timestamps import iso_utc
 from croncord.web import auth
@@ -72,7 +73,8 @@ class ClusterPage:
     async def pause(self, request: web.Request) -> web.Response:
         caller, body = auth.caller(request), read_quiet(await form_of(request))
         await self._frame.services.cluster.pause(caller, ClusterPause(body=body))
-        return see_other("/cluster", f"Cluster paused. {PAUSE_EFFECT}")
+        note, client = f"Cluster paused. {PAUSE_EFFECT}", self._frame.services.state_client
+        return see_other("/cluster", await with_unconfirmed(note, client, caller))
 
     async def hold_level(self, request: web.Request) -> web.Response:
         await self._frame.services.level.hold(auth.caller(request), Input())

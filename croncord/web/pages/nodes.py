@@ -1,7 +1,7 @@
 """The nodes page: search, filters, grouping, and actions on one or many nodes."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, get_args
 from urllib.parse import quote
 
@@ -11,7 +11,7 @@ from multidict import MultiDict
 
 from croncord.domain.feature_level import Rule
 from croncord.errors import Invalid, Malformed
-from croncord.operations import Input
+from croncord.operations import STOP_THE_HOST, Input
 from croncord.operations.join_tokens import JoinTokenRef
 from croncord.operations.nodes import (
     AcceptedLabels,
@@ -23,6 +23,7 @@ from croncord.operations.nodes import (
     NodeView,
 )
 from croncord.operations.runs import RunsQuery
+from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.cluster.node_filter import NodeFilter
 from croncord.service.filters import values_of
 from croncord.text.parsing import pairs_text, parse_pairs
@@ -104,6 +105,7 @@ class NodePages:
             "groupings": groupings,
             "total": len(found),
             "runs": sum(node.running_runs for node in found),
+            "stop_the_host": STOP_THE_HOST,
             "adopted": sum(node.adopted_entries for node in found),
             "wanted": wanted,
             "filtered": any(wanted),
@@ -132,11 +134,19 @@ class NodePages:
             auth.caller(request), wanted, draining=draining
         )
         nodes = count(changed, "node")
+        drained = (
+            it.name for it in self._frame.services.replica.state.nodes.values() if it.draining
+        )
         note = f"Draining {nodes}. Current runs continue." if draining else f"Resumed {nodes}."
         return see_other(
             address("/nodes", wanted._asdict(), state=""),  # their state has changed
-            note,
+            await self._with_unconfirmed(request, note, drained) if draining else note,
         )
+
+    async def _with_unconfirmed(self, request: web.Request, note: str, nodes: Iterable[str]) -> str:
+        client = self._frame.services.state_client
+        job_ids = {it for name in nodes for it in client.state.delegations.of_node(name)}
+        return await with_unconfirmed(note, client, auth.caller(request), job_ids)
 
     async def drain_one(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
@@ -145,6 +155,7 @@ class NodePages:
         if node.adopted_entries:
             entries = count(node.adopted_entries, "adopted entry", "adopted entries")
             note += f" Nothing runs its {entries} during the drain."
+        note = await self._with_unconfirmed(request, note, [name])
         return see_other(await _list_before(request), note)
 
     async def undrain_one(self, request: web.Request) -> web.Response:

@@ -114,6 +114,7 @@ BOOLEANS = (
     *("paused", "approve_in_workflow", "retries.other_node", "parameters.required", "wait_for.new"),
     *("target.every_node", "target.on_join", "target.on_boot", "misfire.if_host_was_up"),
     *("notify.muted", "notify.ignore_unusual", "container.use_entrypoint", "heartbeat"),
+    "autonomous",
 )
 CONVERSIONS = {
     **dict.fromkeys(INTEGERS, check_type_int),

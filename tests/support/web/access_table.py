@@ -49,6 +49,7 @@ ROWS = (
         GET /api/v1/nodes/{name}
         GET /api/v1/jobs
         GET /api/v1/deleted-jobs
+        GET /api/v1/jobs:unconfirmed
         GET /api/v1/tags
         POST /api/v1/jobs:validate
         POST /api/v1/jobs:check
@@ -145,6 +146,7 @@ ROWS = (
         POST /api/v1/deleted-jobs:restore
         POST /api/v1/deleted-jobs:purge
         PUT /api/v1/jobs/{job}/script
+        POST /api/v1/jobs/{job}/reclaim
         POST /api/v1/jobs/{job}/versions/{version}/restore
         """,
     ),

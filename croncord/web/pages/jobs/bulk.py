@@ -12,6 +12,7 @@ from croncord.operations import QuietBody
 from croncord.operations.bulk_edit import BulkEditBody, BulkTarget
 from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
+from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.jobs.service import JobService
 from croncord.web import auth
 from croncord.web.format import sentence
@@ -134,6 +135,8 @@ class BulkPages:
             outcomes, notes = await self._spread(caller, jobs)
         else:
             outcomes = await self._do(caller, action, jobs, read_quiet(post))
+        client = self._frame.services.state_client
+        notes += filter(None, [await with_unconfirmed("", client, caller, [it.id for it in jobs])])
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused, "notes": notes}
         return await self._frame.page(request, "bulk_done.html", context)

@@ -13,6 +13,7 @@ from croncord.operations import bulk_edit as ops
 from croncord.operations.jobs import JobAnswer, TagsQuery
 from croncord.schedule import zone_names
 from croncord.service import Caller
+from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.plans.bulk_patch import change_errors
 from croncord.text.parsing import parse_list, parse_seconds, quoted
 from croncord.web import auth
@@ -93,9 +94,11 @@ class BulkEditPages:
         edited = await self._services.bulk_edit.run(caller, body, skips_rejected=False)
         items = edited.items
         changed = [it for it in items if it.diff and not it.error]
+        job_ids = [it.id for it in changed if it.id]
+        warning = await with_unconfirmed("", self._services.state_client, caller, job_ids)
         report = {
             "is_preview": dry_run,
-            "notes": edited.notes,
+            "notes": [*edited.notes, warning] if warning else edited.notes,
             "changed": changed,
             "rejected": [it for it in items if it.error],
             "unchanged": [it for it in items if not it.diff and not it.error],

@@ -12,8 +12,9 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.errors import NotFound
+from croncord.operations import STOP_THE_HOST
 from croncord.operations.job_plans import RUNS_TWICE
-from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
+from croncord.operations.jobs import JobAnswer, JobQuery, JobReclaim, JobRef
 from croncord.operations.problems import ProblemsQuery
 from croncord.operations.runs import RunsQuery, RunView
 from croncord.schedule import zone_info
@@ -21,6 +22,7 @@ from croncord.service import Caller
 from croncord.service.adoption_status import handover_text
 from croncord.service.alert_routing import recipients
 from croncord.service.auth.visibility import sees_all, visibility_key
+from croncord.service.autonomous.nodes import contact_warnings, down_owners, with_unconfirmed
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
@@ -85,6 +87,7 @@ class JobPage:
             web.get("/jobs/{job}", self.show),
             web.post("/jobs/{job}/pause", self.pause),
             web.post("/jobs/{job}/resume", self.resume),
+            web.post("/jobs/{job}/reclaim", self.reclaim),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -129,6 +132,9 @@ class JobPage:
             "history_cards": await self._frame.slot(request, JOB_HISTORY, job),
             "cards": await self._frame.slot(request, JOB_CARDS, job),
             "warnings": await self._warnings(caller, job.id),
+            "contact_warnings": [*contact_warnings(state, find_job(state, caller, job.id))],
+            "down_owners": down_owners(state, job.id),
+            "stop_the_host": STOP_THE_HOST,
             "versions": await self._versions(caller, kept, job.id, page),
             "policies": policies(job),
             "default_user": self._default_user(find_job(state, caller, job.id).spec),
@@ -244,9 +250,18 @@ class JobPage:
 
     async def pause(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])
-        return await go_back(
-            request, job, f"Job {job.name} paused. Its scheduled runs will be skipped."
-        )
+        note = f"Job {job.name} paused. Its scheduled runs will be skipped."
+        if (await form_of(request)).get("next"):  # the job's own page has the warning
+            client = self._frame.services.state_client
+            note = await with_unconfirmed(note, client, auth.caller(request), [job.id])
+        return await go_back(request, job, note)
+
+    async def reclaim(self, request: web.Request) -> web.Response:
+        caller, jobs = auth.caller(request), self._frame.services.jobs
+        nodes = str((await form_of(request)).get("nodes", "")).split()
+        wanted = JobReclaim(job=request.match_info["job"], node=tuple(nodes))
+        reclaimed = await jobs.reclaim(caller, wanted)
+        return await go_back(request, await jobs.get(caller, wanted.job), reclaimed.text)
 
     async def resume(self, request: web.Request) -> web.Response:
         caller, post = auth.caller(request), await form_of(request)

@@ -120,7 +120,8 @@ class RunPage:
             "may_release": services.approvals.may_release(caller, run.id),
             "may_approve": services.approvals.may_approve(caller, run.id),
             "is_live": output.is_open,
-            "may_live": is_open or (run.state, run.reason) == ("lost", "node_down"),
+            "may_live": (is_open and not record.is_unreported)
+            or (run.state, run.reason) == ("lost", "node_down"),
             "attempt": attempt,
             "steps": list(steps(run)),
             "scheduler_steps": list(steps(run, with_scheduler=True)),

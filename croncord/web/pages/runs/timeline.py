@@ -27,7 +27,7 @@ def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
         "Scheduled": run.due_at,
         "Created": with_scheduler and run.decided_at,
         "Assigned": with_scheduler and run.assigned_at,
-        "Claimed": with_scheduler and run.claimed_at,
+        "Claimed": with_scheduler and (run.attempt > 1 or not run.delegated_to) and run.claimed_at,
         "Started": run.started_at,
         "Marked as lost": run.lost_at,
         "Node reconnected": run.reconnected_at,
@@ -43,7 +43,9 @@ def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
             remark = f"to {run.node}, {remark}".removesuffix(", ")
         yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
         before = at
-    if run.finished_at:
+    if run.reason == "unreported":
+        yield Step("Not reported", run.finished_at, f"by {run.delegated_to}", "warn")
+    elif run.finished_at:
         tone = "ok" if run.state == "succeeded" else "bad" if run.state in BROKEN_STATES else "warn"
         yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
     elif is_open:

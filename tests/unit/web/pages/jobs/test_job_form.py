@@ -122,7 +122,7 @@ FULL = {
     },
 }
 VARIANTS = [
-    FULL | {"run_like": "cronie"},
+    FULL | {"run_like": "cronie", "autonomous": True},
     FULL
     | {
         "script": "",

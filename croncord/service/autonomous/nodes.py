@@ -1,0 +1,84 @@
+"""Which nodes start a job themselves, and whether they know its latest change."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.eligibility import expected_nodes
+from croncord.domain.model import Job, join_names
+from croncord.operations.jobs import STOP_THE_SERVICE, UnconfirmedJob, unconfirmed_text
+from croncord.service.adoption_status import handover_text
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees
+from croncord.service.state_client import StateClient
+from croncord.state.delegations.owners import why_not_delegated
+from croncord.state.state import ClusterState
+
+_CONFIRM_SECONDS: Final = 2.5
+"""A worker reports at most once a second."""
+_POLL_SECONDS: Final = 0.1
+
+
+async def unconfirmed_jobs(
+    client: StateClient, caller: Caller, job_ids: Iterable[str] | None = None
+) -> list[UnconfirmedJob]:
+    """Give the nodes that are up a moment to confirm, then return the visible jobs that remain."""
+    if job_ids is None:
+        job_ids = {it.job_id for it in client.state.delegations.values() if not it.is_confirmed}
+    jobs = [it for it in map(client.state.job_or_deleted, job_ids) if it and sees(caller, it)]
+    deadline = client.clock.monotonic() + _CONFIRM_SECONDS
+    async for job in paced(jobs):
+        while client.leader() and client.clock.monotonic() < deadline:
+            names = client.state.delegations.unconfirmed_nodes(job.id)
+            if not any(_is_up(client.state, it) for it in names):
+                break
+            await client.clock.sleep(_POLL_SECONDS)
+    return [
+        UnconfirmedJob(id=job.id, name=job.name, nodes=nodes)
+        for job in sorted(jobs, key=lambda job: job.name)
+        if (nodes := client.state.delegations.unconfirmed_nodes(job.id))
+    ]
+
+
+async def with_unconfirmed(
+    note: str, client: StateClient, caller: Caller, job_ids: Iterable[str] | None = None
+) -> str:
+    """Add the warning about these jobs, by default all, to the confirmation of a change."""
+    return f"{note} {unconfirmed_text(await unconfirmed_jobs(client, caller, job_ids))}".strip()
+
+
+def down_owners(state: ClusterState, job_id: str) -> list[str]:
+    return sorted(it for it in state.delegations.of_job(job_id) if not _is_up(state, it))
+
+
+def starting_nodes(state: ClusterState, job_id: str) -> list[str]:
+    """Return the nodes that need no message to start the job's next run."""
+    owners = state.delegations.of_job(job_id).values()
+    return sorted(it.node for it in owners if it.confirmed_version and not it.terms.is_recalled)
+
+
+def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
+    """Name the nodes that lack the job's latest change, or would not get the next one."""
+    owners = state.delegations.of_job(job.id)
+    late = [owners[name] for name in state.delegations.unconfirmed_nodes(job.id)]
+    if new := {it.node for it in late if not (it.confirmed_version or it.terms.is_recalled)}:
+        yield f"{join_names(new)} did not confirm receiving this job, so it may not start there."
+    if outdated := [it.node for it in late if it.node not in new]:
+        yield unconfirmed_text([UnconfirmedJob(id=job.id, name=job.name, nodes=outdated)])
+    if down := [name for name in down_owners(state, job.id) if owners[name].is_confirmed]:
+        yield (
+            f"The cluster cannot reach {join_names(down)}, which may still run this autonomous job. "
+            f"A pause, edit or deletion takes effect there only after a reconnect. {STOP_THE_SERVICE}"
+        )
+
+
+def undelegated_warnings(state: ClusterState, job: Job) -> Iterator[str]:
+    if job.spec.paused or state.paused or handover_text(state, job):
+        return
+    causes = {why_not_delegated(state, job, it) for it in expected_nodes(job, state)} - {""}
+    if causes:
+        yield f"This autonomous job needs the cluster to start, because {join_names(causes)}."
+
+
+def _is_up(state: ClusterState, name: str) -> bool:
+    return name in state.nodes and state.nodes[name].up

@@ -1,0 +1,267 @@
+"""Saving, pausing and reclaiming autonomous jobs, through the CLI, the API and the pages."""
+
+import json
+from datetime import timedelta
+
+import pytest
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import tick_run_id
+from croncord.features.sources.commit_reader import _commit_job
+from croncord.jobfiles.tree import read_tree
+from croncord.service.autonomous import nodes
+from croncord.state.cluster.nodes import MarkNodes
+from croncord.state.delegations.reports import JobReport, ReportRuns
+from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
+from tests.support.backend.managed_source import SampleSource
+from tests.support.backend.services import ADMIN
+from tests.support.state.adoption_records import set_adoption
+
+pytestmark = pytest.mark.heavy
+
+DUMP = {"name": "dump", "script": "true\n", "schedule": "@every 24h", "target": {"nodes": ["n2"]}}
+LOAD = {"name": "load", "script": "true\n", "after": [{"job": "dump", "on": "success"}]}
+ON, OFF = {"autonomous": True}, {"autonomous": False}
+UNCONFIRMED = "n2 has not confirmed the latest change and may still run dump"
+
+
+@pytest.fixture(autouse=True)
+def no_waiting(monkeypatch):
+    monkeypatch.setattr(nodes, "_CONFIRM_SECONDS", 0)
+
+
+async def confirm(backend):
+    [owner] = backend.replica.state.delegations.values()
+    report = JobReport(
+        job_id=owner.job_id,
+        delegation=owner.terms.id,
+        job_version=owner.terms.job_version,
+        until=owner.reported_until,
+        is_final=owner.terms.is_recalled,
+    )
+    now = backend.clock.now()
+    await backend.do(ReportRuns(at=now, node="n2", instance="", member="n1", reports=(report,)))
+
+
+async def add_dump(backend, *, adopted=False):
+    job = await backend.job(**DUMP, **ON)
+    if adopted:
+        await backend.do(
+            set_adoption(backend.replica.state, job.id, backend.clock.now(), node="n2")
+        )
+    await confirm(backend)
+    return job
+
+
+@pytest.fixture
+def dump(node):
+    return node.do(add_dump(node.backend))
+
+
+@pytest.fixture
+def adopted(node):
+    return node.do(add_dump(node.backend, adopted=True))
+
+
+@pytest.fixture
+def apply(croncord, tmp_path):
+    def run(*jobs, options=()):
+        (tmp_path / "jobs.json").write_text(json.dumps({"jobs": jobs}))
+        return croncord("job", "apply", "-f", str(tmp_path / "jobs.json"), *options)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("command", "field"),
+    [
+        ("edit dump --lock db", "locks"),
+        ("edit dump --lock db --dry-run", "locks"),
+        ("create other --command true --autonomous", "target.nodes"),
+        ("create load --command true --after dump", "after"),
+    ],
+)
+def test_what_needs_the_cluster_is_refused(croncord, dump, command, field):
+    status, out, err = croncord("job", *command.split())
+    assert status != 0
+    assert f"{field}: " in out + err
+    assert "--no-autonomous" in out + err
+
+
+@pytest.mark.parametrize("others", [[], [LOAD | {"after": []}]])
+def test_a_job_becomes_autonomous_only_without_dependents(node, apply, others):
+    apply(DUMP, LOAD)
+    assert "another job has this one in `after`" in apply(DUMP | ON)[2]
+    assert apply(DUMP | ON, *others, options=["--prune"])[0] == 0
+    assert node.job("dump").autonomous
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["edit dump --lock db", "edit dump dump --lock db", "create load --command true --after dump"],
+)
+def test_an_adopted_job_loses_the_field_with_a_warning(croncord, node, adopted, command):
+    status, _, err = croncord("job", *command.split())
+    assert (status, node.job("dump").autonomous) == (0, False)
+    assert "is no longer autonomous" in err
+    assert "autonomous True → False" in croncord("audit", "--json")[1]
+    assert croncord("job", "edit", "dump", "--autonomous")[0] != 0
+    assert croncord("job", "restore", "dump", "1")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("jobs", "stays"),
+    [
+        ([DUMP | {"owner": "ada"}], True),
+        ([DUMP | OFF], False),
+        ([DUMP | ON | {"locks": ["db"]}], False),
+        ([LOAD, DUMP | ON], False),
+        ([DUMP, LOAD], False),
+        ([LOAD], False),
+    ],
+)
+def test_a_file_for_an_adopted_job_is_stable(node, adopted, apply, jobs, stays):
+    status, _, err = apply(*jobs)
+    assert (status, node.job("dump").autonomous) == (0, stays)
+    assert ("without the cluster" in err) != stays
+    again = json.loads(apply(*jobs, options=["--json"])[1])
+    assert {it["change"] for it in again} == {"unchanged"}
+
+
+async def test_a_source_keeps_the_field_and_an_override_that_turned_it_off(backend):
+    job, state = await add_dump(backend, adopted=True), backend.replica.state
+    source = await SampleSource.add(backend)
+    await source.sync(DUMP, manual=True, take_over=True)
+    assert state.jobs[job.id].spec.autonomous
+    await backend.services.jobs.patch(ADMIN.overriding("incident"), "dump", {"locks": ["db"]})
+    await source.sync(DUMP)
+    assert state.jobs[job.id].spec.locks == ("db",)
+
+
+def test_a_commit_distinguishes_false_from_an_omitted_field():
+    def read(job):
+        files = read_tree(["a.json"], lambda _: json.dumps({"jobs": [job]}).encode())
+        return _commit_job(files.definitions[0])
+
+    assert read(DUMP | OFF).spec["autonomous"] is False
+    assert read(DUMP | OFF).digest != read(DUMP).digest
+
+
+def test_an_old_cli_neither_sees_nor_removes_the_field(croncord, node, dump, monkeypatch):
+    monkeypatch.setattr("croncord.client.sending._USER_AGENT", {"User-Agent": "croncord/0.5.0"})
+    monkeypatch.setenv("VISUAL", "sed -i s/24h/25h/")
+    shown = json.loads(croncord("job", "edit", "dump", "--json")[1])
+    assert shown.keys().isdisjoint({"autonomous", "unconfirmed_nodes"})
+    assert (shown["version"], node.job("dump").autonomous) == (2, True)
+
+
+def test_the_field_needs_its_feature_level(croncord, node):
+    node.state.level = Rule.AUTONOMOUS_JOBS.level - 1
+    err = croncord("job", "create", "a", "--command", "true", "--every-node", "--autonomous")[2]
+    assert "feature level" in err
+
+
+def test_a_dry_run_refuses_a_change_of_every_node(dump, apply):
+    changed = DUMP | ON | {"target": {"every_node": True}}
+    assert "job reclaim" in apply(changed, options=["--dry-run"])[2]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "job pause dump",
+        "job pause dump dump",
+        "job edit dump --timeout 1h",
+        "job edit dump dump --timeout 1h",
+        "job delete dump",
+        "cluster pause",
+        "node drain n2",
+    ],
+)
+@pytest.mark.parametrize("answers", [True, False])
+def test_a_change_names_only_a_node_that_does_not_confirm(
+    croncord, node, dump, monkeypatch, command, answers
+):
+    if answers:
+        monkeypatch.setattr(nodes, "_CONFIRM_SECONDS", 60)
+        monkeypatch.setattr(type(node.backend.clock), "sleep", lambda *_: confirm(node.backend))
+    status, _, err = croncord(*command.split())
+    assert (status, UNCONFIRMED in err) == (0, not answers)
+
+
+def test_the_list_follows_a_confirmation(croncord, node, dump):
+    croncord("job", "pause", "dump")
+    assert json.loads(croncord("job", "list", "--json")[1])[0]["unconfirmed_nodes"] == ["n2"]
+    node.do(confirm(node.backend))
+    assert "unconfirmed_nodes" not in croncord("job", "list", "--json")[1]
+
+
+def test_a_job_that_is_not_delegated_has_a_warning(croncord, dump):
+    croncord("node", "drain", "n2")
+    assert "needs the cluster to start, because n2 is drained" in "".join(
+        croncord("job", "show", "dump")[1:]
+    )
+
+
+async def cut_off(backend):
+    """Mark n2 as down, and return the ID of the run that it does not report."""
+    state, now = backend.replica.state, backend.clock.now()
+    job = state.job_named("dump")
+    due, run_id = job.next_due, tick_run_id(job, job.next_due)
+    decision = Decision(
+        run_id=run_id,
+        nominal_time=due,
+        due_at=due,
+        trigger=Trigger.SCHEDULE,
+        state=RunState.PENDING,
+    )
+    times = JobDecisions(
+        job_id=job.id, job_version=1, due=due, next_due=due + timedelta(1), decisions=(decision,)
+    )
+    await backend.do(MarkNodes(at=now, term=state.term, down=("n2",)))
+    await backend.do(DecideTicks(at=now, term=state.term, jobs=(times,)))
+    return run_id
+
+
+def test_reclaim_takes_the_job_only_from_a_node_that_is_down(croncord, node, dump):
+    assert "Nothing was changed" in "".join(croncord("job", "reclaim", "dump")[1:])
+    assert "that are up: n2" in croncord("job", "reclaim", "dump", "--node", "n2")[2]
+    node.do(cut_off(node.backend))
+    _, out, err = croncord("job", "reclaim", "dump", "--json")
+    assert json.loads(out) == {"name": "dump", "nodes": ["n2"]}
+    assert "service is stopped" in err
+    assert not node.state.delegations
+
+
+def test_commands_say_that_an_unreported_run_may_have_started(croncord, node, dump):
+    run_id = node.do(cut_off(node.backend))
+    assert "may already have started it" in " ".join(croncord("job", "why", "dump")[1].split())
+    assert "n2 has not reported" in croncord("run", "kill", "dump")[2]
+    croncord("job", "reclaim", "dump")
+    assert "may have run on n2" in croncord("run", "show", run_id)[1]
+    assert "any logs stay on n2" in croncord("run", "logs", run_id)[2]
+    assert "only n2 can report" in croncord("run", "close", run_id, "--state", "failed")[2]
+    assert "may already have run it" in croncord("run", "rerun", run_id)[2]
+
+
+async def test_pages_offer_only_what_works_on_an_unreported_run(backend, page_client):
+    await add_dump(backend)
+    await page_client.sign_in()
+    run_id = await cut_off(backend)
+    job_page = await page_client.text("/jobs/dump")
+    assert "The cluster cannot reach n2" in job_page
+    assert "/jobs/dump/reclaim" in job_page
+    assert "/kill" not in job_page + await page_client.text(f"/runs/{run_id}")
+    await page_client.post("/jobs/dump/reclaim", nodes="n2")
+    lost = await page_client.text(f"/runs/{run_id}")
+    assert "may not have started" in lost
+    assert "/resolve" not in lost
+
+
+async def test_the_pages_of_deleted_jobs_name_the_node(backend, page_client):
+    job = await add_dump(backend)
+    await page_client.sign_in()
+    await backend.services.jobs.delete(ADMIN, "dump")
+    assert "may still run on n2" in await page_client.text("/deleted-jobs")
+    assert UNCONFIRMED in await page_client.text(f"/deleted-jobs/{job.id}")
