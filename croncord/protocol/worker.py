@@ -96,6 +96,12 @@ class DuplicateNode(Conflict):
     kind = "duplicate-node"
 
 
+class OutdatedCopy(Unauthenticated):
+    """Like `DuplicateNode`, for a copy whose key the other process has since replaced."""
+
+    kind = DuplicateNode.kind
+
+
 def revocation_of(key: bytes) -> bytes:
     """Return the value with which the cluster proves that it has revoked a key."""
     return hmac.digest(key, b"croncord worker key revoked, 1", "sha256")

@@ -29,6 +29,7 @@ from croncord.protocol.worker import (
     MemberMessage,
     MessageSigner,
     NumberedRequest,
+    OutdatedCopy,
     Report,
     RevocationNotice,
     Revoked,
@@ -84,8 +85,15 @@ class WorkerEndpoint:
             )
             body = msgspec.json.encode(notice)
             return web.Response(status=error.status, body=body, content_type="application/json")
-        except InvalidKey:
+        except InvalidKey as error:
             self._sessions.note_refused(claim.name, claim.disk, address)
+            replica = self._sessions.replica
+            node = replica.state.nodes.get(claim.name)
+            is_copy = (
+                node and node.up and node.disk == claim.disk and node.instance != claim.instance
+            )
+            if is_copy and replica.status().has_quorum:
+                raise OutdatedCopy(error.message, hint=error.hint) from None
             raise
         return await self._serve(request, [key.key], key.id, frozenset({claim.name}))
 

@@ -39,6 +39,7 @@ from croncord.protocol.worker import (
     MemberMessage,
     NextKey,
     Orders,
+    OutdatedCopy,
     Propose,
     RenewKey,
     Report,
@@ -251,8 +252,9 @@ class Attachment:
                     )
                 if _is_rejection(error):
                     refusal = error.message
-                if isinstance(error, DuplicateNode):  # the other members would reject it too
+                if isinstance(error, DuplicateNode | OutdatedCopy):
                     self.on_duplicate(True)
+                if isinstance(error, DuplicateNode):  # the other members would reject it too
                     break
             else:
                 self._credentials.note_accepted()

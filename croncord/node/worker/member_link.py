@@ -31,6 +31,7 @@ from croncord.protocol.worker import (
     MemberMessage,
     MessageSigner,
     NumberedRequest,
+    OutdatedCopy,
     RevocationNotice,
     Revoked,
     WorkerRequest,
@@ -268,6 +269,8 @@ async def _answer(url: str, reader: asyncio.StreamReader, name: str, secret: byt
     except msgspec.MsgspecError:
         problem = _Problem(body.decode(errors="replace"))
     kind = Unauthenticated if status == b"401" else Unreachable
+    if problem.type.endswith(OutdatedCopy.kind):
+        kind = OutdatedCopy
     raise kind(
         f"{url} rejected the request with HTTP status {status.decode()}: {problem.detail}",
         hint=problem.hint,
@@ -277,6 +280,7 @@ async def _answer(url: str, reader: asyncio.StreamReader, name: str, secret: byt
 class _Problem(msgspec.Struct):
     detail: str
     hint: str = ""
+    type: str = ""
 
 
 class _Chunks:
