@@ -31,7 +31,8 @@ NOUNS: Nouns = {
         extensions=(
             Extension("croncord.cli.jobs.edit", ("create", "add", "edit", "update")),
             Extension(
-                "croncord.cli.jobs.lifecycle", ("pause", "resume", "mute", "snooze", "unmute")
+                "croncord.cli.jobs.lifecycle",
+                ("pause", "resume", "mute", "snooze", "unmute", "reclaim"),
             ),
             Extension("croncord.cli.jobs.run", ("run", "why")),
             Extension("croncord.cli.jobs.trying", ("try",)),

@@ -238,13 +238,14 @@ def test_commands_say_that_an_unreported_run_may_have_started(croncord, node, du
     run_id = node.do(cut_off(node.backend))
     assert "may already have started it" in " ".join(croncord("job", "why", "dump")[1].split())
     assert "n2 has not reported" in croncord("run", "kill", "dump")[2]
-    croncord("job", "reclaim", "dump")
+    assert croncord("job", "reclaim", "dump")[0] == 0
     assert "may have run on n2" in croncord("run", "show", run_id)[1]
     assert "any logs stay on n2" in croncord("run", "logs", run_id)[2]
     assert "only n2 can report" in croncord("run", "close", run_id, "--state", "failed")[2]
     assert "may already have run it" in croncord("run", "rerun", run_id)[2]
 
 
+@pytest.mark.full
 async def test_pages_offer_only_what_works_on_an_unreported_run(backend, page_client):
     await add_dump(backend)
     await page_client.sign_in()
