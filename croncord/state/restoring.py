@@ -2,7 +2,8 @@
 
 The old cluster's activity after the backup is unknown, and its nodes are gone. Runs that were
 active are therefore closed, and runs that became due since are recorded as skipped. Neither
-triggers retries, downstream jobs or a pause after failures.
+triggers retries, downstream jobs or a pause after failures. Delegations are kept, because a node
+that survived still starts its autonomous jobs; their times are lost instead of skipped.
 """
 
 from collections import deque
@@ -23,6 +24,7 @@ from croncord.domain.runs.record import FILES_FROM, Run, tick_run_id
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
+from croncord.state.delegations.expecting import owners_at
 from croncord.state.failures.recording import close_for_former_nodes, record_run
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.handover import HANDOVERS
@@ -80,6 +82,8 @@ class Restoring:
         self._history = history
         self.lost = 0
         """Runs that were running."""
+        self.unreported = 0
+        """Times of autonomous jobs without a result."""
         self.not_launched = 0
         """Runs that were queued."""
         self.ticks = 0
@@ -113,6 +117,9 @@ class Restoring:
             )
         for key, adoption in list(ADOPTIONS.of(state).items()):
             ADOPTIONS.of(state)[key] = msgspec.structs.replace(adoption, restored_at=beginning.at)
+        for owner in list(state.delegations.values()):
+            terms = msgspec.structs.replace(owner.terms, is_recalled=True)
+            state.delegations.put(msgspec.structs.replace(owner, terms=terms, outlasts_node=True))
         _take_over(state, beginning)
         restart_after_restore(state, beginning.at)
         state.rebuild_indexes()
@@ -138,6 +145,9 @@ class Restoring:
                     ended_by=BY,
                     detail=f"the run was active on {run.node} when the backup was taken at {taken}",
                 )
+            elif run.is_unreported:
+                self.unreported += 1
+                row = _unreported(run, run.delegated_to, beginning)
             else:
                 self.not_launched += 1
                 detail = f"the run was queued when the backup was taken at {taken}"
@@ -175,7 +185,7 @@ class Restoring:
         records = [
             row
             for tick in newest
-            for row in _skipped_records(state, job, tick, beginning)
+            for row in _gap_records(state, job, tick, beginning)
             if not state.has_row(job.id, row.id)
         ]
         fresh = []
@@ -184,11 +194,12 @@ class Restoring:
                 self._close(finished)
                 continue
             fresh.append(row)
+            self.unreported += row.is_unreported
+            self.ticks += not row.is_unreported
             if position >= len(records) - RECENT_KEPT:
                 state.close_run(row)
         decided = newest[-1] if newest else job.decided_until
         state.put_job(msgspec.structs.replace(job, next_due=next_due, decided_until=decided))
-        self.ticks += len(fresh)
         return fresh
 
 
@@ -197,13 +208,14 @@ def _with_local_replicas(row: Run, beginning: RestoreParameters, history: Histor
     return newer or on_disk_of(row, beginning.nodes[0].name, history.holds)
 
 
-def _skipped_records(
+def _gap_records(
     state: ClusterState, job: Job, tick: datetime, beginning: RestoreParameters
 ) -> Iterator[Run]:
-    """Yield the skipped record for a scheduled time, one per node for an every-node job."""
-    targets = _targets(state, job)
+    """Yield the record for a time in the gap, one per node for an every-node job."""
+    owners = {it.terms.target: it.node for it in owners_at(state, job.id, tick).values()}
+    targets = list(dict.fromkeys([*_targets(state, job), *sorted(owners)]))
     for index, target in enumerate(targets):
-        yield Run(
+        row = Run(
             id=tick_run_id(job, tick, target),
             job_id=job.id,
             job=job.name,
@@ -224,6 +236,14 @@ def _skipped_records(
             detail=f"this run was due between the backup ({iso_utc(beginning.backup_at)}) and the "
             "restore; the old cluster may have run it",
         )
+        yield _unreported(row, owners[target], beginning) if target in owners else row
+
+
+def _unreported(run: Run, node: str, beginning: RestoreParameters) -> Run:
+    run = msgspec.structs.replace(run, node=node, delegated_to=node, report_by=None)
+    detail = f"the cluster was restored from a backup without this result; {node} may have run it"
+    command = Command(at=beginning.at, by=BY)
+    return not_launched(run, RunState.LOST, Reason.UNREPORTED, command, detail)
 
 
 def _targets(state: ClusterState, job: Job) -> list[str]:

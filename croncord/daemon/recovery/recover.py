@@ -165,6 +165,7 @@ def _warning(name: str, others: list[str], index: int, term: int) -> str:
   period may run again.
   Every entry on {name} becomes committed, including changes that were never confirmed to a client.
   Never reuse the existing data of {lost}. New nodes can join later.
+  Make sure that CronCord is stopped there: a node that is only cut off still starts its autonomous jobs.
 
 If you can still start {lost}, do that instead."""
 

@@ -15,6 +15,7 @@ import msgspec
 
 from croncord.cli.output import note
 from croncord.config.data_files import REPLACED_FILES, RESTORING
+from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.unpack import PARTS
 from croncord.errors import ConfigError, Conflict
 from croncord.storage.private_file import sync_directory, write_private
@@ -91,6 +92,8 @@ def transaction(data_dir: Path, replaced: Path | None) -> Iterator[None]:
     except BaseException:
         roll_back(data_dir)
         raise
+    if replaced is not None:
+        DataDir(replaced).delete_delegations()
 
 
 def _move_aside(data_dir: Path, replaced: Path) -> None:

@@ -46,6 +46,7 @@ from croncord.daemon.setup.stopped_node import CONFIG_HELP, editing, inspecting
 from croncord.daemon.stored_ca import store_ca
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Header
+from croncord.domain.model import join_names
 from croncord.domain.node_model import Node
 from croncord.domain.retention import RetentionLimits
 from croncord.errors import CronCordError, ScheduleError
@@ -341,6 +342,8 @@ async def _make(
         "lost": restoring.lost,
         "not_launched": restoring.not_launched,
         "skipped": restoring.ticks,
+        "unreported": restoring.unreported,
+        "autonomous_nodes": sorted({it.node for it in state.delegations.values()}),
         "removed_workers": workers,
         "restored_at": now,
     }
@@ -467,6 +470,14 @@ def _print_result(
         f"{plural(done['not_launched'], 'queued run')} as skipped. Also skipped "
         f"{plural(done['skipped'], 'run')} scheduled between the backup and now."
     )
+    if done["unreported"]:
+        echo(f"Marked {plural(done['unreported'], 'unreported run')} of autonomous jobs as lost.")
+    if nodes := done["autonomous_nodes"]:
+        note(
+            f"The autonomous jobs of {join_names(nodes)} stay with each node until it has joined the new "
+            "cluster, because it may still be running them. Their times until then are lost, and are not "
+            "caught up. If a node will not return, stop it, then run `croncord job reclaim NAME` for its jobs."
+        )
 
 
 def _print_first_start(args: argparse.Namespace, settings: Settings, before: Node | None) -> None:

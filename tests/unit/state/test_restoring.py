@@ -5,6 +5,7 @@ from datetime import timedelta
 import msgspec
 import pytest
 
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Dependency, ForEach, Misfire, Retention, Retries, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
@@ -209,3 +210,36 @@ def test_an_interrupted_rollout_becomes_the_result_of_its_job():
     cluster.claim_all()
     state, *_ = restored(cluster)
     assert [it.state for it in state.result_of(job.id).failures(job, state)] == ["lost"]
+
+
+@pytest.mark.parametrize("catch_up", [False, True])
+@pytest.mark.parametrize("name", ["m1", "w1"])
+def test_an_autonomous_job_stays_with_its_node_until_that_has_joined(name, catch_up):
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node(name, disk="old", level=LEVEL)))
+    job = cluster.add_job(autonomous=True, target=Target(nodes=(name,)))
+    cluster.run_until(at(60))
+    cluster.state, rows, restoring = restored(cluster, catch_up=catch_up)
+    assert (restoring.unreported, restoring.ticks) == (len(rows), 0)
+    cluster.now, cluster.term = at(370), 9
+    cluster.do(PutNode(at=cluster.now, node=node("n1", disk="other", level=LEVEL)))
+    cluster.decide()
+    assert cluster.state.delegations.unconfirmed_nodes(job.id) == [name]
+
+    cluster.do(PutNode(at=cluster.now, node=node(name, disk="new", level=LEVEL)))
+    cluster.decide()
+
+    expected = [(f"12:0{n}", "lost", "unreported") for n in range(1, 7)]
+    recorded = sorted(set(told([*rows, *cluster.state.recent[job.id]])))
+    assert (recorded, cluster.open_runs()) == (expected, [])
+    owner = cluster.state.delegations.of_job(job.id)[name]
+    assert (owner.disk, owner.terms.first_due, owner.terms.is_recalled) == ("new", at(420), False)
+
+
+def test_only_the_delegated_times_of_an_every_node_job_are_lost():
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node("n1", level=LEVEL)))
+    cluster.do(PutNode(at=NOON, node=node("n2", level=LEVEL, max_runs=1)))
+    cluster.add_job(autonomous=True, target=Target(every_node=True))
+    found = {(row.target, str(row.state)) for row in restored(cluster)[1]}
+    assert found == {("n1", "lost"), ("n2", "skipped")}
