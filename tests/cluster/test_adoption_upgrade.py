@@ -52,6 +52,9 @@ def test_only_a_real_change_is_reported_and_all_jobs_are_updated(tmp_path):
 
         assert "Updated 2 jobs" in cli("discover", "update", "--all", "--yes")
         assert node.get("/api/v1/jobs/shop-changed")["environment"]["B"] == "2"
+        command = "job edit --autonomous shop-changed shop-same"
+        assert f"`croncord {command}`" in cli("doctor")
+        cli(*command.split())
         assert (node.get(PROBLEMS)["items"], "shop-" in cli("doctor")) == ([], False)
 
 

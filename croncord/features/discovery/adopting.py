@@ -14,6 +14,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, join_names
+from croncord.domain.runs.placement import named_nodes
 from croncord.errors import Conflict, CronCordError, TooLarge
 from croncord.features.discovery import adopted_jobs
 from croncord.features.discovery.cron_mail import explain_alerts, with_cron_mail
@@ -32,7 +33,8 @@ from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.plans.service import Planned
 from croncord.state.adoptions.commands import AdoptionChange, StartAdoptions
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, Baseline
+from croncord.state.delegations.owners import why_no_owner
 from croncord.state.plans.batch import JobBatch
 
 _SIBLINGS_MAX: Final = 200
@@ -44,6 +46,8 @@ _NEEDS_CLUSTER: Final = (
     "unlike the entry, the job starts only while its node is running and reaches a quorum "
     "(a majority of the cluster's voters) over the network"
 )
+_AUTONOMOUS: Final = "the job is autonomous: its node starts it on time, even without the cluster"
+_AT_BOOT: Final = "the run after a boot needs the cluster: it waits until the node reaches a quorum"
 
 
 @dataclass
@@ -119,7 +123,7 @@ class AdoptionPlan:
             (it for it in others if adopted_jobs.has_same_command(it, spec)), None
         )
         item.version, item.differences = draft.fingerprint, [*draft.differences]
-        item.notes = [_NEEDS_CLUSTER, *draft.notes]
+        item.notes = [*draft.notes]
         repeated = {it.text for it in draft.differences}
         item.warnings = [it for it in draft.warnings if it not in repeated]
         if job is None:
@@ -179,6 +183,7 @@ class AdoptionPlan:
             if it.job is None:
                 self._name_new_job(it, is_shared=len(nodes[it.owned.entry.command_digest]) > 1)
             self._route_alerts(it)
+            self._decide_autonomy(it)
             self._confirm(it.item)
         if not self._request.dry_run:  # a preview also checks the entries that await a confirmation
             self._candidates = [it for it in self._candidates if it.item.result == "ready"]
@@ -209,6 +214,29 @@ class AdoptionPlan:
         it.spec = replace(it.spec, name=it.item.job)
         if is_shared:
             it.item.notes.append(_EVERY_NODE)
+
+    def _decide_autonomy(self, it: _Candidate) -> None:
+        item, obstacle = it.item, adopted_jobs.why_not_autonomous(self._state, it.spec)
+        known = ADOPTIONS.of(self._state).get(it.job.id) if it.job else None
+        # A job that was adopted at feature level 6 has the value that its user left.
+        is_new = not known or not (
+            known.is_owned or (known.entry.baseline or Baseline()).is_current
+        )
+        if is_new and not obstacle and not it.spec.autonomous:
+            it.spec = replace(it.spec, autonomous=True)
+            item.change = "update" if it.job else "create"
+        for node in named_nodes(it.spec.target, self._state.nodes):
+            obstacle = obstacle or why_no_owner(self._state, node)
+        if obstacle or not it.spec.autonomous:
+            advice = (
+                f"to change that, run `croncord job edit {shlex.quote(it.spec.name)} --autonomous`"
+            )
+            item.notes.append(f"{_NEEDS_CLUSTER}; {obstacle or advice}")
+        else:
+            item.notes.append(_AUTONOMOUS)
+            item.differences = [each for each in item.differences if each.kind != "network"]
+        if it.spec.target.on_boot:
+            item.warnings.append(_AT_BOOT)
 
     def _route_alerts(self, it: _Candidate) -> None:
         it.spec = with_cron_mail(self._state, it.spec, it.draft, it.host.node)

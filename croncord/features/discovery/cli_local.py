@@ -38,7 +38,7 @@ _NODE_RUNS: Final = (
 _UNREPORTED: Final = (
     "warning: the cluster does not know of this release. It pauses the jobs when this host's node "
     "runs as root and connects to its cluster again. If it will not, pause them yourself, "
-    "and run any entry that was due while the node was down."
+    "remove the node, and run any entry that was due while the node was down."
 )
 _AS_ADOPTED: Final = (
     "note: the entries run again as listed, even if their jobs were paused or edited. A job "

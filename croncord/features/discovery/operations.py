@@ -144,6 +144,8 @@ class OutdatedJobs(View, frozen=True, kw_only=True):
     """The jobs that were adopted before feature level 6, and not updated since."""
 
     items: list[str]
+    not_autonomous: list[str]
+    """The adopted jobs that could be autonomous, but are not."""
 
 
 class PlannedDifference(View, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, TooLarge
 from croncord.features.discovery import operations as ops
+from croncord.features.discovery.adopted_jobs import why_not_autonomous
 from croncord.features.discovery.adopting import AdoptionPlan
 from croncord.features.discovery.changes.comparison import is_outdated
 from croncord.features.discovery.changes.responses import Changed, UpdatePlan
@@ -200,7 +201,13 @@ class DiscoveryService:
         caller.require("admin")
         state = await self._client.read(stale=bool(given.stale))
         found = filter(is_outdated, _with_jobs(state)) if state.has(Rule.HOST_CHANGES) else ()
-        return ops.OutdatedJobs(items=sorted(state.jobs[it.key].name for it in found))
+        specs = (state.jobs[it.key].spec for it in _with_jobs(state))
+        return ops.OutdatedJobs(
+            items=sorted(state.jobs[it.key].name for it in found),
+            not_autonomous=sorted(
+                it.name for it in specs if not it.autonomous and not why_not_autonomous(state, it)
+            ),
+        )
 
     @implements(ops.GET_MOVE_PROGRESS)
     async def progress(self, caller: Caller, given: ops.MoveRef) -> ops.MoveProgress:

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job
+from croncord.domain.model import Job, join_names
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.gates import GATES, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -51,6 +51,17 @@ def order_for(state: ClusterState, adoption: Adoption) -> Order:
     if adoption.phase == "releasing":
         return Order(action="prepare_release", job_id=job_id, entry=entry)
     return Order(action="release", job_id=job_id, entry=entry, after=after)
+
+
+def awaited_recall(state: ClusterState, adoption: Adoption) -> Result | None:
+    """Hold back the order while a node may start the job by itself, or has runs to report."""
+    nodes = sorted(state.delegations.of_job(adoption.key))
+    if not nodes or (adoption.phase == "adopting" and not adoption.is_stopped):
+        return None
+    reason = f"waiting for {join_names(nodes)} to stop starting the job and report its runs"
+    if nodes != [adoption.node]:
+        reason += "; if a node will not return, use `croncord job reclaim`"
+    return Result(outcome="wait", reason=reason)
 
 
 class Steps:
@@ -97,6 +108,8 @@ class Steps:
         """Stop the job. The host's reply to the order that follows has the handover time."""
         old = self._adoption
         asked = replace(old, requested_at=self._now, requested_by=f"node:{old.node}")
+        if self._state.delegations.of_job(old.key):  # `_gap` would repeat its unreported times
+            return self._change(replace(asked, phase="releasing"))
         return self._change(replace(asked, phase="returning", is_stopped=True))
 
     def false_misses(self) -> list[AcknowledgeFailure]:

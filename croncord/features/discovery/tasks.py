@@ -20,7 +20,7 @@ from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.inventory import Fleet
 from croncord.features.discovery.messages import Inventory, Result, Scan
 from croncord.features.discovery.ownership import HostEntries, adoptions_by_node
-from croncord.features.discovery.steps import Steps, as_released, order_for
+from croncord.features.discovery.steps import Steps, as_released, awaited_recall, order_for
 from croncord.service import Services
 from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.state_client import error_of
@@ -142,15 +142,18 @@ class NodeHandover:
 
     async def _move(self, adoptions: Sequence[Adoption]) -> None:
         services = self._services
-        orders = [order_for(services.replica.state, it) for it in adoptions]
+        held = [awaited_recall(services.replica.state, it) for it in adoptions]
+        ready = (it for it, wait in zip(adoptions, held, strict=True) if wait is None)
+        orders = [order_for(services.replica.state, it) for it in ready]
         try:
-            results = await self._hosts.move(self._node, orders)
+            results = await self._hosts.move(self._node, orders) if orders else ()
         except CronCordError as error:
             results = [
                 Result(outcome="wait", reason=error.message, retry_seconds=_RETRY_SECONDS)
             ] * len(orders)
-        changes = []
-        async for adoption, result in paced(zip(adoptions, results, strict=True)):
+        changes, replies = [], iter(results)
+        async for adoption, wait in paced(zip(adoptions, held, strict=True)):
+            result = wait or next(replies)
             changes.append(self._steps(adoption).after(result))
             if result.outcome == "wait" or result.reason:
                 seconds = max(result.retry_seconds, 1.0)

@@ -5,9 +5,12 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import msgspec
+from msgspec.structs import replace
 
 from croncord.config.settings import Settings
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import tick_run_id
 from croncord.errors import Unreachable
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.host.machine import Machine
@@ -21,6 +24,7 @@ from croncord.node.agent.result_queue import unstarted
 from croncord.protocol.ports import LogKey
 from croncord.state.adoptions.table import ADOPTIONS, is_adopted_on
 from croncord.state.runs.results import FinishRuns
+from tests.support.backend.autonomous_node import AutonomousNode
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 
@@ -40,6 +44,8 @@ class CronHost:
         """Returns "order" or "reply" to lose that part of a move."""
         self.falsify = lambda reply: reply
         self.is_up = self.has_leader = True
+        self.is_cut_off = False
+        self.node = AutonomousNode(self)
         self.scans = 0
         self.by_cron = Counter()
         """By command and scheduled time."""
@@ -50,6 +56,18 @@ class CronHost:
     def restart(self):
         self._handover = NodeHandover(self.backend.services, "n1")
 
+    @property
+    def is_reachable(self):
+        return self.is_up and not self.is_cut_off
+
+    @property
+    def is_connected(self):
+        return self.is_reachable and self.has_leader
+
+    def release_cause(self, run, *, is_adopted):
+        settings = Settings(name="n1", data_dir=self.root, discovery_samples=self.root)
+        return why_left_to_host(settings, run, is_adopted=is_adopted)
+
     def now(self):
         return self.clock.now() + self.ahead
 
@@ -57,7 +75,7 @@ class CronHost:
         request = msgspec.msgpack.decode(data, type=Scan | Move)
         machine = Machine("n1", self.mode, self.root, self.now, level=request.level)
         lost = self.lose() if is_change else None
-        if not self.is_up or lost == "order":
+        if not self.is_reachable or lost == "order":
             raise Unreachable("n1 disconnected")
         self.scans += not is_change
         reply = move(machine, request) if is_change else scan(machine, request)
@@ -104,23 +122,26 @@ class CronHost:
         """Let cron, the scheduler and the member work, second by second."""
         backend = self.backend
         for _ in range(seconds):
+            await self.node.follow()
             await self.clock.advance(1)
             self._run_cron()
-            backend.down = frozenset() if self.is_up else frozenset({"n1"})
+            backend.down = frozenset() if self.is_reachable else frozenset({"n1"})
             if not self.has_leader:
                 continue
             await backend.decide()
             await UnfinishedAdoptions(backend.services).run_once()
-            if self.is_up:
+            if self.is_reachable:
                 await backend.schedule()
                 for run in backend.running():
                     await self._run(run)
                 await self.step()
+                await self.node.follow()  # the times of a delegation that it never got are lost
 
     async def _run(self, run):
-        settings = Settings(name=run.node, data_dir=self.root, discovery_samples=self.root)
+        if run.delegated_to:
+            await self.backend.logs.open(LogKey(run.id, 1), started_at=self.clock.now())
         is_adopted = is_adopted_on(self.backend.state, run.node, run.job_id)
-        if cause := why_left_to_host(settings, run, is_adopted=is_adopted):
+        if cause := self.release_cause(run, is_adopted=is_adopted and not run.delegated_to):
             key, now = LogKey(run.id, run.attempt), self.clock.now()
             result = unstarted(key, RunState.KILLED, Reason.PAUSED, now, cause)
             await self.backend.do(FinishRuns(at=now, node=run.node, results=(result,)))
@@ -148,7 +169,8 @@ class CronHost:
 
     def owners(self, command, job):
         """Return who ran each minute so far, in order: `cron`, `job`, `missed`, or several."""
-        runs = self.backend.runs(job)
+        runs, saved = self.backend.runs(job), self.backend.state.job_named(job)
+        runs = [it for it in runs if not (it.delegated_to and it.claimed_at)]
         minute, found = self.backend.started_at + timedelta(minutes=1), []
         while minute + timedelta(seconds=30) < self.clock.now():
             states = [it.state for it in runs if it.nominal_time == minute]
@@ -156,6 +178,7 @@ class CronHost:
                 "+".join(
                     ["cron"] * self.by_cron[command, minute]
                     + ["job"] * states.count(RunState.SUCCEEDED)
+                    + ["job"] * self.node.started.count(tick_run_id(saved, minute))
                     + ["missed"] * states.count(RunState.MISSED)
                 )
             )
@@ -164,9 +187,16 @@ class CronHost:
 
 
 @asynccontextmanager
-async def cron_host():
+async def cron_host(*, is_autonomous=True):
+    """Without `is_autonomous`, a run limit makes the jobs of n1 need the cluster."""
     async with planner_backend() as backend:
+        node = replace(backend.state.nodes["n1"], level=LEVEL, max_runs=0 if is_autonomous else 999)
+        backend.state.nodes["n1"] = node
         backend.started_at = backend.clock.now()
         host = CronHost(backend, backend.path / "host")
+        host.is_autonomous = is_autonomous
         host.write("* * * * * root report\n")
-        yield host
+        try:
+            yield host
+        finally:
+            await host.node.stop()

@@ -1,6 +1,7 @@
-"""The check of `croncord doctor` that names the jobs which an earlier release adopted."""
+"""The checks of `croncord doctor` for adopted jobs that lack what a new adoption gets."""
 
 import argparse
+import shlex
 from typing import Final
 
 from croncord.client.http import Transport
@@ -14,17 +15,27 @@ _NAMES_MAX: Final = 20
 
 async def _outdated(client: Transport) -> list[HealthCheck]:
     try:
-        names = (await client.call(LIST_OUTDATED_JOBS, ReadInput(stale="allow"))).value.items
+        found = (await client.call(LIST_OUTDATED_JOBS, ReadInput(stale="allow"))).value
     except CronCordError:  # no permission, an older release, or a problem that other checks report
         return []
-    if not names:
-        return []
-    more = f" and {len(names) - _NAMES_MAX:,} more" if names[_NAMES_MAX:] else ""
-    text = (
-        "jobs that were adopted before the upgrade may lack their host's variables and limits, "
-        f"cron's email and the catch-up of missed times: {', '.join(names[:_NAMES_MAX])}{more}"
-    )
-    return [HealthCheck("adoptions", "warning", text, "croncord discover update --all")]
+    checks = []
+    if names := found.items:
+        text = (
+            "jobs that were adopted before the upgrade may lack their host's variables and limits, "
+            f"cron's email and the catch-up of missed times: {', '.join(names[:_NAMES_MAX])}{_more(names)}"
+        )
+        checks.append(HealthCheck("adoptions", "warning", text, "croncord discover update --all"))
+    if names := found.not_autonomous:  # no warning, because it may be the user's choice
+        text = (
+            "some adopted jobs do not start while their node is cut off; to change that, run "
+            f"`croncord job edit --autonomous {shlex.join(names[:_NAMES_MAX])}`{_more(names)}"
+        )
+        checks.append(HealthCheck("autonomy", "ok", text))
+    return checks
+
+
+def _more(names: list[str]) -> str:
+    return f" and {len(names) - _NAMES_MAX:,} more" if names[_NAMES_MAX:] else ""
 
 
 def add_verbs(doctor: argparse.ArgumentParser) -> None:

@@ -13,15 +13,23 @@ from croncord.features.discovery.host.missed_times import line_misfire
 from croncord.features.discovery.messages import SCRIPT_OF_IMPORT, Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
-from croncord.features.imports.crontab.hazards import edits_crontab, repairs_network
+from croncord.features.imports.crontab.hazards import (
+    edits_crontab,
+    repairs_network,
+    starts_croncord,
+)
 from croncord.features.imports.crontab.names import name_for, task_of
 from croncord.features.imports.crontab.origin import field_digests
 from croncord.text.credentials import looks_like_credential
 
 _NETWORK: Final = Difference(
     kind="network",
-    text="the line seems to start or repair the network, a VPN or CronCord, but its job cannot "
-    "start while the node is down or cut off from the cluster; leave the line to cron",
+    text="the line seems to start or repair the network or a VPN, but its job cannot "
+    "start while the node is cut off from the cluster; leave the line to cron",
+)
+_WATCHDOG: Final = Difference(
+    kind="watchdog",
+    text="the line seems to start CronCord, which its job cannot do; leave the line to cron",
 )
 _SELF_EDIT: Final = Difference(
     kind="self-edit",
@@ -67,7 +75,9 @@ class LineJobs:
                 "the entry seems to contain a credential, which every viewer of the job can "
                 "read; move it to a secret"
             )
-        if repairs_network(line.command):
+        if starts_croncord(line.command):
+            found.differences.append(_WATCHDOG)
+        elif repairs_network(line.command):
             found.differences.append(_NETWORK)
         if edits_crontab(line.command, found.entry.file):
             found.differences.append(_SELF_EDIT)

@@ -57,6 +57,11 @@ def repairs_network(command: str) -> bool:
     return bool(_REPAIRS_NETWORK.search(" ".join(command[:_CHARACTERS_MAX].split())))
 
 
+def starts_croncord(command: str) -> bool:
+    found = _REPAIRS_NETWORK.finditer(" ".join(command[:_CHARACTERS_MAX].split()))
+    return any("croncord" in it[0] for it in found)
+
+
 def edits_crontab(command: str, file: str) -> bool:
     """Whether it evidently rewrites or removes its own crontab, as a line for a single run does."""
     pattern = (

@@ -26,9 +26,9 @@ LINE = "* * * * * root report\n"
 JOB = "app-report"
 
 
-@pytest.fixture
-async def host():
-    async with cron_host() as opened:
+@pytest.fixture(params=["autonomous", "claimed"])
+async def host(request):
+    async with cron_host(is_autonomous=request.param == "autonomous") as opened:
         yield opened
 
 

@@ -17,9 +17,9 @@ pytestmark = [pytest.mark.heavy, pytest.mark.full]
 JOB = "app-report"
 
 
-@pytest.fixture
-async def host():
-    async with cron_host() as host:
+@pytest.fixture(params=["autonomous", "claimed"])
+async def host(request):
+    async with cron_host(is_autonomous=request.param == "autonomous") as host:
         await host.wait(20)
         await host.adopt()
         await host.wait(10)
@@ -79,7 +79,8 @@ async def test_times_that_cron_ran_during_an_outage_leave_no_failure_to_repair(h
     host.is_up = True
     await host.wait(10)
     assert "job" not in "".join(host.owners("report", JOB))
-    assert [it.is_waived for it in host.backend.state.failures.of_job(job(host).id)] == [True]
+    waived = [it.is_waived for it in host.backend.state.failures.of_job(job(host).id)]
+    assert waived == ([] if host.is_autonomous else [True])
     assert job(host).spec.paused
 
 

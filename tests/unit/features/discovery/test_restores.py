@@ -25,9 +25,9 @@ from tests.unit.state.test_restoring import Disk
 JOB = "app-report"
 
 
-@pytest.fixture
-async def host():
-    async with cron_host() as opened:
+@pytest.fixture(params=["autonomous", "claimed"])
+async def host(request):
+    async with cron_host(is_autonomous=request.param == "autonomous") as opened:
         await opened.wait(20)
         yield opened
 
@@ -50,11 +50,13 @@ async def restore(host, backup, *, is_worker, paused=False):
         pass
     backend.replica._applier.state = backup
     host.restart()
+    await host.node.stop()
+    host.node.store.values.clear()
     if is_worker:
         host.is_up = False
         await host.wait(50 if paused else 2)
-        await backend.do(PutNode(at=host.clock.now(), node=replace(nodes["n1"], disk="new")))
-        host.is_up = True
+    await backend.do(PutNode(at=host.clock.now(), node=replace(nodes["n1"], disk="new")))
+    host.is_up = True
 
 
 @pytest.mark.full

@@ -61,11 +61,11 @@ async def adopt(host, command, above="", **body):
 
 
 async def test_each_kind_of_difference_needs_its_confirmation(host):
-    item, spec = await adopt(host, "ifup eth0", "#Ansible: up", accept=("managed",))
-    assert (item.result, item.kinds, spec) == ("refused", {"managed", "network"}, None)
-    assert item.reason.endswith("add --accept network")
+    item, spec = await adopt(host, "service croncord start", "#Ansible: up", accept=("managed",))
+    assert (item.result, item.kinds, spec) == ("refused", {"managed", "watchdog"}, None)
+    assert item.reason.endswith("add --accept watchdog")
     assert not item.warnings
-    assert (await host.adopt(accept=("managed", "network"))).items[0].result == "started"
+    assert (await host.adopt(accept=("managed", "watchdog"))).items[0].result == "started"
 
 
 async def test_a_draft_of_release_0_5_needs_a_confirmation(host):
