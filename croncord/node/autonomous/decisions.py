@@ -25,7 +25,7 @@ from croncord.protocol.vitals import OffPeriods
 
 _LATE_AFTER: Final = timedelta(seconds=LATE_AFTER_SECONDS)
 _HEAD_START: Final = timedelta(seconds=HEAD_START_SECONDS)
-_DEFERRAL_MAX: Final = timedelta(seconds=20)
+_DEFERRAL_MAX: Final = _LATE_AFTER - timedelta(seconds=1)
 _DEFERRAL_LOOK: Final = timedelta(seconds=0.1)
 _LOOK: Final = timedelta(seconds=1)
 
