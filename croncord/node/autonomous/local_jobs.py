@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -186,10 +187,20 @@ class LocalJobs:
                 continue
             self._release(known, terms.acknowledge(journal, known, owner))
             if known.terms != owner.terms:
+                if owner.terms.is_recalled and not known.terms.is_recalled:
+                    self._give_up(known, facts)
                 terms.change(journal, known, owner, job, facts)
                 self._unsynced.add(job_id)
             elif known.late is not None:
                 known.look_at = facts.now
+
+    def _give_up(self, local: LocalJob, facts: Facts) -> None:
+        if job := local.definition.job:
+            with suppress(ScheduleError):  # it was logged, and its times stay lost
+                late = Decider(local, job, facts, "").given_up()
+                terms.record(
+                    self._journal, local, [self._unless_released(local, job, it) for it in late]
+                )
 
     def _acknowledge(self) -> None:
         for job_id, owner in self._replica.state.delegations.of_node(self._name).items():
@@ -312,8 +323,7 @@ class LocalJobs:
             return []
         if not entries:
             return []
-        if local.terms.is_adopted:
-            entries = [self._unless_released(local, job, it) for it in entries]
+        entries = [self._unless_released(local, job, it) for it in entries]
         terms.record(self._journal, local, entries)
         self._unsynced.add(local.id)
         last = entries[-1]
@@ -329,7 +339,7 @@ class LocalJobs:
         return run_of(job, self._name, local.terms.target, local.progress.shard, entry)
 
     def _unless_released(self, local: LocalJob, job: Job, entry: Entry) -> Entry:
-        cause = self._host.release_cause(self._run_of(local, job, entry))
+        cause = local.terms.is_adopted and self._host.release_cause(self._run_of(local, job, entry))
         return replace(entry, action="released", detail=cause) if cause else entry
 
     async def _sync(self) -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from croncord.domain.delegation import Delegation, Entry
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
-from croncord.node.autonomous.decisions import Decider, Facts, new_entry
+from croncord.node.autonomous.decisions import Facts, new_entry
 from croncord.node.autonomous.journal import (
     MILLISECOND,
     Definition,
@@ -55,9 +55,6 @@ def change(
     if terms.set_back_at != old.terms.set_back_at:
         journal.advance(local, sent_until=min(local.progress.sent_until, owner.reported_until))
     if terms.is_recalled or job is None or old.job is None:
-        if old.job is not None and not old.terms.is_recalled:
-            with suppress(ScheduleError):  # it was logged, and its times stay lost
-                record(journal, local, Decider(local, old.job, facts, "").given_up())
         journal.define(local, replace(old, terms=terms))
         return
     done_until = local.progress.done_until

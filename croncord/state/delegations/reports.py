@@ -12,6 +12,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import is_in_target
 from croncord.domain.runs.record import Run
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.command import Command, Event, Part
 from croncord.state.delegations.alerts import extend_hold
 from croncord.state.delegations.expecting import expected_runs, lose
@@ -21,7 +22,7 @@ from croncord.state.failures.recording import settle_silence
 from croncord.state.notifications.alerts import withdraw_unmet
 from croncord.state.runs.backlog import drop_from_backlog
 from croncord.state.runs.endings import end_run, not_launched, store_runs
-from croncord.state.runs.missed_times import forget_missed_times
+from croncord.state.runs.missed_times import forget_missed_times, note_missed_time
 from croncord.state.runs.starting import admit, with_version
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -144,7 +145,13 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             end, reason = _ENDS[entry.action]
             if end is RunState.MISSED and job.paused_at and job.paused_at <= entry.time:
                 end, reason = RunState.SKIPPED, Reason.PAUSED
-            return end_run(state, not_launched(run, end, reason, self, entry.detail), self)
+            run = not_launched(run, end, reason, self, entry.detail)
+            adoption = ADOPTIONS.of(state).get(job.id)
+            is_last = report.is_final and entry.time == report.until
+            if is_last and adoption and adoption.phase == "releasing":
+                # The recall came before the node could catch up, so the leader does.
+                note_missed_time(state, replace(run, delegated_to=""))
+            return end_run(state, run, self)
         members = [it for it in state.nodes.index.members if state.nodes[it].up]
         run = replace(
             run,
