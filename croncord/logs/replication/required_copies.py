@@ -18,6 +18,7 @@ from croncord.domain.runs.record import LogInfo, Run
 from croncord.protocol.ports import LogKey, LogStatus, RunHistory
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.command import Command
+from croncord.state.delegations.reports import ReportRuns
 from croncord.state.heartbeats import AttachPingLog
 from croncord.state.port import Replica
 from croncord.state.runs.claims import ClaimRuns
@@ -114,6 +115,9 @@ class RequiredCopies:
             return
         if isinstance(command, TriggerRun | ContinueFlow) and command.given is not None:
             self._consider([run for run in (outcome.value,) if isinstance(run, Run)])
+        if isinstance(command, ReportRuns):  # the results of older runs follow at once
+            started = command.created_runs(self._replica.state)
+            self._consider([it for it in started if it.late_report != "older"], at=command.at)
         if isinstance(command, _ABOUT_OUTPUT):
             open_runs = self._replica.state.open_runs
             touched = [open_runs[run_id] for run_id in outcome.value if run_id in open_runs]

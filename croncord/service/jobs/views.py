@@ -65,7 +65,12 @@ def job_state(state: ClusterState, job: Job) -> str:
 
 
 def busy_state(state: ClusterState, job_id: str) -> str:
-    """Return `running` or `waiting` if the job has such a run. Reads no queued runs."""
+    """Return `running` or `waiting` if the job has such a run. Reads no queued runs.
+
+    A node that has not reported may be running it too, which makes it `lost`.
+    """
+    if job_id in state.failures.silent_counts:
+        return "lost"
     if state.count_runs(job_id) == len(state.later_runs(job_id)):
         return ""
     is_running = any(run.state is RunState.RUNNING for run in state.active_runs(job_id))
@@ -98,7 +103,10 @@ def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[st
         }
     )
     counts["waiting"] += len(counted) - counts.total()
-    busy = {job_id: busy_state(state, job_id) for job_id in state.jobs_with_runs()}
+    busy = {
+        job_id: busy_state(state, job_id)
+        for job_id in (*state.jobs_with_runs(), *state.failures.silent_counts)
+    }
     busy |= dict.fromkeys(state.paused_jobs, "paused")
     busy_ids = [job_id for job_id in busy if busy[job_id] and job_id in counted]
     counts.update(busy[job_id] for job_id in busy_ids)
@@ -120,6 +128,7 @@ def run_stamp(state: ClusterState, job_id: str) -> tuple[object, ...]:
     result: object = state.results.stamp(job_id)
     if result is None and job_id in state.recent:  # see `result_of`
         result = (state.recent.stamp(job_id), state.nodes.digest, state.secrets.digest)
+    result = result, job_id in state.failures.silent_counts
     if job_id not in state.jobs_with_runs():
         return state.level, result
     return state.level, result, [state.open_runs.stamp(it.id) for it in state.runs_of_job(job_id)]
