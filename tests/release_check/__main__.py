@@ -20,6 +20,7 @@ SPLIT_FILES = {
         "plug_of_the_leader or lost_everything or removed_one_by_one or what_was_removed"
     ],
     "tests/rollout/test_rollout_adoption.py": ["[pip] or [role]"],
+    "tests/rollout/test_rollout_autonomous.py": ["lost_quorum", "wrong_clocks", "local_release"],
     "tests/rollout/test_rollout_discovery.py": [
         "odd_files or came_back or each_conflict",
         "full_disk or local_release",
