@@ -2,16 +2,19 @@
 
 Without load, nothing waits here. In a burst, requests pass in batches that share a Raft round or a
 disk commit. Finished logs and results then wait for the claims of runs that have yet to start;
-their workers keep them on disk meanwhile.
+their workers keep them on disk meanwhile. The backlogs of autonomous jobs come last.
 """
 
 import asyncio
+import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import Final, NamedTuple
 
 from croncord.clock import Clock
+from croncord.errors import NotReady
 from croncord.state.command import Command
 from croncord.state.port import Replica
 from croncord.state.runs.claims import ClaimRuns
@@ -24,6 +27,12 @@ BATCH_SECONDS: Final = 0.05
 BURST_RUNS: Final = 100
 BURST_WINDOW_SECONDS: Final = 1.0
 BURST_BACKLOG: Final = 20
+LATE_RUNS: Final = 20
+"""With this many runs of backlogs awaiting their results, the next report waits."""
+TURN_SECONDS: Final = 2.0
+"""After this long, they no longer count: a script may still be running, or a link be slow."""
+TURN_WAIT_SECONDS: Final = 10.0
+"""Less than a worker waits for an answer."""
 
 
 class Limits(NamedTuple):
@@ -100,3 +109,50 @@ class RequestQueue:
                 if not released.cancelled():
                     released.set_result(None)
                     room -= 1
+
+
+class BacklogTurns:
+    """Admits reports of backlogs as fast as their results arrive, least recently served first."""
+
+    def __init__(self, replica: Replica, clock: Clock, must_yield: Callable[[], bool]) -> None:
+        self._replica = replica
+        self._clock = clock
+        self._must_yield = must_yield
+        self._waiting: dict[asyncio.Future[None], tuple[str, int]] = {}
+        self._proposing: dict[asyncio.Future[None], int] = {}
+        self._served_at: dict[str, float] = {}
+        self._releasing: asyncio.Task[None] | None = None
+
+    @asynccontextmanager
+    async def turn(self, name: str, entries: int) -> AsyncIterator[None]:
+        """Raise NotReady after a long wait. The worker keeps its rank when it asks again."""
+        released = asyncio.get_running_loop().create_future()
+        self._waiting[released] = name, entries
+        if self._releasing is None or self._releasing.done():
+            self._releasing = asyncio.create_task(self._release())
+        try:
+            await asyncio.wait([released], timeout=TURN_WAIT_SECONDS)
+            if not released.done():
+                raise NotReady("other workers are reporting their backlogs")
+            yield
+        finally:
+            self._waiting.pop(released, None)
+            self._proposing.pop(released, None)
+
+    async def _release(self) -> None:
+        waiting, served_at = self._waiting, self._served_at
+        while waiting:
+            if self._has_room():
+                released = min(waiting, key=lambda it: served_at.get(waiting[it][0], -math.inf))
+                name, self._proposing[released] = waiting.pop(released)
+                served_at[name] = self._clock.monotonic()
+                released.set_result(None)
+            else:
+                await self._clock.sleep(BATCH_SECONDS)
+
+    def _has_room(self) -> bool:
+        since = self._clock.monotonic() - TURN_SECONDS
+        names = [name for name, at in self._served_at.items() if at > since]
+        runs = (run for name in names for run in self._replica.state.runs_of_node(name))
+        load = sum(self._proposing.values()) + sum(bool(it.late_report) for it in runs)
+        return load < LATE_RUNS and not (names and self._must_yield())

@@ -10,7 +10,7 @@ import itertools
 import math
 import shlex
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import datetime
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
@@ -72,7 +72,14 @@ from croncord.protocol.worker import (
 from croncord.scheduler.file_watches import WatchFeed
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
-from croncord.service.cluster.worker_queues import CLAIMS, LOGS, RESULTS, RequestQueue, StartBurst
+from croncord.service.cluster.worker_queues import (
+    CLAIMS,
+    LOGS,
+    RESULTS,
+    BacklogTurns,
+    RequestQueue,
+    StartBurst,
+)
 from croncord.service.cluster.worker_reports import ReportFilter
 from croncord.service.cluster.worker_token import without_reserved_labels
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
@@ -186,12 +193,20 @@ class WorkerSessions:
         self.news: dict[OrderTracker, asyncio.Event] = {}
         burst = StartBurst(replica, clock, self.now)
         self.log_queue = RequestQueue(LOGS, clock, burst.is_active)
-        self.command_queues: dict[type[Command], RequestQueue] = {
-            ClaimRuns: RequestQueue(CLAIMS, clock, lambda: False),
+        self._backlogs = BacklogTurns(replica, clock, burst.is_active)
+        self._command_queues: dict[type[Command], RequestQueue] = {
+            **dict.fromkeys((ClaimRuns, ReportRuns), RequestQueue(CLAIMS, clock, lambda: False)),
             FinishRuns: RequestQueue(RESULTS, clock, burst.is_active),
         }
         replica.subscribe(self._wake_connections)
         replica.on_restored(self._wake_connections)
+
+    def queue_for(self, name: str, command: Command) -> AbstractAsyncContextManager[None]:
+        if isinstance(command, ReportRuns):
+            batches = [it.entries for it in command.reports if it.entries]
+            if batches and all(it[0].is_overdue(self.now()) for it in batches):
+                return self._backlogs.turn(name, sum(map(len, batches)))
+        return self._command_queues.get(type(command), nullcontext())
 
     def _wake_connections(self, *_: object) -> None:
         for tracker in self.changes.take(self.replica.state, self.members()):
@@ -547,7 +562,7 @@ class ConnectedWorker:
             command = decode_command(data)
         except ValueError as error:
             raise Malformed(f"invalid command: {error}") from error
-        async with self._sessions.command_queues.get(type(command), nullcontext()):
+        async with self._sessions.queue_for(self._name, command):
             outcome = await self._sessions.replica.propose(self._permitted(command))
         if isinstance(command, PutNode):
             await self._accept_labels_if_trusted()

@@ -6,11 +6,16 @@ from types import SimpleNamespace
 import pytest
 
 from croncord.domain.model import Target
+from croncord.errors import NotReady
+from croncord.node.worker.member_link import ANSWER_SECONDS
 from croncord.service.cluster.worker_queues import (
     BATCH_SECONDS,
     BURST_BACKLOG,
+    LATE_RUNS,
     RESULTS,
+    TURN_SECONDS,
     UNQUEUED,
+    BacklogTurns,
     RequestQueue,
     StartBurst,
 )
@@ -62,6 +67,53 @@ def test_requests_wait_for_starts_but_not_for_ever(starts_until, waited):
 
 def test_requests_of_closed_connections_take_no_places():
     assert served_after(2 * BATCH + 1, cancelled=2 * BATCH) == pytest.approx([BATCH_SECONDS])
+
+
+def backlog_turns(workers, *, batches=1, entries=LATE_RUNS, upload_seconds=0.5, is_burst=False):
+    """Return the worker and the time of each admitted report."""
+
+    async def main():
+        began, turns, runs = CLOCK.monotonic(), [], {it: [] for it in range(workers)}
+        replica = SimpleNamespace(state=SimpleNamespace(runs_of_node=runs.get))
+        queue = BacklogTurns(replica, CLOCK, lambda: is_burst)
+
+        async def worker(name):
+            left = batches
+            while left:
+                try:
+                    async with asyncio.timeout(ANSWER_SECONDS), queue.turn(name, entries):
+                        turns.append((name, CLOCK.monotonic() - began))
+                        await CLOCK.sleep(0.01)
+                        runs[name] = [SimpleNamespace(late_report="older")] * entries
+                except NotReady:
+                    continue
+                await CLOCK.sleep(upload_seconds)
+                runs[name], left = [], left - 1
+
+        await asyncio.gather(*map(worker, runs))
+        return zip(*turns, strict=True)
+
+    return simulate(main())
+
+
+def test_each_worker_gets_a_turn_before_any_gets_its_second_and_no_request_times_out():
+    names, times = backlog_turns(50, batches=2)
+    assert sorted(names[:50]) == sorted(names[50:]) == [*range(50)]
+    assert times[49] > ANSWER_SECONDS
+
+
+@pytest.mark.parametrize(
+    ("load", "waited"),
+    [
+        ({}, 0.5),
+        ({"entries": 1}, 0),
+        ({"upload_seconds": 3600}, TURN_SECONDS),
+        ({"entries": 1, "is_burst": True}, TURN_SECONDS),
+    ],
+)
+def test_a_backlog_waits_for_earlier_results_and_for_starts_but_not_for_ever(load, waited):
+    _, times = backlog_turns(2, **load)
+    assert times == pytest.approx([0, waited], abs=2 * BATCH_SECONDS)
 
 
 class Fleet(Cluster):
