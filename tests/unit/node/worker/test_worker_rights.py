@@ -34,6 +34,7 @@ from croncord.protocol.worker import (
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.commands import COMMAND_TYPES
+from croncord.state.delegations.reports import ReportRuns
 from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.kills import ReportKill
@@ -65,6 +66,7 @@ OWN_COMMANDS = {
     RemoveNode,
     ReportFiles,
     ReportChangedFiles,
+    ReportRuns,
 }
 
 
