@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from croncord import __version__
 from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
+from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
 from croncord.config.worker_token import current_worker_token, read_worker_token
@@ -156,6 +157,11 @@ async def serve(
     ):
         start_over_in_new_pod(settings, SystemClock())
         await check_addresses(settings)
+        if (settings.data_dir / AUTONOMOUS_STORE).exists():
+            from croncord.daemon.recovery import standalone  # noqa: PLC0415  # keeps others small
+
+            if not await standalone.run_until_startable(settings, Watchdog(manager, SystemClock())):
+                return 0
         room = DiskSpace(settings.data_dir)
         probes = Probes()
         async with contextlib.AsyncExitStack() as stack:

@@ -22,6 +22,7 @@ from croncord.node.host.instance import DuplicateMark, instance_timer
 from croncord.node.host.systemd import MountWait, prepare_own_unit
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.ended_attempts import EndedAttempts
 from croncord.node.process.job_home import configured_files
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import boot_id
@@ -76,6 +77,8 @@ def build_execution(
         containers=container_settings(settings, os.environ),
         node_files=configured_files(settings),
     )
+    if (settings.data_dir / AUTONOMOUS_STORE).exists():
+        EndedAttempts(runs).keep_room()  # opening the journal needs space too
     journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
     scans = ScanProcesses()
     files = FileWatcher(

@@ -47,8 +47,8 @@ def startup_errors(settings: Settings, flags: Mapping[str, Any]) -> list[CronCor
     if settings.role != "worker":  # a worker listens on no port
         found += _failures(
             [
-                partial(_check_address, settings.data_dir, "http", settings.http),
-                partial(_check_address, settings.data_dir, "raft", settings.raft),
+                partial(check_address, settings.data_dir, "http", settings.http),
+                partial(check_address, settings.data_dir, "raft", settings.raft),
             ]
         )
     return found
@@ -100,7 +100,7 @@ def _check_data_dir(data_dir: Path) -> None:
     DataDir(data_dir).check_not_removed()
 
 
-def _check_address(data_dir: Path, setting: Literal["http", "raft"], address: str) -> None:
+def check_address(data_dir: Path, setting: Literal["http", "raft"], address: str) -> None:
     """Raise ConfigError if the address cannot be bound, unless this node already listens on it."""
     host, port = split_address(address, setting)
     try:

@@ -1,0 +1,115 @@
+"""Runs a member's autonomous jobs while its address, certificate or disk keeps it from starting."""
+
+import asyncio
+import logging
+import signal
+from contextlib import closing
+from functools import partial
+from typing import Final
+
+from croncord.clock import SystemClock
+from croncord.config.settings import Settings
+from croncord.daemon.container import shutdown
+from croncord.daemon.data_dir import DataDir, cluster_secret
+from croncord.daemon.disk_space import DiskSpace
+from croncord.daemon.renewal import load_tls, node_tls
+from croncord.daemon.setup.config_check import check_address
+from croncord.daemon.watchdog import Watchdog
+from croncord.daemon.worker import DRAIN_SECONDS
+from croncord.errors import ConfigError
+from croncord.features.discovery.host_process import why_left_to_host
+from croncord.node.execution import build_execution
+from croncord.node.host.instance import DuplicateMark, instance_id
+from croncord.node.pace import in_own_thread
+from croncord.node.secret_stores.stores import ExternalStores
+from croncord.node.vault import SecretVault
+from croncord.node.worker.connection import Attachment
+from croncord.node.worker.credentials import WorkerCredentials
+from croncord.node.worker.remote_logs import RemoteLogs
+from croncord.protocol.worker import Attach
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 2.0
+
+
+async def run_until_startable(settings: Settings, liveness: Watchdog) -> bool:
+    """Act like a worker that knows no member. Return False if the node was stopped meanwhile."""
+    node_dir, clock = DataDir(settings.data_dir), SystemClock()
+    node_dir.check_not_removed()
+    if (secret := cluster_secret(settings, node_dir)) is None:
+        return True
+    vault = SecretVault(secret, accepted=settings.read_accepted_secrets())
+    check = partial(_start_problem, settings, node_dir, vault)
+    if not (problem := await in_own_thread(check)):
+        return True
+    log.error("%s Until then, this node runs only its autonomous jobs.", problem)
+    stores, must_stop = ExternalStores(settings), asyncio.Event()
+    cluster = Attachment(
+        greeting=Attach(name=settings.name, disk="", cluster_id=""),
+        credentials=WorkerCredentials(
+            key=None, cluster_secret=None, store_key=lambda _: None, delete_secret=bool
+        ),
+        clock=clock,
+        urls=(),
+        tls=lambda _: None,
+        active_attempts=tuple,
+        on_members=lambda _: None,
+        on_dismissed=lambda _: None,
+        stores=stores,
+    )
+    execution = build_execution(
+        settings,
+        replica=cluster,
+        logs=RemoteLogs(cluster),
+        clock=clock,
+        offset=int,
+        vault=vault,
+        stores=stores,
+        ended_run=cluster.ended_run,
+        instance=instance_id(settings.data_dir),
+        skip_cause=lambda _: "",
+        release_cause=partial(why_left_to_host, settings, is_adopted=True),
+        duplicate=DuplicateMark(settings.data_dir),
+    )
+    loop, signals = asyncio.get_running_loop(), (signal.SIGTERM, signal.SIGINT)
+    for number in signals:
+        loop.add_signal_handler(number, must_stop.set)
+    loop.add_signal_handler(signal.SIGHUP, log.warning, "restart the node to change its settings")
+    liveness.serving(lambda: f"running only autonomous jobs: {problem}")
+    with closing(execution.store):
+        async with asyncio.TaskGroup() as group:
+            parts = execution.agent.run(), execution.mounts.wait(clock), liveness.run()
+            tasks = [group.create_task(it) for it in parts]
+            while problem and not must_stop.is_set():
+                await clock.sleep(CHECK_SECONDS)
+                problem = await in_own_thread(check)
+            seconds = await shutdown.begin(settings, execution) if must_stop.is_set() else None
+            if seconds is not None:
+                liveness.waiting_for_runs(seconds + shutdown.AFTER_WAIT_SECONDS)
+                await shutdown.end_runs(seconds, execution, cluster, clock)
+            await execution.agent.drain(timeout_seconds=DRAIN_SECONDS)
+            for task in tasks:
+                task.cancel()
+    for number in signals:
+        loop.remove_signal_handler(number)
+    return not must_stop.is_set()
+
+
+def _start_problem(settings: Settings, node_dir: DataDir, vault: SecretVault) -> str:
+    try:
+        if full := DiskSpace(settings.data_dir).start_error():
+            return f"{full.message}. {full.hint}"
+        check_address(settings.data_dir, "http", settings.http)
+        check_address(settings.data_dir, "raft", settings.raft)
+        node_tls(settings, SystemClock(), received_ca_file=node_dir.authority_file)
+        if settings.tls_auto:
+            from croncord.daemon.auto_tls import AutoTls  # noqa: PLC0415  # only with TLS
+
+            auto = AutoTls(settings, node_dir, vault, SystemClock().now())
+            load_tls(settings, auto.files, SystemClock())
+    except ConfigError as error:
+        return f"{error.message}. {error.hint}"
+    except OSError as error:
+        return f"{error}. Repair the disk or free up space."
+    return ""
