@@ -315,6 +315,8 @@ class LocalJobs:
             local.look_at = None
             return []
         running = min((it.run_id for it in self._host.runner.scripts_of(local.id)), default="")
+        if local.id in self._starting and not running:  # the runner does not know it yet
+            return []
         try:
             entries = Decider(local, job, facts, running).entries()
         except ScheduleError as error:  # for instance a time zone that only other nodes know
