@@ -65,6 +65,8 @@ CONNECTION_SECONDS: Final = 5.0
 KEY_CHECK_SECONDS: Final = 3600.0
 """How often the worker asks whether its key is due for rotation."""
 KEY_RETRY_SECONDS: Final = 5.0
+REBOOT_REFUSAL_SECONDS: Final = 15.0
+"""A rebooted worker is also refused as a duplicate, until the leader has marked it as down."""
 _SAMPLES: Final = 5
 
 log = logging.getLogger(__name__)
@@ -115,7 +117,9 @@ class Attachment:
         self._stores = stores
         self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
         self.on_duplicate: Callable[[bool], None] = lambda _: None
-        """Called with True when the cluster refuses this copy, and False when it accepts it."""
+        """Called with True when the cluster refuses this copy, and False when that has ended."""
+        self._refused: tuple[float, float] | None = None
+        """The first and last refusal as a duplicate since the last connection."""
         self._state = ClusterState()
         self._upstream_runs: dict[str, Run] = {}
         self.adopted_jobs: tuple[str, ...] = ()
@@ -252,19 +256,29 @@ class Attachment:
                     )
                 if _is_rejection(error):
                     refusal = error.message
-                if isinstance(error, DuplicateNode | OutdatedCopy):
-                    self.on_duplicate(True)
+                self._note_refusal(error)
                 if isinstance(error, DuplicateNode):  # the other members would reject it too
                     break
             else:
+                self._refused = None
                 self._credentials.note_accepted()
                 self.on_duplicate(False)
                 self._connected.set()
                 log.info("connected to %s", url)
                 self._logged.clear()
                 break
+        else:
+            if self._refused and self._refused[1] - self._refused[0] < REBOOT_REFUSAL_SECONDS:
+                self.on_duplicate(False)
         self.refusal = "" if self.link else refusal
         return self.link is not None
+
+    def _note_refusal(self, error: CronCordError) -> None:
+        if isinstance(error, DuplicateNode | OutdatedCopy):
+            self.on_duplicate(True)
+            now = self._clock.monotonic()
+            first = self._refused[0] if self._refused else now
+            self._refused = (first, now) if isinstance(error, DuplicateNode) else None
 
     async def connect_for_outputs(self, url: str) -> MemberLink:
         """Open an extra connection that receives no assignments. Raises CronCordError."""
