@@ -109,9 +109,10 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         )
         state.delegations.put(owner)
         settle_silence(state, job.id, owner.terms.target, times, self.at)
-        for run in expected_runs(state, owner):
+        expected = expected_runs(state, owner)
+        for run in expected:
             if run.nominal_time > owner.reported_until:
-                rows += self._hand_back(state, run) if report.is_final else ()
+                rows += self._hand_back(state, run, expected) if report.is_final else ()
             elif run.nominal_time in times:  # under the ID from before the clock was set back
                 rows += self._skip(state, run, Reason.CLOCK_SET_BACK)
             else:
@@ -165,7 +166,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         forget_missed_times(state, run)
         return []
 
-    def _hand_back(self, state: ClusterState, run: Run) -> list[Run]:
+    def _hand_back(self, state: ClusterState, run: Run, others: list[Run]) -> list[Run]:
         """Turn a time that the node will never start into an ordinary run."""
         job = state.jobs.get(run.job_id)
         if job is None or job.spec.heartbeat:
@@ -175,6 +176,9 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         if target and not is_in_target(job.spec.target, state.nodes, target):
             detail = f"{target} is no longer in the job's target"
             return self._skip(state, run, Reason.NODE_LEFT, detail)
+        newer = sum(run.nominal_time < it.nominal_time <= self.at for it in others)
+        if job.spec.overlap != "allow" and newer > 1:  # one runs, and one waits for it
+            return self._skip(state, run, Reason.QUEUE_FULL, "newer runs wait instead")
         return store_runs(state, admit(state, job, with_version(run, job), ""), self)
 
     def _skip(self, state: ClusterState, run: Run, reason: Reason, detail: str = "") -> list[Run]:
