@@ -465,6 +465,7 @@ class Daemon(BackgroundTasks):
             ),
             release_cause=partial(why_left_to_host, settings, is_adopted=True),
             duplicate=self._duplicate,
+            may_be_refused=identity.may_be_refused,
             logs=self._logs,
             clock=clock.machine,
             offset=clock_watch.ahead_of_leader_ms,

@@ -56,13 +56,14 @@ def build_execution(
     skip_cause: Callable[[Run], str],
     release_cause: Callable[[Run], str],
     duplicate: DuplicateMark,
+    may_be_refused: Callable[[], bool] = bool,
     checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
     counts: Callable[[], bool] = lambda: True,
     certificate_end: Callable[[], datetime | None] = lambda: None,
 ) -> Execution:
     """Connect the components. The caller opens the journal, and starts and stops the others.
 
-    `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last three.
+    `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last four.
     """
     runs = settings.data_dir / "runs"
     unit, mounts = prepare_own_unit(), MountWait()
@@ -108,6 +109,8 @@ def build_execution(
             return "the node is leaving the cluster"
         if duplicate.is_set:
             return "the cluster refuses this copy of the node"
+        if may_be_refused():
+            return "the node is checking with the cluster that it is not a copy"
         if not settings.run_jobs:
             return "the node is configured to run no jobs"
         return mounts.reason and f"the node is {mounts.reason}"

@@ -18,6 +18,8 @@ from croncord.state.port import Replica
 log = logging.getLogger(__name__)
 
 PERIOD_SECONDS: Final = 0.5
+VERDICT_SECONDS: Final = 15.0
+"""The other members need about six seconds to tell a copy from a host that has rebooted."""
 REPORTED_SECONDS: Final = 3600.0
 """How long a rejected duplicate is reported. It exits within seconds, before an admin looks."""
 
@@ -31,6 +33,14 @@ class MemberIdentity:
         self._instance = instance
         self._replica = replica
         self._clock = clock
+        self._verdict_by = clock.monotonic() + VERDICT_SECONDS
+
+    def may_be_refused(self) -> bool:
+        """Whether this is a new instance, which the other members may be about to refuse."""
+        if self._clock.monotonic() >= self._verdict_by:
+            return False
+        me = self._own_record()
+        return me is None or me.instance != self._instance
 
     async def run(
         self,
