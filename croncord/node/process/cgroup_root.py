@@ -96,7 +96,9 @@ class CgroupRoot:
         """Remove a finished run's cgroup, or retry later if it is still populated. Blocks."""
         if self.is_used:
             self._remaining.add(name)
-            self._remaining = {it for it in self._remaining if not self._group(it).remove()}
+            for it in self._remaining.copy():  # several threads call this
+                if self._group(it).remove():
+                    self._remaining.discard(it)
 
     def tidy(self, living: Iterable[str]) -> None:
         """Remove the cgroups left by earlier daemon processes, except `living`. Blocks."""

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.cgroup_root import CgroupRoot, find_home, label_of
 from croncord.node.shim.cgroup import Cgroup
 from tests.support.waiting import wait_until
 
@@ -287,3 +287,19 @@ def test_freeze_and_kill_ends_all_of_it():
         assert [os.waitpid(pid, 0)[1] for pid in children] == [9, 9, 9]
     finally:
         assert group.remove()
+
+
+def test_a_run_can_end_while_the_cgroup_of_another_is_being_removed(tmp_path, monkeypatch):
+    root, ending, removed = CgroupRoot({"members": tmp_path}), ["b.1"], []
+
+    def remove(group):
+        if ending:
+            root.let_go(ending.pop())
+        removed.append(group)
+        return True
+
+    monkeypatch.setattr("croncord.node.process.cgroup_root.Cgroup.remove", remove)
+    root.let_go("a.1")
+    removed.clear()
+    root.let_go("c.1")
+    assert len(removed) == 1
