@@ -365,6 +365,8 @@ class Notice(_Value, frozen=True, kw_only=True):
     """The run's stored error; see `error_of`."""
     is_paused: Annotated[bool, feature_level.since(6)] = False
     """Whether `pause_after_failures` has paused the job."""
+    is_late_report: Annotated[bool, feature_level.since(6)] = False
+    """It sums up a backlog, so `at` is not when the problem began."""
     cluster_problem: Annotated[ClusterProblem | None, feature_level.since(6)] = None
     problems: Annotated[tuple[ProblemChange, ...], feature_level.since(6)] = ()
     """For the style `changes`: the first of the problems that the message is about."""

@@ -73,7 +73,9 @@ def problem_lines(notice: Notice) -> list[str]:
 
 def _lead_lines(notice: Notice) -> list[str]:
     first, lines = notice.problems[0], []
-    if first.ended_at is not None:
+    if first.ended_at is not None and notice.is_late_report:
+        lines.append("The problem has already ended.")
+    elif first.ended_at is not None:
         lines.append(f"The problem ended after {_duration([first], notice.at)}.")
     elif first.status in ("open", "changed"):
         lines.append(f"The problem has lasted {_duration([first], notice.at)}.")

@@ -51,10 +51,13 @@ def extend_hold(state: ClusterState, job_id: str, at: datetime) -> LateReports:
 
 def hold(state: ClusterState, run: Run, notice: Notice) -> bool:
     """Keep a notification for later if it must wait, and return whether it must."""
-    may_overtake = notice.kind == "recovery" and run.job_id in LATE_REPORTS.of(state)
-    if not (run.late_report or may_overtake):
+    if run.late_report:
+        extend_hold(state, run.job_id, notice.at)
+    held = LATE_REPORTS.of(state).get(run.job_id)
+    # The last runs of a backlog are not late, and a recovery must not overtake its failure.
+    is_reported = bool(run.delegated_to) and not run.is_unreported
+    if held is None or not (is_reported or notice.kind == "recovery"):
         return False
-    held = extend_hold(state, run.job_id, notice.at)
     if (earlier := held.notices.get(notice.kind)) and notice.kind != "recovery":
         notice = replace(notice, more=earlier.more + 1)
     LATE_REPORTS.of(state)[run.job_id] = replace(held, notices=held.notices | {notice.kind: notice})
@@ -97,7 +100,7 @@ def release(state: ClusterState, job_id: str, deadline: datetime | None, at: dat
     if "recovery" in held.notices and not is_open:
         notices.append(held.notices["recovery"])
     for notice in notices:
-        notify_job(state, job, replace(notice, at=at), at)
+        notify_job(state, job, replace(notice, at=at, is_late_report=True), at)
 
 
 def _notify_deadline(
@@ -113,5 +116,6 @@ def _notify_deadline(
             nominal_time=run.due,
             must_end_by=deadline,
             detail="The run succeeded after that time, and its node has now reported it.",
+            is_late_report=True,
         )
         notify_job(state, job, notice, at)

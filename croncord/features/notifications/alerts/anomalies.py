@@ -29,6 +29,7 @@ from croncord.state.command import Command
 from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.alerts import UnusualRun
+from croncord.state.notifications.node_alerts import is_down
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import Outcome
@@ -95,11 +96,12 @@ class UnusualRuns(LeaderTask):
 
     def _long_runs(self, now: datetime) -> list[Run]:
         """Return the active runs whose elapsed time has grown enough to check them again."""
-        runs = self._replica.state.open_runs
+        state, runs = self._replica.state, self._replica.state.open_runs
         self._seen = {run_id: seconds for run_id, seconds in self._seen.items() if run_id in runs}
         found = []
         for run in runs.values():
-            if run.late_report and run.job_id in LATE_REPORTS.of(self._replica.state):
+            is_behind = run.job_id in LATE_REPORTS.of(state) or is_down(state, run.delegated_to)
+            if run.delegated_to and is_behind:
                 continue  # it may have ended long ago
             seconds = seconds_of(run, now) or 0.0
             if seconds > SECONDS and seconds >= _LONGER * self._seen.get(run.id, 0.0):

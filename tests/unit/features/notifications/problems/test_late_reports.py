@@ -174,7 +174,17 @@ async def test_a_backlog_sends_each_event_once_with_a_count(world, was_cluster_o
     assert world.counts() == [("output", 9), ("missed", 2), ("failure", 4), ("recovery", 1)]
     assert [it.kind for it in world.received["chat"] if it.job_id] == ["output", "failure"]
     assert "4 runs that were reported late failed" in world.last_text()
+    assert "The problem has already ended." in world.last_text()
     assert (world.open_runs(), world.problems(job)) == ([], [])
+
+
+async def test_the_last_runs_of_a_backlog_join_its_message(world):
+    job = world.own()
+    await world.cut(5)
+    world.back()
+    world.send(job, "fffff")
+    await world.rest()
+    assert world.counts() == [("lost", 1), ("failure", 5)]
 
 
 async def test_only_the_newest_run_is_retried(world):
