@@ -177,7 +177,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             detail = f"{target} is no longer in the job's target"
             return self._skip(state, run, Reason.NODE_LEFT, detail)
         newer = sum(run.nominal_time < it.nominal_time <= self.at for it in others)
-        if job.spec.overlap != "allow" and newer > 1:  # one runs, and one waits for it
+        if job.spec.overlap == "queue_one" and newer > 1:  # one runs, and one waits for it
             return self._skip(state, run, Reason.QUEUE_FULL, "newer runs wait instead")
         return store_runs(state, admit(state, job, with_version(run, job), ""), self)
 
