@@ -4,19 +4,20 @@ import argparse
 import asyncio
 import os
 import typing
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Any
 
 import msgspec
 
-from croncord.cli.format import cell
+from croncord.cli.format import cell, printable
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Handler, Verbs, add_verb
 from croncord.client.connection import find_connection
 from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.fields import field_types
-from croncord.operations import NO_CONTENT, Operation
+from croncord.errors import CronCordError, NotFound
+from croncord.operations import NO_CONTENT, Operation, ReadInput
 
 Call = Callable[[Transport, argparse.Namespace], Awaitable[int | None]]
 """A command that needs the cluster. It returns the exit status, or None for 0."""
@@ -59,6 +60,33 @@ def print_done(args: argparse.Namespace, message: str, /, **fields: object) -> N
         print_json(fields)
     else:
         echo(message)
+
+
+async def note_unconfirmed(
+    client: Transport, *, jobs: Collection[str] | None = None, nodes: Collection[str] | None = None
+) -> bool:
+    """Warn of nodes that may still run autonomous jobs as before. Return whether there are any.
+
+    `jobs` (names or IDs) and `nodes` narrow the warning.
+    """
+    from croncord.operations import jobs as ops  # noqa: PLC0415  # slow to import
+
+    try:
+        found = (await client.call(ops.LIST_UNCONFIRMED, ReadInput())).value.items
+    except NotFound:  # a release without autonomous jobs
+        return False
+    except CronCordError as error:  # the change itself must not look failed
+        note(f"note: the nodes of autonomous jobs were not checked: {printable(error.message)}")
+        return False
+    found = [it for it in found if jobs is None or it.name in jobs or it.id in jobs]
+    if nodes is not None:
+        found = [
+            msgspec.structs.replace(it, nodes=[name for name in it.nodes if name in nodes])
+            for it in found
+        ]
+    if text := ops.unconfirmed_text([it for it in found if it.nodes]):
+        note(f"warning: {printable(text)}")
+    return bool(text)
 
 
 def add_operation(

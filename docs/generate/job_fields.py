@@ -66,6 +66,7 @@ _GUIDES: Final = {
     "recovery": "jobs/failures#what-closes-a-failure",
     "notify.on": "reference/events",
     "limits.files_bytes": "jobs/artifacts",
+    "autonomous": "jobs/autonomous",
     "run_like": "reference/adoption-differences#environment",
     "nice": "jobs/scripts#priority-and-umask",
     "ionice": "jobs/scripts#priority-and-umask",

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.calling import add_operation, connected, note_unconfirmed, print_reply
 from croncord.cli.cluster.health import print_checks, print_health_summary
 from croncord.cli.cluster.init_tls import add_init_tls
 from croncord.cli.cluster.join_tokens import add_join_tokens
@@ -22,7 +22,6 @@ from croncord.cli.parser import (
     whole_number,
 )
 from croncord.cli.quiet import add_quiet_options, quiet_body
-from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.client.typed import T
 from croncord.domain.health import named

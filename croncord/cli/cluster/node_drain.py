@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, note_unconfirmed
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, option_type
 from croncord.cli.progress import Progress, Steps
-from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.client.waiting import OUTAGE_SECONDS
 from croncord.domain.health import named

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, note_unconfirmed
 from croncord.cli.jobs.files import read_jobs
 from croncord.cli.jobs.local_plan import as_item, compare, jobs_by_name
 from croncord.cli.jobs.plan import add_file_options, add_plan_verb, plan_request
@@ -14,7 +14,6 @@ from croncord.cli.jobs.saving import Saving, plan_to_apply
 from croncord.cli.jobs.selection import add_selection, listed_jobs, selected_jobs
 from croncord.cli.output import ask, can_ask, echo, note, print_bytes, print_json
 from croncord.cli.parser import Verbs, add_verb, existing_path
-from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden

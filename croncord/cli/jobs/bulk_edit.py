@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from croncord.cli import format as fmt
+from croncord.cli.calling import note_unconfirmed
 from croncord.cli.jobs.batch_save import NOT_APPLIED
 from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
 from croncord.cli.jobs.changes import apply_list_changes, describe_changes, list_changes
@@ -15,7 +16,6 @@ from croncord.cli.jobs.options import fields_of, replace_code, uses_container
 from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import note
-from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.domain.fields import merge_patch, write_fields
 from croncord.domain.jobs.validation import read_job_without_patterns

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected, print_reply
+from croncord.cli.calling import connected, note_unconfirmed, print_reply
 from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk
 from croncord.cli.jobs.checks import warnings_of
 from croncord.cli.jobs.printing import print_saved
@@ -15,7 +15,6 @@ from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.cli.quiet import add_quiet_options, quiet_body
-from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.errors import Conflict, CronCordError
 from croncord.operations import STOP_THE_HOST, AnyOperation, QuietBody

@@ -27,7 +27,9 @@ async def print_saved(
 
 
 def _outlook(job: ops.JobAnswer, warnings: list[str]) -> str:
-    if job.paused_until:
+    if any(it.endswith(ops.STOP_THE_SERVICE) for it in warnings):
+        then = "The change takes effect on a node when it has confirmed it."
+    elif job.paused_until:
         then = f"It is paused until {fmt.absolute(job.paused_until, datetime.now(UTC))}."
     elif ping := job.next_ping:
         then = f"Next ping expected: {fmt.absolute(ping.at, datetime.now(UTC))}."

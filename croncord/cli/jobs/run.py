@@ -74,7 +74,8 @@ async def show_why(client: Transport, args: argparse.Namespace) -> None:
             echo(f"  {_line(sentence)}")
     echo()
     echo(f"Next: {fmt.printable(explanation.next.text)}")
-    note_warnings(warnings)
+    shown = {it.text for it in explanation.now if it.rule == "autonomous"}
+    note_warnings(it for it in warnings if it not in shown)
 
 
 def _line(sentence: ops.Sentence) -> str:

@@ -53,7 +53,7 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
         run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
         attempt = run.attempt
         if run.reason == "unreported":
-            note(f"note: any logs stay on {fmt.cell(run.delegated_to)} until it reports this run")
+            note(f"note: {fmt.cell(run.delegated_to)} has not reported this run or sent any logs")
     query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
     position = Position()
     if args.tail is not None:

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected, print_done
+from croncord.cli.calling import connected, note_unconfirmed, print_done
 from croncord.cli.jobs.checks import note_warnings
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.versions import restore_version
@@ -21,7 +21,6 @@ from croncord.cli.output import (
     print_table,
 )
 from croncord.cli.parser import Verbs, add_trailing_arguments, add_verb, at_least_one
-from croncord.cli.unconfirmed import note_unconfirmed
 from croncord.client.http import Transport
 from croncord.errors import ConfigError, NotFound
 from croncord.features.deleted_jobs import operations as ops

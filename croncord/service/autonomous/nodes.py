@@ -1,5 +1,6 @@
 """Which nodes start a job themselves, and whether they know its latest change."""
 
+import shlex
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -65,6 +66,12 @@ def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
         yield f"{join_names(new)} did not confirm receiving this job, so it may not start there."
     if outdated := [it.node for it in late if it.node not in new]:
         yield unconfirmed_text([UnconfirmedJob(id=job.id, name=job.name, nodes=outdated)])
+    needs_node = job.id in state.jobs and not (job.spec.paused or job.spec.target.every_node)
+    if needs_node and any(it.terms.is_recalled and not _is_up(state, it.node) for it in late):
+        yield (
+            "No other node starts the job until that node is back. If it is gone for good, run "
+            f"`croncord job reclaim {shlex.quote(job.name)}`."
+        )
     if down := [name for name in down_owners(state, job.id) if owners[name].is_confirmed]:
         yield (
             f"The cluster cannot reach {join_names(down)}, which may still run this autonomous job. "

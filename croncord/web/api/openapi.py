@@ -79,6 +79,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         "mute",
         "problems",
         "next_ping",
+        "unconfirmed_nodes",
     )
     components["JobAnswer"] = {
         "title": "Job",

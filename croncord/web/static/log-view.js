@@ -112,7 +112,7 @@ export function startLogView() {
         setTimeout(open, 2000);
       }
     });
-    on("open", () => setStatus("Running"));
+    on("open", () => setStatus(status.dataset.open ?? "Running"));
   }
 
   function close() {

@@ -250,7 +250,8 @@ class JobPage:
 
     async def pause(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])
-        note = f"Job {job.name} paused. Its scheduled runs will be skipped."
+        note = f"Job {job.name} paused."
+        note += "" if job.unconfirmed_nodes else " Its scheduled runs will be skipped."
         if (await form_of(request)).get("next"):  # the job's own page has the warning
             client = self._frame.services.state_client
             note = await with_unconfirmed(note, client, auth.caller(request), [job.id])

@@ -5,11 +5,14 @@ from datetime import timedelta
 
 import pytest
 
+from croncord.domain.auth.credentials import ANY_USER, Grant
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import tick_run_id
 from croncord.features.sources.commit_reader import _commit_job
 from croncord.jobfiles.tree import read_tree
+from croncord.operations import ReadInput
+from croncord.service import Caller
 from croncord.service.autonomous import nodes
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.delegations.reports import JobReport, ReportRuns
@@ -139,6 +142,17 @@ async def test_a_source_keeps_the_field_and_an_override_that_turned_it_off(backe
     assert state.jobs[job.id].spec.locks == ("db",)
 
 
+async def test_a_team_that_can_only_see_an_adopted_job_can_depend_on_it(backend):
+    await add_dump(backend, adopted=True)
+    jobs, own = backend.services.jobs, Grant(role="operator", tags=("bi",), run_as=(ANY_USER,))
+    team = Caller("user:bi", "viewer", "", grants=(own, Grant()))
+    await jobs.create(team, LOAD | {"tags": ["bi"]})
+    assert not (await jobs.get(team, "dump")).autonomous
+    assert [it.nodes for it in (await jobs.unconfirmed(team, ReadInput())).items] == [["n2"]]
+    limited = Caller("user:bi", "viewer", "", grants=(own,))
+    assert (await jobs.unconfirmed(limited, ReadInput())).items == []
+
+
 def test_a_commit_distinguishes_false_from_an_omitted_field():
     def read(job):
         files = read_tree(["a.json"], lambda _: json.dumps({"jobs": [job]}).encode())
@@ -228,6 +242,7 @@ def test_reclaim_takes_the_job_only_from_a_node_that_is_down(croncord, node, dum
     assert "Nothing was changed" in "".join(croncord("job", "reclaim", "dump")[1:])
     assert "that are up: n2" in croncord("job", "reclaim", "dump", "--node", "n2")[2]
     node.do(cut_off(node.backend))
+    assert "job reclaim dump" in croncord("job", "edit", "dump", "--no-autonomous")[2]
     _, out, err = croncord("job", "reclaim", "dump", "--json")
     assert json.loads(out) == {"name": "dump", "nodes": ["n2"]}
     assert "service is stopped" in err
@@ -240,7 +255,7 @@ def test_commands_say_that_an_unreported_run_may_have_started(croncord, node, du
     assert "n2 has not reported" in croncord("run", "kill", "dump")[2]
     assert croncord("job", "reclaim", "dump")[0] == 0
     assert "may have run on n2" in croncord("run", "show", run_id)[1]
-    assert "any logs stay on n2" in croncord("run", "logs", run_id)[2]
+    assert "n2 has not reported" in croncord("run", "logs", run_id)[2]
     assert "only n2 can report" in croncord("run", "close", run_id, "--state", "failed")[2]
     assert "may already have run it" in croncord("run", "rerun", run_id)[2]
 
