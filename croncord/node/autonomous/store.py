@@ -11,8 +11,9 @@ import os
 import struct
 import threading
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -126,8 +127,8 @@ class FileStore:
 
     def _rewrite(self, values: dict[str, bytes]) -> None:
         if values:
-            record = _record(msgspec.msgpack.encode(values))
-            self._file.rewrite((_header(_HEADER_BYTES + len(record)), record))
+            size = _HEADER_BYTES + sum(map(len, _records(values)))
+            self._file.rewrite(chain([_header(size)], _records(values)))
             self._reserve()
         else:
             for path in (self._path, self._path.with_suffix(".damaged")):
@@ -145,6 +146,13 @@ class FileStore:
 
 def _record(payload: bytes) -> bytes:
     return _PREFIX.pack(len(payload), zlib.crc32(payload)) + payload
+
+
+def _records(values: dict[str, bytes]) -> Iterator[bytes]:
+    """Yield small records, because the memory of a large one stays with the process."""
+    items = iter(values.items())
+    while part := dict(islice(items, 100)):
+        yield _record(msgspec.msgpack.encode(part))
 
 
 def _header(size: int) -> bytes:

@@ -83,6 +83,15 @@ def take(instance):
     return TakeIdentity(at=NOON, name="n1", instance=instance)
 
 
+async def test_new_instance_waits_for_a_refusal_for_a_limited_time(member):
+    await member.replica.propose(take("own"))
+    assert not member.identity.may_be_refused()
+    await member.replica.propose(take("original"))
+    assert member.identity.may_be_refused()
+    await member.clock.advance(15)
+    assert not member.identity.may_be_refused()
+
+
 async def test_identity_is_taken_after_a_reboot_without_delay(member):
     await member.replica.propose(take("before the reboot"))
     member.start()
