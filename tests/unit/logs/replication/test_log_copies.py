@@ -5,11 +5,13 @@ from datetime import timedelta
 import msgspec
 import pytest
 
+from croncord.domain.delegation import Entry
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.log_replicas import keepers, possible_holders
 from croncord.domain.runs.record import Attempt, InputFiles, LogInfo, Reconnected, RunFiles
 from croncord.logs.replication.required_copies import FOLLOW_AFTER_SECONDS, RequiredCopies
 from croncord.protocol.ports import LogKey, LogStatus
+from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import Outcome
@@ -128,6 +130,17 @@ def test_a_run_that_is_claimed_ahead_of_its_time_is_followed_when_it_may_have_pr
     assert node.starts_in == {KEY: 1 + FOLLOW_AFTER_SECONDS}
     node.keeper._consider([run])
     assert node.starts_in == {KEY: 0}, "after a restart it may have printed already"
+
+
+def test_the_log_of_an_autonomous_run_is_copied_while_it_runs():
+    run, time = msgspec.structs.replace(RUN, state=RunState.RUNNING), RUN.nominal_time
+    node = Node("n2")
+    node.runs_of_node = {"n1": [run]}.get
+    entries = (Entry(time=time, at=time, action="started", job_version=1),)
+    report = JobReport(job_id=run.job_id, delegation=1, job_version=1, until=time, entries=entries)
+    command = ReportRuns(at=run.due_at, node="n1", instance="", member="n1", reports=(report,))
+    node.keeper._on_applied(1, command, Outcome(()))
+    assert node.starts_in == {KEY: FOLLOW_AFTER_SECONDS}
 
 
 @pytest.mark.parametrize(("back_seconds", "again"), [(None, False), (60, True), (-60, False)])
