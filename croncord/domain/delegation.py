@@ -71,6 +71,8 @@ class Delegation(Value, frozen=True, kw_only=True):
     """The node has more overdue entries than it has reported."""
     series: tuple[str, ...] = ()
     """The keys in `BACKLOG` that may have its unreported times."""
+    excess: int = 0
+    """How many more times it has lately reported than one per second of the schedule."""
     outlasts_node: bool = False
     """Set by a restore from a backup, whose former nodes may still be running."""
 

@@ -43,6 +43,8 @@ class Facts(NamedTuple):
     off_periods: OffPeriods
     late_max: int
     """How many late times of one job get an entry. Older ones stay lost."""
+    ahead: timedelta = timedelta()
+    """How much sooner than usual a start is prepared."""
 
 
 class _Time(NamedTuple):
@@ -78,7 +80,7 @@ class Decider:
         late, current = self._late_and_current()
         waited, local.late = local.late, None
         local.look_at = current.due - _HEAD_START if current else None
-        is_due = local.look_at is not None and local.look_at <= now
+        is_due = local.look_at is not None and local.look_at <= now + self._facts.ahead
         if late and not is_due and not self._facts.off_periods and catch_up_host(self._job.spec):
             self._look_in(_LOOK)
             return []

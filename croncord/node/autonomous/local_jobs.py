@@ -33,6 +33,12 @@ log = logging.getLogger(__name__)
 FIRST_CONTACT_SECONDS: Final = 5.0
 """A starting daemon tries the cluster for this long, because a job may have been recalled."""
 _RETRY_SECONDS: Final = 1.0
+_TOGETHER_SECONDS: Final = 0.1
+_BURST_JOBS: Final = 20
+_BURST_AHEAD: Final = timedelta(seconds=1.5)
+"""With the usual head start, it must stay below what `terms.rewind` takes for a clock step."""
+_REST_SECONDS_PER_JOB: Final = 0.0001
+"""A step passes over all jobs, so a node with many collects its wakeups for this long."""
 _LATE_MIN, _LATE_MAX = 10, 5000
 
 
@@ -104,9 +110,16 @@ class LocalJobs:
                     group.create_task(reporter.run())
                 while True:
                     self._wakeup.clear()
-                    await wait_for(self._wakeup, self._clock, await self._step())
+                    await self._wait(await self._step())
         finally:
             await self._background.cancel()
+
+    async def _wait(self, seconds: float | None) -> None:
+        count, began = len(self._journal.jobs), self._clock.monotonic()
+        if seconds is not None and count > _BURST_JOBS:
+            await self._clock.sleep(max(0.0, min(seconds, count * _REST_SECONDS_PER_JOB)))
+            seconds -= self._clock.monotonic() - began
+        await wait_for(self._wakeup, self._clock, seconds)
 
     def stop_starting(self) -> None:
         self._is_stopping = True
@@ -284,6 +297,9 @@ class LocalJobs:
                 local.look_at = facts.now
             if may_start and local.look_at is not None and local.look_at <= facts.now:
                 starts += self._decide(local, facts)
+        burst_at, burst = self._next_burst(facts.now)
+        for local in burst if may_start and burst_at <= facts.now else ():
+            starts += self._decide(local, facts._replace(ahead=_BURST_AHEAD))
         self._starting.update(local.id for local, _, _ in starts)
         try:
             await self._sync()
@@ -299,10 +315,21 @@ class LocalJobs:
             self._background.start(self._host.runner.forget(*set(dropped) - self._released))
         if not may_start:
             return _RETRY_SECONDS
-        look_at = min(
-            filter(None, (it.look_at for it in self._journal.jobs.values())), default=None
-        )
-        return (look_at - self._clock.now()).total_seconds() if look_at else None
+        looks = [it.look_at for it in self._journal.jobs.values() if it.look_at]
+        if burst_at > facts.now:
+            looks.append(burst_at)
+        return (min(looks) - self._clock.now()).total_seconds() if looks else None
+
+    def _next_burst(self, now: datetime) -> tuple[datetime, list[LocalJob]]:
+        """Return when to prepare the next jobs of which many are due together, and those jobs."""
+        groups, soon = dict[datetime, list[LocalJob]](), now + timedelta(seconds=2 * LOOK_SECONDS)
+        for local in self._journal.jobs.values():
+            at = local.look_at or soon
+            # A very frequent job would always be starting, and never be reported.
+            if now < at < soon and at - local.progress.done_until > 2 * _BURST_AHEAD:
+                groups.setdefault(at, []).append(local)
+        first = min((at for at, jobs in groups.items() if len(jobs) > _BURST_JOBS), default=None)
+        return (first - _BURST_AHEAD, groups[first]) if first else (now, [])
 
     def _has_tried_cluster(self) -> bool:
         if self._clock.monotonic() - self._started_at >= FIRST_CONTACT_SECONDS:
@@ -369,7 +396,9 @@ class LocalJobs:
             self._starting[job_id] -= 1
             if not self._starting[job_id]:
                 del self._starting[job_id]
-            self._wakeup.set()
+        if self._starting:  # runs that start together share a report
+            await self._clock.sleep(_TOGETHER_SECONDS)
+        self._wakeup.set()
 
     async def _move_early_runs(self) -> None:
         """Let the cluster record the runs that a clock started hours or years too early."""

@@ -82,8 +82,7 @@ def _begin(state: ClusterState, job: Job, names: Collection[str], command: Comma
     nodes = filter(None, map(state.nodes.get, sorted(names)))
     ready = [it for it in nodes if _is_ready(state, job, it)]
     every_node = job.spec.target.every_node
-    shares = expected_nodes(job, state) if ready and every_node else ready
-    shards = {it.name: (index, len(shares)) for index, it in enumerate(shares)}
+    shards = _shards(state, job) if ready and every_node else {}
     for node in ready:
         state.fence += 1
         terms = Terms(
@@ -102,9 +101,18 @@ def _begin(state: ClusterState, job: Job, names: Collection[str], command: Comma
             terms=terms,
             reported_until=max(command.at, job.decided_until or command.at),
             undecided_from=job.next_due,
-            shard=shards[node.name],
+            shard=shards.get(node.name, (0, 1)),
         )
         state.delegations.put(owner)
+
+
+def _shards(state: ClusterState, job: Job) -> dict[str, tuple[int, int]]:
+    """Return the shards by node. The key suffices only if some node may run the job."""
+    known, key = state.nodes.index.shards, repr((job.spec.target, job.trusted_tags))
+    if key not in known:
+        nodes = expected_nodes(job, state)
+        known[key] = {it.name: (index, len(nodes)) for index, it in enumerate(nodes)}
+    return known[key]
 
 
 def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:

@@ -26,6 +26,8 @@ from croncord.state.runs.missed_times import forget_missed_times, note_missed_ti
 from croncord.state.runs.starting import admit, with_version
 from croncord.state.state import ClusterState, Outcome, refuse
 
+EXCESS_MAX: Final = 10_000
+"""After a wrong clock, a node can move a whole journal of early runs into a few seconds."""
 _ENDS: Final[dict[Action, tuple[RunState, Reason]]] = {
     "overlap": (RunState.SKIPPED, Reason.OVERLAP),
     "queue_full": (RunState.SKIPPED, Reason.QUEUE_FULL),
@@ -89,9 +91,12 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         self, state: ClusterState, owner: Delegation, job: Job, report: JobReport
     ) -> list[Run]:
         entries = {it.time: it for it in report.entries if owner.reported_until < it.time}
-        times = sorted(it for it in entries if it <= report.until)
+        seconds = max(0, int(report.until.timestamp()) - int(owner.reported_until.timestamp()))
+        room = seconds + EXCESS_MAX - owner.excess
+        times = sorted(it for it in entries if it <= report.until)[:room]
         owner = replace(
             owner,
+            excess=max(0, owner.excess + len(times) - seconds),
             reported_until=max(owner.reported_until, report.until),
             series=drop_from_backlog(state, owner.series, times),
         )

@@ -17,6 +17,8 @@ class NodeIndex:
         self._nodes = nodes
         self.label_loads: Counter[tuple[str, str]] | None = None
         """The number of assigned runs by label. `ClusterState` keeps it current once it is set."""
+        self.shards: dict[str, dict[str, tuple[int, int]]] = {}
+        """The shards of autonomous every-node jobs, by their target and tags, and by node."""
 
     @cached_property
     def members(self) -> tuple[str, ...]:
