@@ -3,6 +3,7 @@
     python benchmarks/fleet/compare.py [--workers 1000] [--data DIRECTORY]
     python benchmarks/fleet/compare.py --alone --only kill-leader kill-all
     python benchmarks/fleet/compare.py --sizing
+    python benchmarks/fleet/compare.py --autonomous --only burst
 
 See `benchmarks/README.md` for the method. The exit status is 1 if this checkout broke a guarantee or
 could not be measured. The logs are then kept.
@@ -70,6 +71,14 @@ AIMS: dict[str, Figures] = {
     "outage": {"elections": 0},
 }
 """The highest ratios to the baseline, with 1,000 workers. An aim of 0 is a count."""
+AUTONOMOUS_AIMS: dict[str, Figures] = {
+    "idle": {"sent_kb": 1.1, "memory": 1.1},
+    "burst": dict.fromkeys(("leader_ms", "follower_ms", "last_start", "wchar_kb", "memory"), 1.1)
+    | {"dropped": 0, "elections": 0, "unstarted": 0},
+    "steady": {"wchar_kb": 1.1, "unstarted": 0},
+    "outage": {"elections": 0},
+}
+"""The same for autonomous jobs beside ordinary ones, with 10% for the variation between runs."""
 SIZES = (10, 100, 1000)
 RUNS_PER_HOST_AND_DAY = 432
 """The load of the sizing table: five runs per second with 1,000 hosts."""
@@ -109,10 +118,12 @@ def _is_sound(results: Results, phases: list[str]) -> bool:
     )
 
 
-def _print_comparison(ours: Results, baseline: Results, phases: list[str]) -> None:
-    print(f"{'':<58} {'checkout':>9} {BASELINE:>9} {'':<6} {'ratio':>7} {'aim':>5}")
-    for phase in phases:
-        aims = AIMS.get(phase, {}) | ({} if phase == "idle" else {"faults": 0})
+def _print_comparison(ours: Results, baseline: Results, options: argparse.Namespace) -> None:
+    left, right = ("autonomous", "ordinary") if options.autonomous else ("checkout", BASELINE)
+    all_aims = AUTONOMOUS_AIMS if options.autonomous else AIMS
+    print(f"{left:>68} {right:>9} {'':<6} {'ratio':>7} {'aim':>5}")
+    for phase in options.only:
+        aims = all_aims.get(phase, {}) | ({} if phase == "idle" else {"faults": 0})
         for name, (what, per_run) in LABELS.items():
             value, control = (it.get(phase, {}).get(name) for it in (ours, baseline))
             aim = aims.get(name)
@@ -165,6 +176,7 @@ def _options() -> argparse.Namespace:
     add(
         "--sizing", action="store_true", help="print the manual's table for 10, 100 and 1,000 hosts"
     )
+    add("--autonomous", action="store_true", help="compare autonomous jobs with ordinary ones")
     add("--source", type=Path, default=ROOT, help="the checkout to measure")
     add("--data", type=Path, help="keep prepared fleets in this directory for the next run")
     add("--profile", type=Path, help="write CPU profiles to this directory; needs py-spy on PATH")
@@ -175,6 +187,8 @@ def _options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.profile and not shutil.which("py-spy"):
         parser.error("--profile needs py-spy on PATH")
+    if options.autonomous and options.old_workers:
+        parser.error(f"workers of {BASELINE} have no autonomous jobs")
     wanted = {*options.only}
     if wanted & {"burst", "steady"}:
         wanted.add("idle")
@@ -194,6 +208,8 @@ def main() -> int:
     progress(f"{machine()}; logs in {scratch}")
     ours = Version("checkout", options.source.resolve())
     old = Version(BASELINE, next(it.source for it in releases() if it.version.startswith(BASELINE)))
+    if options.autonomous:
+        ours, old = Version("autonomous", ours.source, has_autonomous_jobs=True), ours
     results = {}
     for count in options.workers:
         plan = Plan(ours, old if options.old_workers else ours, count, options.port)
@@ -203,7 +219,7 @@ def main() -> int:
         print(f"\n{count:,} workers, {JOBS_PER_HOST * count:,} jobs; {machine()}")
         if options.slow != 1:
             print(f"Delays and rates are on a clock that ran {options.slow:g} times slower.")
-        _print_comparison(results[count], baseline, options.only)
+        _print_comparison(results[count], baseline, options)
     is_sound = all(_is_sound(it, options.only) for it in results.values())
     if options.sizing and is_sound:
         _print_sizing(results)

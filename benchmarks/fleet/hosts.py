@@ -44,6 +44,7 @@ def progress(text: str) -> None:
 class Version(NamedTuple):
     name: str
     source: Path
+    has_autonomous_jobs: bool = False
 
     def environment(self) -> dict[str, str]:
         kept = {name: it for name, it in os.environ.items() if not name.startswith("CRONCORD_")}
@@ -127,9 +128,12 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
             each.process.communicate()
         super().close()
 
+    def wait_for_level(self) -> None:
+        wait_for(self._has_newest_level, what="the newest feature level")
+
     def populate(self) -> None:
         """Create the workers and their jobs."""
-        wait_for(self._has_newest_level, what="the newest feature level")
+        self.wait_for_level()
         names = [name for it in self.workers for name in it.names]
         samples = self.workers[0].call("adopted", names[0], _crontab(names[0]))
         for host, (index, sample) in itertools.product(names, enumerate(samples)):
@@ -137,20 +141,24 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
             digests = job["origin"]["imported"]
             for field in digests.keys() & {"description", "script", "script_of_import", "target"}:
                 digests[field] = f"{zlib.crc32((host + digests[field]).encode()):08x}"
+            if self.plan.workers.has_autonomous_jobs:
+                job["autonomous"] = True
             jobs = self.burst_jobs if job["schedule"][0].startswith("*") else self.daily_jobs
             jobs.append(job | {"name": f"{host}-root-task-{index}", "timezone": "UTC"})
         assert len(self.burst_jobs + self.daily_jobs) == JOBS_PER_HOST * self.plan.size
         progress("creating the jobs")
         self.apply(self.burst_jobs + self.daily_jobs)
+        self.join_workers()
+
+    def join_workers(self) -> None:
         progress("joining the workers")
         for each in self.workers:
             for names in _batches(each.names, TOKEN_USES):
-                wanted = {"role": "worker", "uses": TOKEN_USES}
-                each.call(
-                    "connect",
-                    names,
-                    self.nodes[0].post("/api/v1/cluster/join-token", wanted)["token"],
-                )
+                each.call("connect", names, self.join_token())
+
+    def join_token(self) -> str:
+        wanted = {"role": "worker", "uses": TOKEN_USES}
+        return str(self.nodes[0].post("/api/v1/cluster/join-token", wanted)["token"])
 
     def apply(self, jobs: Sequence[Job]) -> None:
         leader = self.leader()
@@ -177,7 +185,7 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
             starts=[start for it in parts for start in it.starts],
             results={run: at for it in parts for run, at in it.results.items()},
             reconnections=sum(it.reconnections for it in parts),
-            lag_seconds=max(it.lag_seconds for it in parts),
+            lag_seconds=max((it.lag_seconds for it in parts), default=0),
         )
 
 
@@ -198,11 +206,16 @@ def _crontab(host: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _prepare(directory: Path, plan: Plan) -> None:
-    progress(f"preparing {plan.size} hosts of {plan.workers.name}")
+def new_hosts(directory: Path, plan: Plan) -> Hosts:
     directory.mkdir(parents=True)
     hosts = Hosts(directory, plan)
     init_tls(directory / "tls", *(word for it in hosts.nodes for word in ("--name", it.name)))
+    return hosts
+
+
+def _prepare(directory: Path, plan: Plan) -> None:
+    progress(f"preparing {plan.size} hosts of {plan.workers.name}")
+    hosts = new_hosts(directory, plan)
     tomorrow = (time.time() // _DAY_SECONDS + 1) * _DAY_SECONDS
     hosts.clock.skip_to(tomorrow + 9 * 3600)
     with hosts:

@@ -81,7 +81,8 @@ def profiled(hosts: Hosts, directory: Path | None, phase: str) -> Iterator[None]
     directory.mkdir(parents=True, exist_ok=True)
     leader, follower, _ = hosts.leader_first()
     spies = {}
-    for role, node in {"leader": leader, "follower": follower, "workers": hosts.workers[0]}.items():
+    roles = ("leader", "follower", "workers")
+    for role, node in zip(roles, (leader, follower, *hosts.workers), strict=False):
         path = directory / f"{hosts.plan.members.name}-{hosts.plan.size}-{phase}-{role}.stacks"
         command = ["py-spy", "record", "--nonblocking", "--gil", "--function", "--rate", "97"]
         command += ["--format", "raw", "--pid", str(node.process.pid), "--output", str(path)]

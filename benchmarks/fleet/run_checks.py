@@ -29,7 +29,9 @@ def records(node: FleetNode, due: Due) -> list[Any]:
     return found
 
 
-def count_faults(hosts: Hosts, due: Due, observed: Observed) -> int:
+def count_faults(
+    hosts: Hosts, due: Due, observed: Observed, *, has_other_runs: bool = False
+) -> int:
     """Print the violations of guarantees, and return their number. Each member reads a third of the logs."""
     starts = Counter((job, at) for _, job, at, _ in observed.starts)
     runs = [run for run, *_ in observed.starts]
@@ -41,9 +43,9 @@ def count_faults(hosts: Hosts, due: Due, observed: Observed) -> int:
     def check(number: int) -> None:
         node = hosts.nodes[number]
         found = records(node, due)
-        times = Counter(
-            (it["job"], datetime.fromisoformat(it["nominal_time"]).timestamp()) for it in found
-        )
+        if has_other_runs:
+            found = [it for it in found if _job_and_time(it) in due]
+        times = Counter(map(_job_and_time, found))
         succeeded = {it["id"] for it in found if it["state"] == "succeeded"}
         faults[f"due without a record on {node.name}"] = due - times.keys()
         faults[f"recorded twice on {node.name}"] = [it for it in times if times[it] > 1]
@@ -61,6 +63,10 @@ def count_faults(hosts: Hosts, due: Due, observed: Observed) -> int:
         if cases:
             progress(f"  FAULT: {len(cases)} {what}, such as {next(iter(cases))}")
     return sum(map(len, faults.values()))
+
+
+def _job_and_time(record: Any) -> tuple[str, float]:
+    return record["job"], datetime.fromisoformat(record["nominal_time"]).timestamp()
 
 
 def _unreadable(node: FleetNode, runs: list[str]) -> list[str]:

@@ -3,7 +3,7 @@
     python scriptless.py FLEET_DIRECTORY MEMBER_URL...
 
 Joining, TLS, the connection, the agent and the log upload are real. A run starts no process: it prints
-one line and takes 20 to 300 ms. The agent's journal is in memory, and the host's gauges are made up.
+one line and takes 20 to 300 ms. The journals are in memory, and the host's gauges are made up.
 
 Each input line is a JSON array with a method of `Workers` and its arguments, and gets one line in reply.
 """
@@ -15,8 +15,9 @@ import logging
 import random
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -55,6 +56,11 @@ from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach
 from croncord.state.cluster.nodes import PutNode
 from croncord.tls import caller
+
+if LEVEL >= 6:
+    import outage_controls
+
+    from croncord.node.autonomous.ports import LocalHost, LocalRunner
 
 CLOCK = SystemClock()
 EXECUTION = Execution(user="root", directory="/root", interpreter="/bin/sh", path="/usr/bin:/bin")
@@ -97,10 +103,21 @@ class MemoryJournal(dict[LogKey, Note]):
             self.pop(key, None)
 
 
+class NoStore:
+    """A simulated worker never restarts during a measurement."""
+
+    def load(self) -> dict[str, bytes]:
+        return {}
+
+    async def write(self, changes: Mapping[str, bytes | None]) -> None:
+        pass
+
+
 class Script:
     """One attempt. It makes the same calls to the log store as `Supervision`."""
 
-    def __init__(self, key: LogKey, logs: RemoteLogs) -> None:
+    def __init__(self, key: LogKey, logs: RemoteLogs, burst: Burst) -> None:
+        self._burst = burst
         self._key, self._logs, self._started_at = key, logs, CLOCK.now()
         started_ms, duration_ms = time.time_ns() // 10**6, random.randint(20, 300)
         self.began = time.monotonic()
@@ -121,9 +138,9 @@ class Script:
     def is_alive(self) -> bool:
         return time.monotonic() < self._ends
 
-    async def supervise(self, burst: Burst) -> ProcessEnd:
+    async def supervise(self) -> ProcessEnd:
         await asyncio.sleep(BEGINNING_SECONDS)
-        await burst.all_started()
+        await self._burst.all_started()
         stored = None
         try:
             while stored is None:
@@ -178,6 +195,8 @@ class Worker:
         self._name, self._group = name, group
         self._scripts: dict[LogKey, Script] = {}
         self._ends: dict[LogKey, asyncio.Task[ProcessEnd]] = {}
+        self._local: dict[LogKey, str] = {}
+        """The job IDs of the attempts of autonomous jobs."""
         self._burst = Burst(0.0)
         self._last_link: object = None
         self._disk = random.Random(name).randbytes(8).hex()
@@ -194,13 +213,21 @@ class Worker:
             clock=CLOCK,
             urls=group.urls,
             tls=lambda _: group.tls,
-            active_attempts=self._scripts.keys,
+            active_attempts=self._ends.keys,
             on_members=lambda _: None,
             on_dismissed=lambda _: None,
             stores=group.stores,
             ask_host=ask_host,
         )
         self._logs = RemoteLogs(self.attachment)
+        newer: dict[str, Any] = {}
+        if LEVEL >= 6:
+            newer["local"] = LocalHost(
+                NoStore(),
+                cast("LocalRunner", self),
+                instance_seconds=lambda: UPTIME_SECONDS,
+                off_periods=lambda: group.vitals.off_periods,
+            )
         agent = Agent(
             name=name,
             replica=self.attachment,
@@ -209,6 +236,7 @@ class Worker:
             journal=cast("AgentJournal", MemoryJournal()),
             offset=self.attachment.ahead_of_leader_ms,
             instance=self._disk,
+            **newer,
         )
         group.tasks += map(asyncio.create_task, (self.attachment.run(self._measure), agent.run()))
 
@@ -258,16 +286,30 @@ class Worker:
 
     async def launch(self, request: LaunchRequest) -> None:
         key = request.key
-        due = self.attachment.state.open_runs[key.run_id].nominal_time.timestamp()
+        due = datetime.fromisoformat(request.environment["CRONCORD_NOMINAL_TIME"]).timestamp()
         burst = self._burst = self._burst.joined_by(request.not_before)
         await asyncio.sleep(request.not_before - time.monotonic())
         job = request.environment["CRONCORD_JOB"]
         self._group.observed.starts.append((key.run_id, job, due, time.time()))
         burst.note_start()
-        script = self._scripts[key] = Script(key, self._logs)
-        self._ends[key] = asyncio.create_task(script.supervise(burst))
+        self._scripts[key] = Script(key, self._logs, burst)
+
+    async def launch_local(self, request: LaunchRequest) -> None:
+        self._local[request.key] = request.job_id
+        await self.launch(request)
+
+    def local_attempts(self) -> Collection[LogKey]:
+        return self._local.keys()
+
+    def local_scripts(self) -> list[LogKey]:
+        return [it for it in self._local if it not in self._scripts or self.is_alive(it)]
+
+    def scripts_of(self, job_id: str) -> list[LogKey]:
+        return [it for it in self.local_scripts() if self._local[it] == job_id]
 
     async def wait(self, key: LogKey) -> ProcessEnd:
+        if key not in self._ends:
+            self._ends[key] = asyncio.create_task(self._scripts[key].supervise())
         return await asyncio.shield(self._ends[key])
 
     def is_alive(self, key: LogKey) -> bool:
@@ -275,7 +317,9 @@ class Worker:
 
     async def forget(self, *keys: LogKey) -> None:
         for key in self._scripts.keys() & keys:
-            del self._scripts[key], self._ends[key]
+            del self._scripts[key]
+            self._ends.pop(key, None)
+            self._local.pop(key, None)
             self._group.observed.results[key.run_id] = time.time()
 
     async def start(self) -> list[LogKey]:
@@ -383,6 +427,8 @@ async def _serve(directory: Path, urls: list[str]) -> None:
 
 if __name__ == "__main__":
     ShiftedClock(Path(sys.argv[1], "clock")).install()
+    if LEVEL >= 6:
+        outage_controls.install(Path(sys.argv[1]))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     gc.set_threshold(100_000)
     asyncio.run(_serve(Path(sys.argv[1]), sys.argv[2:]))
