@@ -15,6 +15,7 @@ class Entry(NamedTuple):
 class Disk:
     """What a node keeps: term and vote are written at once, entries are when they are synced."""
 
+    id: str = ""
     term: int = 0
     vote: str | None = None
     base: int = 0

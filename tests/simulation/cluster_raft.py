@@ -87,6 +87,7 @@ class Member:
             members=self.disk.members(),
             reachable=self.disk.members(),
             rolled_back=self.disk.rolled_back,
+            disk=self.disk.id,
         )
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:

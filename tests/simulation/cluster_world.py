@@ -232,7 +232,7 @@ class SimulatedNode:
         self.clock_watch = ClockWatch(
             name=self.name, replica=self.member, clock=self.clock, book=self.book, ask=peers.clock
         )
-        self.dispatcher = CheckedDispatcher(
+        self.dispatcher = world.dispatcher_type(
             name=self.name,
             replica=self.member,
             clock=self.clock,
@@ -243,13 +243,13 @@ class SimulatedNode:
         self.agent = Agent(
             name=self.name,
             replica=self.member,
-            runner=SimulatedRunner(self.machine, rng),
             clock=self.clock.machine,
             journal=self.journal,
             offset=self.clock_watch.ahead_of_leader_ms,
             ended_run=self.ledger.get,
             capabilities=self.capabilities,
             check_files=self._check,
+            **self._agent_options(rng),
         )
         reporter = Reporter(
             name=self.name,
@@ -268,6 +268,9 @@ class SimulatedNode:
             oldest=lambda: oldest_kept(self.clock.now(), RetentionLimits().days),
         )
         self._spawn(life, "daemon", self._serve(reporter, filler))
+
+    def _agent_options(self, rng) -> dict:
+        return {"runner": SimulatedRunner(self.machine, rng)}
 
     async def _serve(self, reporter: Reporter, filler: RunHistorySync) -> None:
         member, ledger = self.member, self.ledger
@@ -382,6 +385,7 @@ class World:
     max_runs: int = 0
     epoch: datetime = EPOCH
     """True time at the beginning."""
+    dispatcher_type: type = CheckedDispatcher
 
     def __post_init__(self) -> None:
         self.rng = random.Random(f"world {self.seed}")

@@ -1,0 +1,16 @@
+"""Random faults and edits break no guarantee of autonomous jobs."""
+
+import pytest
+
+from tests.simulation.autonomous_scenario import run_seed
+
+pytestmark = pytest.mark.simulation
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(8), *(pytest.param(it, marks=pytest.mark.slow) for it in range(8, 60))]
+)
+def test_seed(seed):
+    scenario, found = run_seed(seed)
+    assert not found, f"python -m tests.simulation.autonomous_scenario {seed} 1"
+    assert scenario.checker.checked_starts
