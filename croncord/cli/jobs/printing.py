@@ -23,13 +23,14 @@ async def print_saved(
     if as_json:
         print_with_warnings(reply, warnings)
         return
-    echo(f"{done} {fmt.cell(job.name)}. {_outlook(job, warnings)}")
+    outlook = _outlook(job, warnings)
+    if job.unconfirmed_nodes and any(it.endswith(ops.STOP_THE_SERVICE) for it in warnings):
+        outlook = "The change takes effect on a node when that node receives it."
+    echo(f"{done} {fmt.cell(job.name)}. {outlook}")
 
 
 def _outlook(job: ops.JobAnswer, warnings: list[str]) -> str:
-    if any(it.endswith(ops.STOP_THE_SERVICE) for it in warnings):
-        then = "The change takes effect on a node when it has confirmed it."
-    elif job.paused_until:
+    if job.paused_until:
         then = f"It is paused until {fmt.absolute(job.paused_until, datetime.now(UTC))}."
     elif ping := job.next_ping:
         then = f"Next ping expected: {fmt.absolute(ping.at, datetime.now(UTC))}."
