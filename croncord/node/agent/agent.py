@@ -193,7 +193,7 @@ class Agent:
 
     async def run(self) -> None:
         """Manage this node's runs until cancelled. Scripts keep running after that."""
-        self._background.start(self._results.run())
+        results = self._background.start(self._results.run())
         unsubscribe = self._replica.subscribe(self._on_applied)
         ignore_snapshots = self._replica.on_restored(self._on_restored)
         try:
@@ -205,7 +205,7 @@ class Agent:
                 self._start_task(key, self._follow(key))
             self._background.start(self._catch_up())
             loops = [self._keep_reconciling(), *([self._local.run()] if self._local else ())]
-            await asyncio.gather(*map(self._background.start, loops))
+            await asyncio.gather(results, *map(self._background.start, loops))
         finally:
             unsubscribe()
             ignore_snapshots()
@@ -681,8 +681,8 @@ class Agent:
             self._drop(key)
         try:
             await self._runner.forget(*keys)
-        except Conflict as error:  # `_run_attempt` gave up on it, and the next start adopts it
-            log.warning("cannot clean up the directories of finished runs: %s", error.message)
+        except (Conflict, OSError) as error:  # the next start adopts them
+            log.warning("cannot clean up the directories of finished runs: %s", error)
         await self._journal.forget(keys)
         self._wakeup.set()
 
