@@ -27,6 +27,7 @@ class Twins:
 
     def __init__(self, host, admin):
         self.host, self.admin = host, admin
+        self._checked = set()
         self.adopted = [in_cron_d(host, "line"), as_timer(host, "timer")]
         adopt = blocks("start/discover.md", "Adopting entries")[0].splitlines()[1]
         admin(f"{adopt.replace('web1', host.name)} --yes")
@@ -39,7 +40,9 @@ class Twins:
             found = records_of([self.twin, *self.adopted]).values()
             return all(records and records[-1].minute > minute for records in found)
 
-        wait_for(have_run, 150, f"the runs on {self.host.name} after {minute}")
+        until = int((minute + MINUTE).timestamp())
+        self.host(f"while [ $(date +%s) -lt {until} ]; do sleep 1; done")
+        wait_for(have_run, 50, f"the runs on {self.host.name} after {minute}")
 
     def last_minute(self):
         shown = datetime.fromisoformat(self.host("date -u +%FT%H:%MZ").stdout.strip())
@@ -58,7 +61,8 @@ class Twins:
             started = {it.minute for it in records if it.started_by == "job"}
             runs = self._wait_for_successes(self.jobs[entry.command], started)
             assert sorted(map(minute_of, runs)) == sorted(started)
-            for run in runs:
+            for run in (it for it in runs if it["id"] not in self._checked):
+                self._checked.add(run["id"])
                 log = self.admin(f"croncord run logs {run['id']}").stdout
                 assert f"ran for {minute_of(run):%FT%H:%M}" in log, run
 
