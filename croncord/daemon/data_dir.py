@@ -39,7 +39,7 @@ from croncord.config.settings import SECRET_CHARACTERS_MIN, Settings, read_secre
 from croncord.domain.model import Instant
 from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError, NodeRemoved, StoreError
-from croncord.protocol.worker import OwnKey
+from croncord.protocol.join import OwnKey
 from croncord.storage.lock_table import has_data
 from croncord.storage.private_file import write_private
 from croncord.text.os_errors import os_error_text

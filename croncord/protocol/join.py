@@ -9,7 +9,6 @@ import msgspec
 
 from croncord.domain.model import Name
 from croncord.domain.node_model import NodeRole
-from croncord.protocol.worker import OwnKey
 
 VOTERS_WANTED = 5
 """Nodes that join as "auto" become voters up to this count."""
@@ -18,6 +17,13 @@ EPHEMERAL_SECONDS = 300
 TOKEN_PREFIX = "join_"  # noqa: S105 - what every generated token begins with
 WORKER_TOKEN_ID = "worker-token-file"  # noqa: S105 - not the token
 """The ID of the token in `worker_token_file`. It stays the same when the token changes."""
+
+
+class OwnKey(msgspec.Struct, frozen=True, kw_only=True):
+    """A worker key as stored on the worker."""
+
+    id: str
+    key: bytes
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -39,6 +39,7 @@ from croncord.errors import (
     Unreachable,
 )
 from croncord.protocol.file_checks import JobWatch
+from croncord.protocol.join import OwnKey
 from croncord.protocol.ports import LogChunk, LogKey
 from croncord.protocol.vitals import Vitals
 
@@ -55,13 +56,6 @@ _PURPOSE: Final = b"croncord worker's connection, 1"
 
 
 # Credentials
-
-
-class OwnKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A worker key as stored on the worker."""
-
-    id: str
-    key: bytes
 
 
 class KeyClaim(NamedTuple):

@@ -20,8 +20,8 @@ import pytest
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import NodeRemoved
 from croncord.net.peer_auth import PeerSigner
-from croncord.protocol.join import JoinRequest
-from croncord.protocol.worker import KEY_HEADER, OwnKey
+from croncord.protocol.join import JoinRequest, OwnKey
+from croncord.protocol.worker import KEY_HEADER
 from croncord.raft.invitation import JoinCall
 from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
 from croncord.web.peer_routes import join_route, peer_routes

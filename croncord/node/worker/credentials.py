@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import msgspec
 
+from croncord.protocol.join import OwnKey
 from croncord.protocol.worker import (
     KEY_BYTES,
     Attach,
     KeyClaim,
-    OwnKey,
     cluster_secret_proof,
     masked,
 )

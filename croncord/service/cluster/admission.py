@@ -19,8 +19,8 @@ from croncord.protocol.join import (
     JoinAnswer,
     JoinRequest,
     OpenedRequest,
+    OwnKey,
 )
-from croncord.protocol.worker import OwnKey
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_token import prepare_admission
 from croncord.service.state_client import StateClient

@@ -9,8 +9,9 @@ from typing import Final
 
 from croncord.domain.workers import WorkerKey, seal_name
 from croncord.errors import CronCordError, NotReady, StoreError, Unauthenticated
+from croncord.protocol.join import OwnKey
 from croncord.protocol.ports import Vault
-from croncord.protocol.worker import KEY_BYTES, KeyClaim, OwnKey, Revoked, revocation_of
+from croncord.protocol.worker import KEY_BYTES, KeyClaim, Revoked, revocation_of
 from croncord.service.state_client import error_of
 from croncord.state.cluster.workers import (
     ConfirmWorkerKey,

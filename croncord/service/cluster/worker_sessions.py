@@ -33,6 +33,7 @@ from croncord.errors import (
 )
 from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
+from croncord.protocol.join import OwnKey
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
 from croncord.protocol.secret_checks import WORKER_SECONDS
 from croncord.protocol.vitals import Vitals
@@ -56,7 +57,6 @@ from croncord.protocol.worker import (
     NumberedRequest,
     OpenOutput,
     Orders,
-    OwnKey,
     Pieces,
     Propose,
     ReadOutput,
