@@ -1,14 +1,15 @@
 """The delegations of autonomous jobs since feature level 6."""
 
 from croncord.domain.delegation import Entry
-from croncord.domain.model import Job, Target
+from croncord.domain.model import Dependency, Job, JobSpec, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.cluster.nodes import DrainNode, MarkNodes, RemoveNode
 from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.delegations.reports import JobReport, ReportRuns
-from croncord.state.jobs import PauseJob
+from croncord.state.jobs import PauseJob, PutJob
 from croncord.state.runs.kills import RequestKill
 from tests.recording.scene import Scene, at, node, scene
+from tests.recording.scenes_since_5_adoptions import change, start
 
 
 def _delegated(**target) -> tuple[Scene, Job]:
@@ -66,6 +67,20 @@ def a_reclaim_loses_the_undecided_times_too() -> Scene:
     cluster.do(ReclaimJob, job_id=job.id, nodes=("n2",))
     cluster.tick(job)
     cluster.tick(job)
+    return cluster
+
+
+@scene
+def a_dependent_job_turns_off_only_an_adopted_job() -> Scene:
+    """Otherwise the dependency, or `autonomous`, is refused."""
+    cluster, job = _delegated(nodes=("n2",))
+    adopted = {"phase": "adopted", "is_stopped": False}
+    change(cluster, start(cluster, "dump"), adopted, paused=False, next_due=at(60))
+    cluster.job("dump", autonomous=True, target=job.spec.target)
+    for name in ("a", "dump"):
+        spec = JobSpec(name="load", script="true\n", after=(Dependency(job=name),))
+        cluster.do(PutJob, job_id="id-load", spec=spec, next_due=None)
+    cluster.job("dump", autonomous=True, target=job.spec.target)
     return cluster
 
 

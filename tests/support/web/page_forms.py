@@ -82,6 +82,7 @@ FORMS = {
     "POST /cluster/drill": "/cluster/drill | press Transfer | press Transfer | see Runs during the drill",
     "POST /cluster/drill/freeze": "/cluster/drill | press Freeze | choose Node: n2 | press Freeze | see This node cannot freeze n2",
     "POST /nodes/{name}/remove": "/nodes | press Remove: n3 | press Remove | see Node n3 removed",
+    "POST /jobs/{job}/reclaim": "/jobs | silent n2 | go /jobs/local | press Reclaim… | press Reclaim | see Reclaimed local from n2",
     # Settings
     "POST /settings/users": f"{SETTINGS}/users | open Add a user | fill Username: bob | fill Password: long enough | tick Selected jobs | choose Role: operator | tick All jobs | press Add user | see operator of all jobs",
     "POST /settings/users/{name}": f"{SETTINGS}/users | press bob | tick Whole cluster | choose Role: viewer | press Save | see User bob updated",

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from croncord.features.deleted_jobs.deleting import Deleter
 from croncord.features.deleted_jobs.operations import DeletionBody
 from croncord.operations.auth import UserRef
+from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.sources.table import SOURCES
 from tests.support.backend.git_source import GitSource
@@ -187,6 +188,13 @@ class Player:
         """Let the hosts finish the requested moves, and reload the page."""
         await finish_moves(self.backend)
         await self.page.reload()
+
+    async def _silent(self, node):
+        """Have the autonomous job `local` on a node that is down."""
+        backend = self.backend
+        await backend.job("local", schedule="@every 24h", autonomous=True, target={"nodes": [node]})
+        term = backend.replica.state.term
+        await backend.do(MarkNodes(at=backend.clock.now(), term=term, down=(node,)))
 
     async def _level(self, level):
         """Have the cluster in the middle of an upgrade, or behind it."""

@@ -4,10 +4,11 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.calendars import read_calendar
 from croncord.domain.model import Dependency, Limits, Misfire, Retries, Rollout, Target
-from croncord.domain.runs.explanation import REASONS
+from croncord.domain.runs.explanation import REASONS, explain_run
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service.runs.pending_reason import waits_for
 from croncord.state.calendars import PutCalendar
@@ -131,6 +132,16 @@ async def reason_told(cluster, reason, rule, when=NOON + timedelta(seconds=60), 
     assert REASONS[Reason(reason)](None).split(";")[0].split(" passed")[0][:20] in text_of(told)
     assert rule in rules_of(told)
     return told
+
+
+async def test_an_unreported_run_is_not_said_to_have_started_or_not():
+    cluster, run = launched()
+    cluster.run_until(at(120))
+    skipped = cluster.state.recent[run.job_id][-1]
+    lost = replace(skipped, state=RunState.LOST, reason=Reason.UNREPORTED, delegated_to="n1")
+    _, decision, end = explain_run(lost, None)
+    assert "n1 itself decides" in decision.text
+    assert "has not reported whether it started" in end.text
 
 
 async def test_overlap_names_the_run_that_was_in_hand():
