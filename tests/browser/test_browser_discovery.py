@@ -56,7 +56,7 @@ async def test_a_difference_is_accepted_with_its_own_checkbox(browser):
     async with player(browser) as person:
         backend, page = person.backend, person.page
         host = CronHost(backend, backend.path / "host")
-        host.write(f"#Ansible: sweep\n{LINES[1]}\n19 3 1 1 * root ifup eth0\n")
+        host.write(f"#Ansible: sweep\n{LINES[1]}\n@reboot root ifup eth0\n")
         await person.play("/discover/adopt?host=n1 | see leave the line to cron")
         adopt = page.get_by_role("button", name="Adopt up to 2 entries")
         await adopt.click()

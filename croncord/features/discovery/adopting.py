@@ -182,8 +182,8 @@ class AdoptionPlan:
         async for it in paced(self._candidates):
             if it.job is None:
                 self._name_new_job(it, is_shared=len(nodes[it.owned.entry.command_digest]) > 1)
-            self._route_alerts(it)
             self._decide_autonomy(it)
+            self._route_alerts(it)
             self._confirm(it.item)
         if not self._request.dry_run:  # a preview also checks the entries that await a confirmation
             self._candidates = [it for it in self._candidates if it.item.result == "ready"]

@@ -58,7 +58,7 @@ def awaited_recall(state: ClusterState, adoption: Adoption) -> Result | None:
     nodes = sorted(state.delegations.of_job(adoption.key))
     if not nodes or (adoption.phase == "adopting" and not adoption.is_stopped):
         return None
-    reason = f"waiting for {join_names(nodes)} to stop starting the job and report its runs"
+    reason = f"{join_names(nodes)} must first stop starting the job, and report its runs"
     if nodes != [adoption.node]:
         reason += "; if a node will not return, use `croncord job reclaim`"
     return Result(outcome="wait", reason=reason)

@@ -6,7 +6,28 @@ from types import SimpleNamespace
 from croncord.errors import Unreachable
 from croncord.node.autonomous.local_jobs import LocalJobs
 from croncord.node.autonomous.ports import LocalHost
+from croncord.state.delegations.reports import JobReport, ReportRuns
 from tests.support.backend.volatile_store import VolatileStore
+
+
+async def confirm_delegations(backend, name):
+    """Send the report of a node that has its current terms, and has started nothing."""
+    reports = tuple(
+        JobReport(
+            job_id=it.job_id,
+            delegation=it.terms.id,
+            job_version=it.terms.job_version,
+            until=it.reported_until,
+            is_final=it.terms.is_recalled,
+        )
+        for it in backend.replica.state.delegations.of_node(name).values()
+        if not it.is_confirmed
+    )
+    if reports:
+        at = backend.clock.now()
+        await backend.replica.propose(
+            ReportRuns(at=at, node=name, instance="", member=name, reports=reports)
+        )
 
 
 class AutonomousNode:

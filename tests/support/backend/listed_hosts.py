@@ -11,6 +11,7 @@ from croncord.features.discovery.ownership import adoptions_by_node
 from croncord.features.discovery.tasks import NodeHandover
 from croncord.features.imports.crontab.origin import digest_of
 from croncord.state.adoptions.table import ADOPTIONS
+from tests.support.backend.autonomous_node import confirm_delegations
 
 
 class ListedHosts:
@@ -94,6 +95,7 @@ async def finish_moves(backend):
     for node, adoptions in adoptions_by_node(state).items():
         handover, keys = NodeHandover(backend.services, node), [it.key for it in adoptions]
         while handover.is_due([ADOPTIONS.of(state)[key] for key in keys]):
+            await confirm_delegations(backend, node)
             await handover.step(keys)
 
 

@@ -13,6 +13,7 @@ from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.messages import Move, Scan
 from croncord.features.discovery.tasks import NodeHandover
 from croncord.state.adoptions.table import ADOPTIONS
+from tests.support.backend.autonomous_node import confirm_delegations
 
 FILE = "/etc/cron.d/app"
 
@@ -61,4 +62,5 @@ class SampleHosts:
     async def _step(self):
         moving = [it for it in ADOPTIONS.of(self._node.state).values() if it.is_moving]
         for name in {it.node for it in moving}:
+            await confirm_delegations(self._node.backend, name)
             await NodeHandover(self._node.backend.services, name).step([it.key for it in moving])

@@ -130,7 +130,7 @@ async def test_a_release_of_a_retargeted_job_waits_for_its_reclaim(adopted):
     request = await host.release()
     await host.wait(5)
     [status] = await host.progress(request)
-    assert (status.status, "waiting for n2" in status.reason) == ("releasing", True)
+    assert (status.status, "n2 must first" in status.reason) == ("releasing", True)
 
     await backend.do(MarkNodes(at=host.now(), term=backend.state.term, down=("n2",)))
     await backend.do(ReclaimJob(at=host.now(), job_id=job(host).id, nodes=("n2",)))

@@ -147,7 +147,7 @@ def test_an_adoption_needs_a_confirmation(croncord, monkeypatch, options, typed,
 def test_each_kind_of_difference_is_confirmed_once(
     croncord, node, hosts, monkeypatch, options, typed, adopted
 ):
-    hosts.write("n1", f"{OWN}#Ansible: up\n0 5 29 2 * root ifup\n0 6 29 2 * root ifup\n")
+    hosts.write("n1", f"{OWN}#Ansible: up\n@reboot root ifup\n@reboot root ifup\n")
     monkeypatch.setattr(sys, "stdin", io.StringIO("\n".join(typed)))
     monkeypatch.setattr(cli_output, "can_ask", lambda: True)
     status, out, err = croncord("discover", "adopt", "--node", "n1", *options.split())

@@ -189,6 +189,8 @@ async def test_a_possible_false_alert_needs_a_confirmation_and_a_daemon_a_warnin
     [item] = (await host.adopt(dry_run=True)).items
     assert item.result == ("ready" if warning in (None, "drain", "discards") else "refused")
     texts = [*item.warnings, *(it.text for it in item.differences)]
+    if line.startswith("@reboot"):
+        assert "after a boot needs the cluster" in texts.pop()
     assert [warning in it for it in texts] == ([True] if warning else [])
 
 
