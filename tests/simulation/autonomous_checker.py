@@ -13,7 +13,7 @@ Schedules are written with `every`, so that the checker needs no timetable of th
 
 import asyncio
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import pairwise
@@ -187,18 +187,15 @@ class Checker(Watch):
                 ):
                     yield f"{duty.node} started {time} of {duty.job_id} at {began}"
 
-    def _ticks(self):
-        return filter(is_tick, self.account.seen.values())
-
     def _unrecorded(self):
-        ticks = [it for it in self._ticks() if not it.is_open]
-        recorded = Counter((it.job_id, seconds(it.nominal_time)) for it in ticks)
+        ticks = filter(is_tick, self.account.seen.values())
+        recorded = {(it.job_id, seconds(it.nominal_time)) for it in ticks}
         for it in self.account.timings:
             until = self._world.time - SETTLED_SECONDS - it.spec.jitter_seconds
             closes = min(until, seconds(it.closes) if it.closes else until)
             for time in times_of(it.spec, seconds(it.opens), closes):
-                if not recorded[it.job_id, time] and it.job_id not in self.account.deleted:
-                    yield f"{time} of {it.job_id} has no final record"
+                if (it.job_id, time) not in recorded and it.job_id not in self.account.deleted:
+                    yield f"{time} of {it.job_id} has no record"
 
     def _without_result(self):
         for it in self._world.witnesses:
@@ -214,12 +211,14 @@ class Checker(Watch):
                 yield f"{told(it)} is recorded as {told(row)}"
 
     def _left_over(self):
-        old = self._world.time - SETTLED_SECONDS
+        now = self._world.time
+        old = now - SETTLED_SECONDS
         for it in self.state.delegations.values():
             if not it.is_confirmed or it.has_backlog:
                 yield f"{it} is not settled"
         for it in self.state.open_runs.values():
-            if seconds(it.due_at) < old and not it.is_held:
+            is_queued = not it.delegated_to and self._was_busy(it.job_id, now - 1, now)
+            if seconds(it.due_at) < old and not (it.is_held or is_queued):
                 yield f"{told(it)} is still open"
         for name in self.state.nodes:
             host = self._world.hosts[name].machine

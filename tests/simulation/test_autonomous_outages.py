@@ -472,3 +472,49 @@ def test_job_continues_after_all_clocks_were_set_back(ahead):
         assert s.results(120, 300) == RAN
 
     assert run_case(play, schedule=every(60)) == []
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_node_with_the_right_clock_runs_on_while_the_leader_is_set_back(is_cut_off):
+    async def play(s):
+        s.w2.kill()
+        s.n1.set_clock(150_000)
+        await s.at(45)
+        if is_cut_off:
+            s.w1.cut_off()
+        s.n1.set_clock(0)
+        await s.at(125)
+        s.w1.reconnect()
+        await s.at(215)
+        assert any(isinstance(it.command, RescheduleJobs) for it in s.world.account.applied)
+        assert s.starts() == list(range(30, 211, 30))
+        assert not s.state.failures
+
+    assert run_case(play, schedule=every(30)) == []
+
+
+@case(autonomous=False, schedule=every(30))
+async def test_delegation_that_began_in_the_future_follows_the_corrected_clock(s):
+    for node in s.world.hosts.values():
+        node.set_clock(600_000)
+    await s.at(45)
+    await s.save(autonomous=True)
+    await s.at(65)
+    s.heal()
+    await s.at(125)
+    assert s.results(90, 120) == RAN
+
+
+@case(schedule=every(30))
+async def test_returning_node_catches_up_since_all_clocks_were_set_back(s):
+    for node in s.world.hosts.values():
+        node.set_clock(600_000)
+    await s.at(45)
+    s.w1.cut_off()
+    await s.at(55)
+    for node in s.world.hosts.values():
+        node.set_clock(0)
+    await s.at(125)
+    s.w1.reconnect()
+    await s.at(155)
+    assert (s.results(90), s.results(120, 150)) == ({"missed late"}, RAN)

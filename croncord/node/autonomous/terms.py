@@ -53,7 +53,10 @@ def change(
     old, terms = local.definition, owner.terms
     local.look_at, local.late = facts.now, None
     if terms.set_back_at != old.terms.set_back_at:
-        journal.advance(local, sent_until=min(local.progress.sent_until, owner.reported_until))
+        sent_until = local.progress.sent_until
+        journal.advance(local, sent_until=min(sent_until, owner.reported_until))
+        if sent_until > facts.now + _SET_BACK:  # nothing could start since the correction
+            rewind(journal, local, min(facts.now, owner.reported_until))
     if terms.is_recalled or job is None or old.job is None:
         journal.define(local, replace(old, terms=terms))
         return
