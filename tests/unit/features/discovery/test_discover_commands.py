@@ -81,7 +81,7 @@ def test_the_id_of_a_group_moves_the_entry_on_all_nodes(croncord, hosts):
     assert (status, out.splitlines()[-1]) == (0, "Adopted 2 entries.")
     assert out.count("nobody is notified") == 1
     assert states(croncord) == ["adopted", "unmanaged", "adopted"]
-    assert (out.count("quorum"), out.count("--every-node")) == (1, 1)
+    assert (out.count("is autonomous"), out.count("--every-node")) == (1, 1)
     for name in ("app-backup-n1", "app-backup-n2"):
         assert json.loads(croncord("job", "show", name, "--json")[1])["tags"] == ["a", "b"]
     assert croncord("discover", "release", "--node", "n2", "--yes")[0] == 0
