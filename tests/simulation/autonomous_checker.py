@@ -148,7 +148,10 @@ class Checker(Watch):
         scripts = {(it.key.run_id, it.key.attempt): it for it in self._world.witnesses}
         for row in (it for rows in self.account.rows.values() for it in rows):
             script = scripts.get((row.id, row.attempt))
-            if row.state in (RunState.MISSED, RunState.SKIPPED):
+            if (
+                row.state in (RunState.MISSED, RunState.SKIPPED)
+                or row.reason is Reason.START_FAILED
+            ):
                 is_true = script is None
             elif row.state in (RunState.SUCCEEDED, RunState.FAILED):
                 version = self.account.definition_of(row).environment["EDIT"]
@@ -236,10 +239,9 @@ class Checker(Watch):
             time = seconds(row.nominal_time)
             if row.reason in PAUSES:
                 is_explained = any(time - 2 < it < end + 2 for it in self._paused[row.job_id])
-            elif row.reason in (Reason.OVERLAP, Reason.QUEUE_FULL):
-                # For the leader, a run that waits for its jitter is active too.
-                jitter = 0 if row.delegated_to else self._first_spec(row.job_id).jitter_seconds
-                is_explained = self._was_busy(row.job_id, time, end + 1 + jitter)
+            elif row.reason in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY):
+                # `cluster_verifiers.py` judges the leader's own concurrency decisions.
+                is_explained = not row.delegated_to or self._was_busy(row.job_id, time, end + 1)
             else:
                 is_explained = row.reason is Reason.DELETED
             if not is_explained:

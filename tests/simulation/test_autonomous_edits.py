@@ -231,6 +231,20 @@ def test_manual_run_never_overlaps_a_local_one(time):
     assert run_case(play, is_healthy=True, overlap="skip", script="play 4 0 0") == []
 
 
+@case(overlap="skip", script="play 4 0 0")
+async def test_claimed_run_waits_for_a_local_one_also_after_a_recall(s):
+    await s.at(18.5)
+    run = await s.do(s.trigger)
+    await s.until(lambda: s.state.run(run.id).claimed_at)
+    s.w1.cut_off()
+    await s.at(20.2)
+    s.w1.reconnect()
+    await s.at(22)
+    await s.save(autonomous=False)
+    await s.at(29)
+    assert [it.trigger for it in s.world.witnesses] == ["schedule", "schedule", "manual"]
+
+
 @case(overlap="skip", script="play 12 0 0")
 async def test_only_living_scripts_count_as_overlap(s):
     s.w1.cut_off()

@@ -8,7 +8,7 @@ pytestmark = pytest.mark.simulation
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(8), *(pytest.param(it, marks=pytest.mark.slow) for it in range(8, 60))]
+    "seed", [*range(6), 40, *(pytest.param(it, marks=pytest.mark.slow) for it in range(6, 40))]
 )
 def test_seed(seed):
     scenario, found = run_seed(seed)

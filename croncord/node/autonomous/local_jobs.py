@@ -79,6 +79,8 @@ class LocalJobs:
         self._starting = Counter[str]()
         self._released: set[LogKey] = set()
         """Attempts without an entry that the agent has not taken over."""
+        self._former_jobs: set[str] = set()
+        """Their scripts may outlast their delegations."""
         self._is_stopping = False
         self._problem = ""
         self._writing = asyncio.Lock()
@@ -140,8 +142,9 @@ class LocalJobs:
 
     def blocks(self, run: Run) -> bool:
         """Whether a run from the cluster would overlap one that this node has started itself."""
-        local = self._journal.jobs.get(run.job_id)
-        job = local.definition.job if local else None
+        if run.job_id not in self._journal.jobs and run.job_id not in self._former_jobs:
+            return False
+        job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None or job.spec.overlap == "allow" or run.backfill:
             return False
         own = map(self.has_attempt, self._host.runner.scripts_of(job.id))
@@ -190,6 +193,7 @@ class LocalJobs:
             if local.id not in owners or owners[local.id].terms.id != local.terms.id:
                 self._release(local, local.entries)
                 self._unsynced.add(local.id)
+                self._former_jobs.add(local.id)
                 journal.end(local)
         process_start = facts.now - timedelta(seconds=facts.monotonic - self._started_at)
         for job_id, owner in owners.items():
