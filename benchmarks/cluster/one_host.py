@@ -20,15 +20,18 @@ def measure(kind: str, options: argparse.Namespace) -> None:
         node = nodes.leader()
         own = {"target": {"nodes": [node.name]}, "autonomous": kind == "autonomous"}
         jobs = [daily_job(number) | own for number in range(options.jobs)]
+        began = time.monotonic()
         node.post("/api/v1/jobs:apply", {"jobs": jobs})
+        save_seconds = 3 * (time.monotonic() - began) * options.due / options.jobs
         for number in range(options.rounds):
             witness, due = (
                 nodes.directory / f"witness-{number}",
-                int(time.time()) + 2 * LEAD_SECONDS,
+                int(time.time() + save_seconds) + 2 * LEAD_SECONDS,
             )
             schedule = f"{datetime.fromtimestamp(due, UTC):%S %M %H} * * *"
             burst = {"script": WITNESS % witness, "schedule": schedule, "timezone": "UTC"}
             node.post("/api/v1/jobs:apply", {"jobs": [it | burst for it in jobs[: options.due]]})
+            assert time.time() < due - 2, "the host was too busy to save the jobs in time"
             time.sleep(max(0, due - LEAD_SECONDS - time.time()))
             before = footprint(node.process.pid).cpu_seconds
             delays = [it.late_ms for it in all_starts(witness, options.due)]

@@ -153,6 +153,10 @@ class Scenario:
         shift = self._clock.now() - time.time()
         started = [it for it in starts(self._probes) if (it.job, it.nominal) in due]
         delays = [it.at + shift - it.nominal for it in started] or [math.inf]
+        begin = min(probes.values())
+        for it, delay in zip(started, delays, strict=False):
+            if delay > 1:
+                progress(f"  {it.job} of second {it.nominal - begin:.0f} was {delay:.1f} s late")
         self._figures |= {
             "time to drain, s": used["seconds"],
             "CPU time of the leader, s": used["leader_ms"] / 1000,
