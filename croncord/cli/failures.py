@@ -176,8 +176,10 @@ def _print_report(done: str, report: ops.FailureReport) -> None:
     for it in report.results:
         result = it.error or ("waiting for approval" if it.awaits_approval else done)
         echo(f"{_job(it)}: {fmt.cell(result)} (run {fmt.cell(it.rerun or it.run)})")
-        if it.is_unreported and it.rerun:
-            note(f"warning: {_job(it)}: its node may already have run the unreported time.")
+        if it.is_unreported:
+            note(
+                f"warning: {_job(it)}: its node has not reported that run, and may have done the work."
+            )
 
 
 def _job(failure: ops.FailureView | ops.FailureResult) -> str:

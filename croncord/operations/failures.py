@@ -53,7 +53,7 @@ class FailureView(View, frozen=True, kw_only=True):
     """How often this work has failed since `first_failed_at`."""
     first_failed_at: Time | None = None
     cannot_rerun: str = ""
-    """Why only an acknowledgment or a new run can close it."""
+    """Why a rerun of its group or job leaves it out."""
     note: str = ""
     """The note of its acknowledgment."""
 
@@ -82,7 +82,8 @@ class FailureGroup(View, frozen=True, kw_only=True):
 
     @property
     def may_rerun(self) -> bool:
-        return self.may_change and sum(bool(it.cannot_rerun) for it in self.failures) < self.runs
+        has_others = self.runs > len(self.failures) and self.failures[0].reason != "unreported"
+        return self.may_change and (has_others or not all(it.cannot_rerun for it in self.failures))
 
 
 class FailureGroupPage(View, frozen=True, kw_only=True):
@@ -137,7 +138,7 @@ class FailureResult(View, frozen=True, kw_only=True):
     awaits_approval: bool = False
     work: str = ""
     is_unreported: bool = False
-    """Its node has not reported the run, and may have run it."""
+    """It was rerun, although its node has not reported the run and may have done the work."""
 
 
 class FailureReport(View, frozen=True, kw_only=True):

@@ -280,12 +280,16 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Omitted unless it is a heartbeat job that expects a ping."""
     unconfirmed_nodes: list[str] = msgspec.field(default_factory=list)
     """Nodes that start the job themselves and lack its latest change. Omitted if there are none."""
+    unreported_runs: int = 0
+    """How many of the active runs their nodes have yet to report. Omitted if there are none."""
 
     @property
     def exact_state(self) -> str:
-        """`state`, with `pending` or `not_run` instead of `waiting`, which can mean either."""
+        """`state`, with `unreported`, `pending` or `not_run` instead of `waiting`."""
         if self.state != "waiting":
             return self.state
+        if self.unreported_runs:
+            return "unreported"
         return "pending" if self.running else "not_run"
 
     @property

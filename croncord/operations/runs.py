@@ -353,6 +353,8 @@ class RunView(View, frozen=True, kw_only=True):
     """Set when the attempt ends. Null for attempts from before feature level 5."""
     waits_for: str
     """Why a queued run has not started. Set only when a single run is requested."""
+    node_warning: str = ""
+    """Names the unreachable nodes of an autonomous job, if they matter to the run. Not in lists."""
 
 
 class NodeRun(View, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ VAULT_LEASES: Final = "vault-leases"
 """Not a capability: the node can still read secrets."""
 MOUNTS: Final = "mounts"
 UNIT: Final = "unit"
+UNRECORDED: Final = "unrecorded"
 _FAULTS_MAX: Final = 6
 _KEY_CHARACTERS_MAX: Final = 100
 _TEXT_CHARACTERS_MAX: Final = 240
@@ -27,6 +28,10 @@ _CHECKS: Final = {
     UNIT: (
         "systemd unit",
         "On that node, make sure that D-Bus is installed, and run as root: croncord service --update-unit && systemctl restart croncord",
+    ),
+    UNRECORDED: (
+        "unrecorded runs",
+        "The node's daemon log names the jobs and runs. Check whether their work was done twice.",
     ),
     CONTAINERS: (
         "container runtime",

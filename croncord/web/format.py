@@ -141,8 +141,6 @@ _cached = lru_cache(maxsize=4096)
 
 
 def run_state(run: RunView | LastRun) -> str:
-    if (run.state, run.reason) == ("pending", "unreported"):  # it is in no queue
-        return "unreported"
     return shown_state(run.state, run.reason)
 
 

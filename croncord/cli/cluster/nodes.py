@@ -300,9 +300,9 @@ async def remove_node(client: Transport, args: argparse.Namespace) -> None:
 async def _remove(client: Transport, removal: NodeRemoval) -> None:
     """Remove a node, and warn if that leaves cron jobs or timers without a scheduler."""
     nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
-    await client.call(REMOVE_NODE, removal)
     if any(it.autonomous_jobs for it in nodes if it.name == removal.name):
         note(f"warning: {STOP_THE_HOST}")
+    await client.call(REMOVE_NODE, removal)
     if adopted := sum(it.adopted_entries for it in nodes if it.name == removal.name):
         note(
             f"warning: nothing runs {count(adopted, 'adopted entry', 'adopted entries')} of "

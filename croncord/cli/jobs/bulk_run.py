@@ -38,7 +38,7 @@ async def run_jobs(client: Transport, args: argparse.Namespace, request: Json) -
     async def perform(item: Item) -> str:
         job = item.job["id"]
         run = (await start(client, ops.RUN_JOB, ops.JobStart(job=job), request, job=job)).value
-        item.run = run.id
+        item.run, item.detail = run.id, run.node_warning or item.detail
         if run.approval and not run.approval.by:
             item.detail = "waiting for approval"
         elif run.wait and run.wait.is_waiting:

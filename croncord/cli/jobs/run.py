@@ -168,6 +168,7 @@ async def run_job(client: Transport, args: argparse.Namespace) -> int:
     given = ops.JobStart(job=args.jobs[0])
     reply = await start(client, ops.RUN_JOB, given, _run_request(args), job=given.job)
     run = await with_wait_begun(client, reply.value)
+    note_warnings(filter(None, [run.node_warning]))
     waits = _wait_message(run)
     if not (args.wait or args.wait_workflow or args.follow):
         if args.json:
@@ -232,6 +233,8 @@ async def _start_message(client: Transport, run: RunView) -> str:
     """Say that a run has started, unless the leader has skipped it."""
     with contextlib.suppress(CronCordError):  # the run exists, so the command must not fail
         run = await with_start_decided(client, run)
+    if run.node_warning and run.waits_for:
+        return f"Queued a run of {fmt.cell(run.job)}. {fmt.printable(run.waits_for)}"
     if run.state != RunState.SKIPPED:
         return f"Started run {run.id} of {fmt.cell(run.job)}."
     return f"Run {run.id} of {fmt.cell(run.job)} was skipped: {fmt.cell(run.detail or run.reason)}."

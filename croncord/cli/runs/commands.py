@@ -252,7 +252,7 @@ def print_runs(runs: Reply[list[Row]], *, as_json: bool, of_one_job: bool = Fals
         Column("RUN", lambda r: r.id),
         Column("JOB", lambda r: fmt.cell(r.job), priority="low" if of_one_job else "essential"),
         Column("STATE", lambda r: r.state, colour=state_colour),
-        Column("REASON", lambda r: fmt.cell(r.reason or (r.wait and r.wait.summary))),
+        Column("REASON", _reason),
         Column("SCHEDULED", lambda r: fmt.when(r.nominal_time, now), priority="high"),
         Column("NODE", lambda r: fmt.cell(r.node)),
         Column("EXIT", format_exit, align="right"),
@@ -457,6 +457,8 @@ async def kill_run(client: Transport, args: argparse.Namespace) -> int:
     for run_id in await find_active_runs(client, args.run, several=args.all):
         if reply := await _request_kill(client, args, run_id):
             replies.append(reply)
+            if reply.value.node_warning:
+                note(f"warning: {fmt.printable(reply.value.node_warning)}")
             if not args.json and (not args.wait or run_id != args.run):
                 echo(f"Kill requested for run {run_id} of {fmt.cell(reply.value.job)}.")
     if args.wait:
@@ -503,3 +505,9 @@ async def _request_kill(
             raise
     note(f"Run {run_id} has already finished.")
     return None
+
+
+def _reason(run: Row) -> str:
+    if run.reason == "unreported":
+        return "unreported by its node"
+    return fmt.cell(run.reason or (run.wait and run.wait.summary))

@@ -321,7 +321,7 @@ def describe_failures(failures: Collection[OpenFailure]) -> str:
     since = min(it.since for it in silences).astimezone(dt.UTC)
     others = [it for it in failures if not it.silence]
     start = f"{_describe_results(others)};" if others else "has no result:"
-    return f"{start} {nodes} not reported since {since:%F %H:%M} UTC and may still run this job"
+    return f"{start} {nodes} not reported this job since {since:%F %H:%M} UTC and may still run it"
 
 
 def _describe_results(failures: Collection[OpenFailure]) -> str:

@@ -194,7 +194,7 @@ FIELDS: Final = (
     JobField(
         "autonomous", "Autonomous", "--autonomous", "",
         "let the node start the scheduled runs itself, also without the cluster; needs exactly one node, or every node",
-        "Keep running without the cluster. Needs exactly one node, or every node.",
+        "Autonomous: keep running without the cluster. Needs exactly one node, or every node.",
     ),
     JobField(
         "target.on_join", "Run on join", "--on-join", "",

@@ -76,6 +76,7 @@ READ_ONLY = frozenset(
         "mute",
         "problems",
         "unconfirmed_nodes",
+        "unreported_runs",
     }
 )
 """Fields that the cluster adds to a job. They are ignored in a request body."""

@@ -374,8 +374,8 @@ def _because(notice: Notice) -> str:
 
 def _lost(job: str, notice: Notice, zone: tzinfo) -> str:
     if notice.reason == "unreported" and notice.since:
-        silence = f"{notice.node} has not reported{_since(notice, zone)}"
-        return f"{job} has no result: {silence} and may still run this job"
+        silence = f"{notice.node} has not reported this job{_since(notice, zone)}"
+        return f"{job} has no result: {silence} and may still run it"
     return f"{job} lost a run: its result is unknown{_because(notice)}"
 
 

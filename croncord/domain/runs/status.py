@@ -119,6 +119,8 @@ def status(run: HasStatus) -> Status:
 
 def shown_state(state: str, reason: str | None) -> str:
     """Return the key of a run's style. A state without a row, such as `incomplete`, is its own key."""
+    if (state, reason) == ("pending", "unreported"):  # it is in no queue
+        return "unreported"
     return status_of(state, reason).shown if (state, None) in STATUSES else str(state)
 
 

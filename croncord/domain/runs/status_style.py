@@ -28,6 +28,7 @@ STYLES: Final = MappingProxyType({
     "incomplete":    Style("Incomplete",    "missed",    "warn", "",       "line"),
     "running":       Style("Running",       "running",   "run",  "blue",   "frame"),
     "pending":       Style("Queued",        "pending",   "run",  "",       "line"),
+    "unreported":    Style("No report yet", "waiting",   "mute", "",       "line"),
     "warning":       Style("Warning",       "warning",   "warn", "yellow", "pointed"),
     "skipped":       Style("Skipped",       "skipped",   "mute", "yellow", "hollow"),
     "succeeded":     Style("Succeeded",     "succeeded", "ok",   "green",  "bar"),
@@ -59,4 +60,6 @@ def reason_words(reason: str | None) -> str:
     """Return a run's reason as text. A single node that was off also records `no_quorum`."""
     if reason == "no_quorum":
         return "the cluster was not running, or had no leader"
+    if reason == "unreported":
+        return "its node has not reported it"
     return (reason or "").replace("_", " ")

@@ -18,6 +18,7 @@ from croncord.service import Caller, Services
 from croncord.service.adoption_status import handover_text
 from croncord.service.auth.visibility import sees, sees_tags
 from croncord.service.autonomous.definitions import turned_off_warnings
+from croncord.service.autonomous.nodes import contact_warnings, down_owners
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.saving import restorable_spec
@@ -215,6 +216,8 @@ def _affected(
 
 
 def _warnings(state: ClusterState, job: Job) -> Iterator[str]:
+    if down_owners(state, job.id):  # a node that is up confirms within a second
+        yield from contact_warnings(state, job)
     if job.spec.paused:
         yield handover_text(state, job) or "The job is still paused."
     if state.addresses.get(job.id):

@@ -117,6 +117,8 @@ async def rerun(client: Transport, args: argparse.Namespace) -> int:
         note(f"warning: {node} has not reported that run, and may already have run it.")
     reply = await client.call(RERUN, RunRef(run=args.run))
     run = reply.value
+    if run.node_warning and earlier.reason != "unreported":
+        note(f"warning: {fmt.printable(run.node_warning)}")
     message = f"Rerunning {fmt.cell(run.job)} as run {run.id}."
     if run.finished_at:
         message = f"The rerun is run {run.id}, which has already finished: {run.state}."

@@ -55,3 +55,5 @@ class LocalHost(NamedTuple):
     """Why nothing may start now, for example because the cluster refuses this copy of a node."""
     release_cause: Callable[[Run], str] = lambda _: ""
     """Why the host's own scheduler runs this time of an adopted job."""
+    note_unrecorded: Callable[[], None] = lambda: None
+    """Called for each run that has started, and that the cluster will never record."""

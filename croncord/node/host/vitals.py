@@ -14,9 +14,10 @@ from croncord.node.host.boots import Boots
 from croncord.node.host.pressure import Resources, pressure
 from croncord.node.host.user_probe import UserProbe
 from croncord.node.process.cgroup_root import CgroupRoot
-from croncord.protocol.capability_faults import MOUNTS, UNIT
+from croncord.protocol.capability_faults import MOUNTS, UNIT, UNRECORDED
 from croncord.protocol.file_checks import FileStatuses
 from croncord.protocol.vitals import Vitals
+from croncord.text.format import plural
 
 log = logging.getLogger(__name__)
 
@@ -57,6 +58,7 @@ class VitalsProbe:
         """
         self._mount_wait = mount_wait
         self._unit_fault = unit_fault
+        self._unrecorded, self._unrecorded_until = 0, 0.0
         self._checks = checks
         self._counts = counts
         self._clock_offset_ms = clock_offset_ms
@@ -81,6 +83,11 @@ class VitalsProbe:
         self._counts_threads = _can_count_threads()
         psutil.cpu_percent(interval=None)  # each call measures since the previous call
 
+    def note_unrecorded(self) -> None:
+        """Report a run that the cluster lacks as a fault for a day."""
+        self._unrecorded += 1
+        self._unrecorded_until = self._clock.monotonic() + 24 * 3600
+
     def measure(self, running_runs: int, applied_index: int) -> Vitals:
         """Return the current vitals. CPU usage is the mean since the previous measurement."""
         host = psutil.virtual_memory()
@@ -97,6 +104,11 @@ class VitalsProbe:
         )
         self.pressure = self.withheld or self._mount_wait() or pressure(room)
         host_faults = {MOUNTS: self._mount_wait(), UNIT: self._unit_fault}
+        if self._clock.monotonic() >= self._unrecorded_until:
+            self._unrecorded = 0
+        if self._unrecorded:
+            runs = plural(self._unrecorded, "run")
+            host_faults[UNRECORDED] = f"the run history lacks {runs} of reclaimed or purged jobs"
         users = self._users.latest()
         return Vitals(
             name=self._name,

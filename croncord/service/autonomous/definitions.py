@@ -14,8 +14,10 @@ from croncord.domain.delegation import cluster_fields
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
 from croncord.operations import Json
+from croncord.operations.jobs import UnconfirmedJob, unconfirmed_text
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
+from croncord.service.autonomous.nodes import down_owners
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.delegations.qualifying import dependents
 from croncord.state.state import ClusterState
@@ -69,6 +71,8 @@ def turned_off_warnings(
                 f"Job {job.name!r} is no longer autonomous, because this job runs after it. It does "
                 "not start without the cluster. An autonomous job can be awaited with wait_for."
             )
+            if down := down_owners(state, job.id):
+                yield unconfirmed_text([UnconfirmedJob(id=job.id, name=job.name, nodes=down)])
 
 
 def _was_autonomous(state: ClusterState, job: Job, now: datetime) -> bool:

@@ -6,11 +6,15 @@ from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.eligibility import expected_nodes
+from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job, join_names
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
 from croncord.operations.jobs import STOP_THE_SERVICE, UnconfirmedJob, unconfirmed_text
 from croncord.service.adoption_status import handover_text
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
+from croncord.service.lookup import DeletedJobs
 from croncord.service.state_client import StateClient
 from croncord.state.delegations.owners import why_not_delegated
 from croncord.state.state import ClusterState
@@ -67,9 +71,11 @@ def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
     if outdated := [it.node for it in late if it.node not in new]:
         yield unconfirmed_text([UnconfirmedJob(id=job.id, name=job.name, nodes=outdated)])
     needs_node = job.id in state.jobs and not (job.spec.paused or job.spec.target.every_node)
-    if needs_node and any(it.terms.is_recalled and not _is_up(state, it.node) for it in late):
+    former = (it for it in late if it.outlasts_node or job.spec.target.nodes != (it.node,))
+    if needs_node and any(it.terms.is_recalled and not _is_up(state, it.node) for it in former):
         yield (
-            "No other node starts the job until that node is back. If it is gone for good, run "
+            "No other node starts scheduled runs until that node is back. A manual run can overlap "
+            "the runs there. If the node will not return, run "
             f"`croncord job reclaim {shlex.quote(job.name)}`."
         )
     if down := [name for name in down_owners(state, job.id) if owners[name].is_confirmed]:
@@ -77,6 +83,35 @@ def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
             f"The cluster cannot reach {join_names(down)}, which may still run this autonomous job. "
             f"A pause, edit or deletion takes effect there only after a reconnect. {STOP_THE_SERVICE}"
         )
+
+
+def namesake_warnings(state: ClusterState, deleted: DeletedJobs, name: str) -> Iterator[str]:
+    for it in deleted.all(name) if state.delegations else ():
+        if nodes := state.delegations.of_job(it.job.id):
+            yield (
+                f"A deleted job of the same name may still run on {join_names(nodes)}. Pause this "
+                "job until the deletion is confirmed, or stop the CronCord service there and run "
+                f"`croncord job purge {it.job.id}`."
+            )
+
+
+def run_warning(state: ClusterState, run: Run) -> str:
+    """Say what an unreachable node of an autonomous job means for a run; usually empty."""
+    down = [it for it in down_owners(state, run.job_id) if run.target in ("", it)]
+    if run.node in down and run.claimed_at and (run.is_open or run.reason is Reason.NODE_DOWN):
+        return f"The cluster cannot reach {run.node}. A kill takes effect only after a reconnect."
+    if down and run.is_open and not run.is_unreported:
+        return (
+            f"The cluster cannot reach {join_names(down)}, which may still run this job on its "
+            "schedule. The work may be done twice."
+        )
+    return ""
+
+
+def may_be_reported(state: ClusterState, failure: OpenFailure) -> bool:
+    """Whether the node of an autonomous job may still replace the failure by a result."""
+    lost = state.lost.get(failure.run.id)
+    return bool(failure.silence or (lost and lost.node in down_owners(state, failure.job_id)))
 
 
 def undelegated_warnings(state: ClusterState, job: Job) -> Iterator[str]:

@@ -59,7 +59,11 @@ class JobChecksService:
         async for job in paced(seen_jobs(state, caller)):
             if job.spec.paused and is_left_to_host(state, job.id):
                 continue
-            for cause in _causes(job, Requirements.of(state, job), admission):
+            needs, is_delegated = (
+                Requirements.of(state, job),
+                bool(state.delegations.of_job(job.id)),
+            )
+            for cause in _causes(job, needs, admission, is_delegated=is_delegated):
                 names.setdefault(cause, []).append(job.name)
             if job.id in held:
                 cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
@@ -70,13 +74,15 @@ class JobChecksService:
         return JobChecksView(items=adoptions + [_warning(it, names[it]) for it in commonest])
 
 
-def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
+def _causes(
+    job: Job, needs: Requirements, admission: Admission, *, is_delegated: bool
+) -> Iterator[_Cause]:
     spec = job.spec
     if not spec.paused or spec.origin.line:  # an import stays paused until the old scheduler stops
         yield from (_Cause("job users", *it) for it in user_failures(admission, needs))
     if spec.paused:
         return
-    obstacle = obstacle_for(admission, needs)
+    obstacle = None if is_delegated else obstacle_for(admission, needs)
     if obstacle and obstacle.reason is not Reason.NO_CAPACITY:  # that ends when other runs do
         yield _Cause("job targets", f"cannot run on any node, because {obstacle.text}")
     elif spec.target.every_node and (missing := admission.missing_settings(needs)):

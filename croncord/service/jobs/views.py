@@ -158,6 +158,7 @@ def job_view(
         ),
         last_run=_last_run(state.result_of(job.id), runs, unacknowledged_count(state, job)),
         running=len(runs),
+        unreported_runs=sum(it.is_unreported for it in runs),
         created_at=iso_utc(job.created_at),
         updated_at=iso_utc(job.updated_at),
         updated_by=job.updated_by,

@@ -32,7 +32,12 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import turned_off_warnings
-from croncord.service.autonomous.nodes import contact_warnings, starting_nodes, undelegated_warnings
+from croncord.service.autonomous.nodes import (
+    contact_warnings,
+    namesake_warnings,
+    starting_nodes,
+    undelegated_warnings,
+)
 from croncord.service.jobs.heartbeats import heartbeat_warnings
 from croncord.service.jobs.matching_nodes import (
     node_warnings,
@@ -44,7 +49,7 @@ from croncord.service.jobs.wait_warnings import (
     endless_wait_warnings,
     mixed_zone_warnings,
 )
-from croncord.service.lookup import may_use_secret
+from croncord.service.lookup import DeletedJobs, may_use_secret
 from croncord.service.script_checker import ScriptWarnings
 from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.runs.after_end import has_scheduled_run
@@ -78,6 +83,7 @@ class JobWarnings:
         self._state = state
         self._graph = draft or state
         self._caller = caller
+        self._deleted = DeletedJobs(state, caller)
         self._now = now
         self._node_reports = node_reports
         self._starts: dict[str, frozenset[str]] = {}
@@ -205,6 +211,7 @@ class JobWarnings:
 
     def _autonomy(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         yield from turned_off_warnings(self._state, self._caller, spec, old, self._now)
+        yield from namesake_warnings(self._state, self._deleted, spec.name)
         if old is not None:
             yield from contact_warnings(self._state, old)
         if spec.autonomous and not cluster_fields(spec):

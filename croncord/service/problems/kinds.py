@@ -113,6 +113,7 @@ def _failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     return msgspec.structs.replace(
         _of_job(state, job, "failure", "failure", describe_failures(failures)),
         advice=f"croncord failure list --job {shlex.quote(job.name)}{option}",
+        label="No result" if all(it.run.state == "lost" for it in failures) else "",
         run_id=shown.run.id,
         since=min(it.since for it in failures),
         worsened_at=max(it.since for it in alerting or failures),

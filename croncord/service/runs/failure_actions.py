@@ -11,6 +11,7 @@ from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFou
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
+from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
@@ -51,7 +52,7 @@ class FailureActions:
     async def rerun(self, caller: Caller, change: ops.FailureRerun) -> ops.FailureReport:
         body = change.body
         _reject_note(body)
-        action = partial(self._rerun_once, continued={})
+        action = partial(self._rerun_once, continued={}, is_by_id=bool(body.run))
         matches = partial(CurrentFailure.matches, group=body.group, acknowledged=body.acknowledged)
         return await self._for_each(caller, body, action, matches, one_per_group=True)
 
@@ -124,18 +125,25 @@ class FailureActions:
         return _result(failure)
 
     async def _rerun_once(
-        self, caller: Caller, failure: CurrentFailure, *, continued: dict[str, ops.FailureResult]
+        self,
+        caller: Caller,
+        failure: CurrentFailure,
+        *,
+        continued: dict[str, ops.FailureResult],
+        is_by_id: bool,
     ) -> ops.FailureResult:
         """Rerun a failure, unless this request has already continued its run group."""
         group = failure.entry.group
         if (first := continued.get(group)) is not None:
             return _result(failure, rerun=first.rerun, awaits_approval=first.awaits_approval)
-        result = await self._rerun(caller, failure)
+        result = await self._rerun(caller, failure, is_by_id=is_by_id)
         if group and not result.error:
             continued[group] = result
         return result
 
-    async def _rerun(self, caller: Caller, failure: CurrentFailure) -> ops.FailureResult:
+    async def _rerun(
+        self, caller: Caller, failure: CurrentFailure, *, is_by_id: bool
+    ) -> ops.FailureResult:
         """Resume from the last try, which the cluster does only once for each run."""
         state = self._state_client.state
         if active := failure.active_rerun(state):
@@ -145,7 +153,7 @@ class FailureActions:
             return _result(failure, rerun=active, error=error)
         if not is_still_open(state, failure.job, failure.run.id):
             return _result(failure, error="the job has run again in the meantime.")
-        if obstacle := self._failures.cannot_rerun(failure.entry):
+        if obstacle := self._failures.cannot_rerun(failure.entry, is_by_id=is_by_id):
             return _result(failure, error=obstacle)
         last = self._reruns.last_try(failure.run.id)
         if last.variant == "nothing_after_failure":
@@ -161,7 +169,10 @@ class FailureActions:
             return _result(failure, rerun=run.id, error=error)
         queued = self._state_client.state.open_runs.get(run.id)
         awaits_approval = queued is not None and queued.awaits_approval
-        return _result(failure, rerun=run.id, awaits_approval=awaits_approval)
+        is_unreported = failure.run.reason == "unreported" or may_be_reported(state, failure.entry)
+        return _result(
+            failure, rerun=run.id, awaits_approval=awaits_approval, is_unreported=is_unreported
+        )
 
     async def _repeat(self, caller: Caller, failure: CurrentFailure, last: Run) -> RunView:
         work, state = failure.entry.work, self._state_client.state
@@ -199,6 +210,5 @@ def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:
         job=failure.job.name,
         node=run.target,
         work=failure.entry.work.text,
-        is_unreported=run.reason == "unreported",
         **fields,
     )

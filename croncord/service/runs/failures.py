@@ -20,6 +20,7 @@ from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.visibility import sees_all
+from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job, job_ids_with_tags
@@ -208,7 +209,7 @@ class FailureService:
         run = state.run(run_id) or self._ledger.get(run_id)
         return redact_run(state, self._ledger, caller, run).detail if run else ""
 
-    def cannot_rerun(self, failure: OpenFailure) -> str:
+    def cannot_rerun(self, failure: OpenFailure, *, is_by_id: bool = False) -> str:
         """Return why a failure cannot be rerun; empty if it can."""
         if failure.is_overflow:
             return (
@@ -220,6 +221,8 @@ class FailureService:
         run = state.run(failure.run.id) or self._ledger.get(failure.run.id)
         if (job and job.spec.heartbeat) or (run and run.trigger is Trigger.ELSEWHERE):
             return "The job runs outside CronCord. Run it again there, or acknowledge this."
+        if not is_by_id and may_be_reported(state, failure):
+            return "Left out of bulk reruns, because its node may still report the result."
         if run:
             return ""
         return (

@@ -34,6 +34,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
 from croncord.service.auth.visibility import sees_all, sees_job_id, tags_of, visible_job_ids
+from croncord.service.autonomous.nodes import run_warning
 from croncord.service.cache import Cache, size_of
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
@@ -213,6 +214,7 @@ class RunService:
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
+            node_warning=run_warning(state, run),
             wait=wait_view(run, state, self._node_reports(), caller),
         )
 
@@ -275,7 +277,7 @@ class RunService:
         """Count the queued and running runs that the caller can see. Reads the local state."""
         state = self._state_client.state
         job_ids = job_ids_with_tags(state, caller, tags)
-        return Counter(run.state for run in open_runs_of(state, job_ids))
+        return Counter(run.state for run in open_runs_of(state, job_ids) if not run.is_unreported)
 
     def _newest(self, state: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
         rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
@@ -323,7 +325,8 @@ class RunService:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
         if isinstance(value, Run):
             state = self._state_client.state
-            return run_view(with_business_date(state, redact_wait(state, caller, value)))
+            run = with_business_date(state, redact_wait(state, caller, value))
+            return run_view(run, node_warning=run_warning(state, run))
         return run_view(self._find(self._state_client.state, caller, value))
 
     # Changing
@@ -345,7 +348,10 @@ class RunService:
                 at=at, by=caller.name, run_id=run.id, grace_seconds=grace_seconds
             )
         )
-        return run_view(redact_wait(self._state_client.state, caller, changed))
+        state = self._state_client.state
+        return run_view(
+            redact_wait(state, caller, changed), node_warning=run_warning(state, changed)
+        )
 
     async def _kill_group(self, caller: Caller, run: Run, grace_seconds: int | None) -> None:
         if not run.group:

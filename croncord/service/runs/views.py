@@ -46,6 +46,7 @@ def run_view(
     log: LogInfo | None = None,
     confirmed_bytes: int | None = None,
     waits_for: str = "",
+    node_warning: str = "",
     wait: WaitView | None = None,
 ) -> RunView:
     """Return the view of a run.
@@ -98,6 +99,7 @@ def run_view(
         if run.kill
         else None,
         waits_for=waits_for,
+        node_warning=node_warning,
         wait=wait or wait_view(run),
     )
 

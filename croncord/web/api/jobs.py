@@ -43,7 +43,9 @@ def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
         job = msgspec.structs.replace(
             job, pause_note="", paused_until=None, mute=None, problems=[], next_ping=None
         )
-        job = msgspec.structs.replace(job, autonomous=False, unconfirmed_nodes=[])
+        job = msgspec.structs.replace(
+            job, autonomous=False, unconfirmed_nodes=[], unreported_runs=0
+        )
     if job.managed_by and _is_old_cli(call):
         return msgspec.structs.replace(job, managed_by=None)
     return job

@@ -133,6 +133,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "printable": printable,
         "sentence": sentence,
         "local_times": local_times,
+        "commands": commands,
         "notice_kind": format.notice_kind,
         "schedule_words": schedule_words,
         "every": every,
@@ -404,6 +405,12 @@ def set_preference(response: web.Response, name: str, value: str) -> None:
 def local_times(context: Context, message: str | None) -> str:
     """Show the times in a message of CronCord in the page's time zone. Not for users' text."""
     return format.on_clock(message or "", context["zone"])
+
+
+def commands(message: str) -> Markup:
+    """Show the CronCord commands that a message has in backticks as code."""
+    parts = enumerate(re.split(r"`(croncord [^`]+)`", message))
+    return Markup().join(Markup("<code>%s</code>") % it if n % 2 else it for n, it in parts)
 
 
 @jinja2.pass_context

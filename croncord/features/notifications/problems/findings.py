@@ -183,6 +183,8 @@ def _nodes_ending(state: ClusterState, known: ProblemChange, names: list[str]) -
 def _cause(run: Run) -> Cause:
     if run.delegated_to and run.reason is Reason.LATE:
         return Cause("late on its node", "its node did not start the run in time")
+    if run.state == "lost" and run.reason is Reason.NODE_DOWN:
+        return Cause(NODES, "its node became unreachable during the run")
     cause = _SHARED_CAUSES.get(run.reason) or cause_of(run)
     ending = f"exit code {run.exit_code}" if run.exit_code else reason_words(run.reason)
     return Cause(cause.id, cause.message or ending)

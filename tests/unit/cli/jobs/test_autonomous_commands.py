@@ -6,16 +6,21 @@ from datetime import timedelta
 import pytest
 
 from croncord.domain.auth.credentials import ANY_USER, Grant
+from croncord.domain.delegation import Entry
 from croncord.domain.feature_level import Rule
-from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import tick_run_id
+from croncord.features.notifications.problems.findings import _cause
 from croncord.features.sources.commit_reader import _commit_job
 from croncord.jobfiles.tree import read_tree
-from croncord.operations import ReadInput
+from croncord.operations import STOP_THE_HOST, ReadInput
 from croncord.service import Caller
 from croncord.service.autonomous import nodes
+from croncord.service.cluster.job_checks import JobChecksService
 from croncord.state.cluster.nodes import MarkNodes
+from croncord.state.delegations.expecting import ExpireReports
 from croncord.state.delegations.reports import JobReport, ReportRuns
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
 from tests.support.backend.managed_source import SampleSource
 from tests.support.backend.services import ADMIN
@@ -242,7 +247,11 @@ def test_reclaim_takes_the_job_only_from_a_node_that_is_down(croncord, node, dum
     assert "Nothing was changed" in "".join(croncord("job", "reclaim", "dump")[1:])
     assert "that are up: n2" in croncord("job", "reclaim", "dump", "--node", "n2")[2]
     node.do(cut_off(node.backend))
-    assert "job reclaim dump" in croncord("job", "edit", "dump", "--no-autonomous")[2]
+    croncord("job", "pause", "dump")
+    assert "job reclaim" not in croncord("job", "resume", "dump")[2]
+    assert (
+        "job reclaim dump" in croncord("job", "edit", "dump", "--node", "n1", "--no-autonomous")[2]
+    )
     _, out, err = croncord("job", "reclaim", "dump", "--json")
     assert json.loads(out) == {"name": "dump", "nodes": ["n2"]}
     assert "service is stopped" in err
@@ -281,3 +290,106 @@ async def test_the_pages_of_deleted_jobs_name_the_node(backend, page_client):
     await backend.services.jobs.delete(ADMIN, "dump")
     assert "may still run on n2" in await page_client.text("/deleted-jobs")
     assert UNCONFIRMED in await page_client.text(f"/deleted-jobs/{job.id}")
+
+
+async def lose(backend):
+    run_id, state = await cut_off(backend), backend.replica.state
+    at = state.open_runs[run_id].report_by
+    await backend.do(ExpireReports(at=at, term=state.term, limit=1))
+    return run_id
+
+
+@pytest.mark.parametrize("jobs", [["dump"], ["dump", "dump"]])
+def test_a_manual_run_warns_of_the_former_node(croncord, node, dump, jobs):
+    node.do(cut_off(node.backend))
+    assert "starts scheduled runs" in croncord("job", "edit", "dump", "--node", "n1")[2]
+    text = " ".join("".join(croncord("job", "run", *jobs)[1:]).split())
+    assert "cannot reach n2, which may still run this job" in text
+    assert "Started" not in text
+
+
+def test_a_bulk_rerun_leaves_out_what_may_be_reported(croncord, node, dump):
+    run_id = node.do(lose(node.backend))
+    for selection in ("--all", "--job=dump"):
+        assert "may still report" in croncord("failure", "rerun", selection)[1]
+    assert not node.state.open_runs
+    status, _, err = croncord("failure", "rerun", "--run", run_id)
+    assert (status, "may have done the work" in err) == (0, True)
+
+
+def test_a_bulk_rerun_includes_a_reclaimed_run(croncord, node, dump):
+    node.do(lose(node.backend))
+    croncord("job", "reclaim", "dump")
+    assert croncord("failure", "rerun", "--all")[0] == 0
+
+
+def test_a_new_job_warns_of_a_deleted_namesake(croncord, dump):
+    croncord("job", "delete", "dump")
+    assert f"job purge {dump.id}" in croncord("job", "create", "dump", "--command", "true")[2]
+    assert croncord("job", "purge", dump.id, "--yes")[0] == 0
+    assert "same name" not in "".join(croncord("job", "show", "dump")[1:])
+
+
+def test_a_restore_names_the_unreachable_node(croncord, node, dump):
+    node.do(cut_off(node.backend))
+    croncord("job", "delete", "dump")
+    assert UNCONFIRMED in croncord("job", "restore", "dump")[2]
+
+
+def test_a_dependent_names_the_unreachable_node(node, adopted, apply):
+    node.do(cut_off(node.backend))
+    assert UNCONFIRMED in apply(LOAD)[2]
+
+
+def test_an_unreported_run_is_neither_queued_nor_without_a_node(croncord, node, dump):
+    node.do(cut_off(node.backend))
+    assert "no report yet" in croncord("job", "list")[1]
+    assert "unreported by its node" in croncord("run", "list")[1]
+    assert not node.backend.services.runs.active_counts(ADMIN)
+    checks = node.backend.services.get(JobChecksService).checks(ADMIN, ReadInput())
+    assert node.do(checks).items == []
+
+
+def test_the_warning_comes_before_a_node_is_removed(croncord, node, dump, monkeypatch):
+    notes = []
+    monkeypatch.setattr(
+        "croncord.cli.cluster.nodes.note", lambda it: notes.append((it, "n2" in node.state.nodes))
+    )
+    croncord("node", "remove", "n2", "--force")
+    assert notes[0] == (f"warning: {STOP_THE_HOST}", True)
+
+
+@pytest.mark.full
+async def test_pages_do_not_take_silence_for_a_failure(backend, page_client):
+    await add_dump(backend)
+    await page_client.sign_in()
+    await lose(backend)
+    await backend.services.jobs.patch(ADMIN, "dump", {"target": {"nodes": ["n1"]}})
+    page = await page_client.text("/jobs/dump")
+    assert "<code>croncord job reclaim dump</code>" in page
+    assert "No result" in page
+    assert "Failed" not in page
+    assert "Run again" not in await page_client.text("/")
+    run = await backend.services.jobs.run(ADMIN, "dump")
+    assert "may be done twice" in await page_client.text(f"/runs/{run.id}")
+
+
+def test_a_run_that_was_lost_while_running_may_still_be_reported(croncord, node, dump):
+    run_id, state = node.do(cut_off(node.backend)), node.state
+    due = state.open_runs[run_id].nominal_time
+    [owner] = state.delegations.values()
+    entry = Entry(time=due, at=due, action="started", job_version=1)
+    report = JobReport(
+        job_id=dump.id, delegation=owner.terms.id, job_version=1, until=due, entries=(entry,)
+    )
+    lost = Conclusion(run_id=run_id, attempt=1, state=RunState.LOST, reason=Reason.NODE_DOWN)
+    for command in (
+        MarkNodes(at=due, term=state.term, up=("n2",)),
+        ReportRuns(at=due, node="n2", instance="", member="n1", reports=(report,)),
+        MarkNodes(at=due, term=state.term, down=("n2",)),
+        ConcludeRuns(at=due, term=state.term, conclusions=(lost,)),
+    ):
+        node.do(node.backend.do(command))
+    assert "became unreachable" in _cause(state.lost[run_id]).message
+    assert "may still report" in croncord("failure", "rerun", "--all")[1]
+    assert "only after a reconnect" in croncord("run", "kill", run_id)[2]
