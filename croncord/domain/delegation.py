@@ -9,7 +9,7 @@ import msgspec
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
 from croncord.domain.runs.delays import jitter_seconds
-from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.lifecycle import MaybeReason, Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, milliseconds, run_id, tick_key
 
 REPORT_WITHIN: Final = timedelta(seconds=60)
@@ -73,6 +73,8 @@ class Delegation(Value, frozen=True, kw_only=True):
     """The keys in `BACKLOG` that may have its unreported times."""
     excess: int = 0
     """How many more times it has lately reported than one per second of the schedule."""
+    stops: tuple[tuple[Instant, MaybeReason], ...] = ()
+    """Each time at which the job was paused or deleted, or no longer so, since the recall."""
     outlasts_node: bool = False
     """Set by a restore from a backup, whose former nodes may still be running."""
 
@@ -84,6 +86,9 @@ class Delegation(Value, frozen=True, kw_only=True):
     def is_confirmed(self) -> bool:
         return self.confirmed_version == self.terms.job_version and not self.terms.is_recalled
 
+    def stop_at(self, time: datetime) -> Reason | None:
+        return next((reason for at, reason in reversed(self.stops) if at <= time), None)
+
     def has_passed(self, time: datetime, now: datetime) -> bool:
         """Whether the leader, whose clock shows `now`, will decide nothing more up to that time."""
         if time <= self.reported_until:
@@ -91,7 +96,10 @@ class Delegation(Value, frozen=True, kw_only=True):
         return time <= now and (self.undecided_from is None or time < self.undecided_from)
 
 
-Action = Literal["started", "caught_up", "overlap", "queue_full", "released", "late", "host_off"]
+Action = Literal[
+    "started", "caught_up", "overlap", "queue_full", "released", "late", "host_off", "returned"
+]
+"""`returned`: a recall came before the node could catch up on the time, so the leader does."""
 
 
 class Entry(Value, frozen=True, kw_only=True):
@@ -124,7 +132,7 @@ class Entry(Value, frozen=True, kw_only=True):
 
 def run_of(job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry) -> Run:
     """Return the pending record of an entry, for both its script and the run history."""
-    trigger = Trigger.CATCH_UP if entry.action == "caught_up" else Trigger.SCHEDULE
+    trigger = Trigger.CATCH_UP if entry.action in ("caught_up", "returned") else Trigger.SCHEDULE
     delay = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(entry.time))
     defaults, given = job.spec.default_parameter_values(), entry.parameters or {}
     # A worker must not pass its own values to a rerun on another node.

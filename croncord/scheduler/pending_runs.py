@@ -263,7 +263,7 @@ class PendingRuns:
         """Skip a run that was assigned before a lost run of the same job reconnected."""
         job = self._state.job_version(run.job_id, run.job_version)
         other = running_beside(self._state, run)
-        if other and job is not None and self._is_skipped(run, job):
+        if other and job is not None and self._is_skipped(run, job, self._state.open_runs[other]):
             skip = overlap_with(other)
             self._conclude(run, skip.state, skip.reason, skip.detail)
 
@@ -387,7 +387,7 @@ class PendingRuns:
         active = self._overlapping_active(run, job)
         if job.spec.overlap == "replace" and overlap != "always_queue" and not run.group:
             self._replace(run, job, active)
-        elif active and self._is_skipped(run, job):
+        elif active and self._is_skipped(run, job, active[0]):
             skip = self._skip_beside(run, job, active[0])
             self._conclude(run, skip.state, skip.reason, skip.detail)
         return not active and run.id not in self._concluded
@@ -412,10 +412,13 @@ class PendingRuns:
         )
         return [*overlapping_active_runs(self._state, job, run.id, run.target), *started]
 
-    def _is_skipped(self, run: Run, job: Job) -> bool:
+    def _is_skipped(self, run: Run, job: Job, active: Run) -> bool:
         """Whether the run is skipped instead of waiting for the job's active run."""
         if job.spec.overlap != "skip" or run.attempt > 1 or queues(run):
             return False
+        node = self._state.nodes.get(active.delegated_to)
+        if node and (active.late_report or run.decided_at < node.changed_at):
+            return False  # a run that is reported after an outage may have ended long ago
         return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
     def _replace(self, run: Run, job: Job, active: list[Run]) -> None:

@@ -31,14 +31,18 @@ SETTLED_SECONDS = 35.0
 _LOOK_SECONDS = 0.25
 _RESULTS = {"exited 0": "succeeded", "exited 3": "failed", "power": "lost"}
 
+TWO_MINUTES = ("30 1-59/2 * * * *",)
+
 
 def every(period):
-    """Return the schedule of the multiples of `period`, a divisor of 60, in simulated time."""
+    """Return the schedule of the multiples of `period`, a divisor of 60 or 120 itself, in simulated time."""
+    if period == 120:
+        return TWO_MINUTES
     return (",".join(str(it) for it in range(60) if (it - 30) % period == 0) + " * * * * *",)
 
 
 def times_of(spec, after, until):
-    period = 60 // len(spec.schedule[0].split(","))
+    period = 120 if spec.schedule == TWO_MINUTES else 60 // len(spec.schedule[0].split(","))
     return range((math.floor(after / period) + 1) * period, math.floor(until) + 1, period)
 
 

@@ -28,6 +28,7 @@ class Host(Machine):
         self.store = SlowStore()
         self.local = set()
         self.is_refused = False
+        self.unrecorded = []
         self.released_at = None
         """The time in a receipt of `release --local`."""
         self.booted_at = None
@@ -70,6 +71,7 @@ class Host(Machine):
             instance_seconds=lambda: self._world.time - self.booted_at,
             off_periods=lambda: self.off_periods,
             obstacle=lambda: "it is a duplicate" if self.is_refused else "",
+            note_unrecorded=lambda: self.unrecorded.append(self._world.time),
             release_cause=self._release_cause,
         )
         return {"runner": runner, "instance": self.boot, "local": local}

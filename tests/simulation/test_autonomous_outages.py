@@ -302,6 +302,22 @@ async def test_reclaimed_node_drops_its_delegation_when_it_returns(s):
     s.heal()
     await s.at(65)
     assert (s.results(20, 30), s.starts("w1"), s.starts("w2")) == (LOST, tens(10, 30), tens(40, 60))
+    assert len(s.w1.machine.unrecorded) == 2
+
+
+@case()
+async def test_reported_runs_are_not_taken_for_unrecorded_ones(s):
+    await s.until(lambda: s.results(20) == RAN)
+    s.w1.kill()
+    assert s.w1.machine.local, "the daemon had not cleaned up yet"
+    s.heal()
+    await s.at(35)
+    s.w1.cut_off()
+    await s.save(target=on("w2"))
+    await s.at(55)
+    s.heal()
+    await s.at(65)
+    assert (s.owners, s.w1.machine.unrecorded) == (["w2"], [])
 
 
 async def restore(s, *, catch_up):

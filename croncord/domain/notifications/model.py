@@ -454,4 +454,4 @@ class Watch(_Value, frozen=True, kw_only=True):
     recorded_until: Annotated[_Moment | None, feature_level.since(6)] = None
     """A heartbeat job's last missed ping or reported failure. Only later pings can be missed."""
     last_unreported: Annotated[_Moment | None, feature_level.since(6)] = None
-    """The newest unreported time of the open alert."""
+    """When the newest unreported run of the open alert was marked as lost."""

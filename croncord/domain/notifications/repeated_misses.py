@@ -19,7 +19,7 @@ SERIES_GAP: Final = timedelta(hours=1)
 def with_unreported(watch: Watch, run: Run, at: datetime) -> Watch:
     last = watch.last_unreported if watch.trouble else None
     if run.is_unreported:
-        last = max(run.nominal_time, min(last or run.nominal_time, at))
+        last = at
     return replace(watch, last_unreported=last)
 
 

@@ -84,7 +84,7 @@ class Decider:
         if late and not is_due and not self._facts.off_periods and catch_up_host(self._job.spec):
             self._look_in(_LOOK)
             return []
-        chosen = None if is_due else next(filter(self._may_catch_up, reversed(late)), None)
+        chosen = None if is_due else self._to_catch_up(late)
         entries = [self._missed(it) for it in takewhile(lambda it: it is not chosen, late)]
         if chosen is not None:
             local.late = waited if waited and waited[0] == chosen.time else None
@@ -97,7 +97,14 @@ class Decider:
 
     def given_up(self) -> list[Entry]:
         """Return the entries of all late times, for a recall."""
-        return [self._missed(it) for it in self._late_and_current()[0]]
+        late, current = self._late_and_current()
+        chosen = None if current and current.due <= self._facts.now else self._to_catch_up(late)
+        return [
+            self._entry(it, "returned", "") if it is chosen else self._missed(it) for it in late
+        ]
+
+    def _to_catch_up(self, late: deque[_Time]) -> _Time | None:
+        return next(filter(self._may_catch_up, reversed(late)), None)
 
     def _late_and_current(self) -> tuple[deque[_Time], _Time | None]:
         """Return the newest late times, without reading all of a long outage, and the next time."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.delegation import Delegation, Entry, run_of
 from croncord.domain.model import Job
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, tick_run_id
 from croncord.domain.runs.start_window import REPEATED_HOURS
 from croncord.errors import CronCordError, ScheduleError, StoreError
 from croncord.node.agent.inputs import Inputs
@@ -81,6 +81,8 @@ class LocalJobs:
         """Attempts without an entry that the agent has not taken over."""
         self._former_jobs: set[str] = set()
         """Their scripts may outlast their delegations."""
+        self._next_in_turn: dict[str, tuple[str, float]] = {}
+        """By job ID, a claimed run that precedes the next local start, as long as it keeps asking."""
         self._is_stopping = False
         self._problem = ""
         self._writing = asyncio.Lock()
@@ -141,14 +143,30 @@ class LocalJobs:
         return key in self._host.runner.local_attempts()
 
     def blocks(self, run: Run) -> bool:
-        """Whether a run from the cluster would overlap one that this node has started itself."""
+        """Whether a run from the cluster would overlap or repeat one that this node starts itself."""
+        if run.rerun_of and self._will_report_original(run):
+            return True
         if run.job_id not in self._journal.jobs and run.job_id not in self._former_jobs:
             return False
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None or job.spec.overlap == "allow" or run.backfill:
             return False
         own = map(self.has_attempt, self._host.runner.scripts_of(job.id))
-        return job.id in self._starting or any(own)
+        is_blocked = job.id in self._starting or any(own)
+        if is_blocked and run.claimed_at:
+            self._next_in_turn[job.id] = run.id, self._clock.monotonic() + _RETRY_SECONDS
+        elif run.claimed_at:
+            self._next_in_turn.pop(job.id, None)
+        return is_blocked
+
+    def _will_report_original(self, rerun: Run) -> bool:
+        local, time = self._journal.jobs.get(rerun.job_id), rerun.nominal_time
+        owner = self._replica.state.delegations.of_node(self._name).get(rerun.job_id)
+        job = local.definition.job if local else None
+        if not (local and job and owner) or time <= owner.reported_until:
+            return False
+        is_scheduled = rerun.rerun_of == tick_run_id(job, time, local.terms.target)
+        return is_scheduled and (local.has_entry(time) or local.progress.done_until < time)
 
     # The cluster
 
@@ -348,6 +366,9 @@ class LocalJobs:
         running = min((it.run_id for it in self._host.runner.scripts_of(local.id)), default="")
         if local.id in self._starting and not running:  # the runner does not know it yet
             return []
+        claimed, until = self._next_in_turn.get(local.id, ("", 0.0))
+        if not running and facts.monotonic < until:
+            running = claimed
         try:
             entries = Decider(local, job, facts, running).entries()
         except ScheduleError as error:  # for instance a time zone that only other nodes know

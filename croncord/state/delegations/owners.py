@@ -3,6 +3,7 @@
 
 from collections.abc import Collection, Iterable
 from datetime import datetime
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -11,6 +12,8 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import expected_nodes, may_run
 from croncord.domain.model import Job, Name, join_names
 from croncord.domain.node_model import Node
+from croncord.domain.runs.gates import GATES, Source, stopping_pause
+from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import named_nodes
 from croncord.domain.runs.record import Run
 from croncord.state.adoptions.table import ADOPTIONS, is_adopted_on
@@ -20,6 +23,8 @@ from croncord.state.delegations.expecting import RECLAIMED, expected_runs, lose,
 from croncord.state.deleted_jobs import job_event
 from croncord.state.failures.recording import settle_silence
 from croncord.state.state import ClusterState, Outcome, refuse
+
+_STOPS_KEPT: Final = 20
 
 
 def why_not_delegated(state: ClusterState, job: Job, node: Node) -> str:
@@ -136,13 +141,23 @@ def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Ru
     terms = owner.terms if job is None else _following_times(owner.terms, job)
     if job is None or node is None or _is_unwanted(state, job, node, terms):
         terms = replace(terms, is_recalled=True)
-    elif not terms.is_recalled:
+    if terms.is_recalled:
+        owner = _with_stop(state, owner, job, command.at)
+    elif job and node:
         is_adopted = is_adopted_on(state, node.name, job.id)
         terms = replace(terms, job_version=job.version, is_adopted=is_adopted)
     if terms.set_back_at and terms.set_back_at != owner.terms.set_back_at:
         owner = replace(owner, reported_until=min(owner.reported_until, terms.set_back_at))
     state.delegations.put(replace(owner, terms=terms, undecided_from=job.next_due if job else None))
     return []
+
+
+def _with_stop(state: ClusterState, owner: Delegation, job: Job | None, at: datetime) -> Delegation:
+    gates = GATES[Source.SCHEDULE]
+    stop = stopping_pause(gates, job, is_cluster_paused=state.paused) if job else Reason.DELETED
+    if stop == (owner.stops[-1][1] if owner.stops else None):
+        return owner
+    return replace(owner, stops=(*owner.stops, (at, stop))[-_STOPS_KEPT:])
 
 
 def _is_unwanted(state: ClusterState, job: Job, node: Node, terms: Terms) -> bool:

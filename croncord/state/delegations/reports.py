@@ -2,6 +2,7 @@
 """A node's report of the delegated times that it has started, skipped or missed."""
 
 from collections.abc import Iterable
+from datetime import timedelta
 from typing import Final
 
 from msgspec.structs import replace
@@ -12,7 +13,6 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import is_in_target
 from croncord.domain.runs.record import Run
-from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.command import Command, Event, Part
 from croncord.state.delegations.alerts import extend_hold
 from croncord.state.delegations.expecting import expected_runs, lose
@@ -21,13 +21,16 @@ from croncord.state.deleted_jobs import job_event
 from croncord.state.failures.recording import settle_silence
 from croncord.state.notifications.alerts import withdraw_unmet
 from croncord.state.runs.backlog import drop_from_backlog
-from croncord.state.runs.endings import end_run, not_launched, store_runs
-from croncord.state.runs.missed_times import forget_missed_times, note_missed_time
+from croncord.state.runs.endings import end_run, not_launched, skip_pending, store_runs
+from croncord.state.runs.missed_times import forget_missed_times
 from croncord.state.runs.starting import admit, with_version
 from croncord.state.state import ClusterState, Outcome, refuse
 
 EXCESS_MAX: Final = 10_000
 """After a wrong clock, a node can move a whole journal of early runs into a few seconds."""
+_PROMPT: Final = timedelta(seconds=5)
+"""A connected node reports a start within this time."""
+_MISFIRES: Final = ("late", "host_off", "returned")
 _ENDS: Final[dict[Action, tuple[RunState, Reason]]] = {
     "overlap": (RunState.SKIPPED, Reason.OVERLAP),
     "queue_full": (RunState.SKIPPED, Reason.QUEUE_FULL),
@@ -144,20 +147,11 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         if entry.business_date and abs(entry.business_date.year - entry.time.year) > 1:
             run = replace(run, business_date=None)  # date arithmetic must not overflow
         withdraw_unmet(state, run)
-        if entry.is_overdue(self.at):
-            is_older = report.newest_start is not None and entry.time < report.newest_start
+        is_older = report.newest_start is not None and entry.time < report.newest_start
+        if entry.is_overdue(self.at) or (is_older and self.at - entry.at > _PROMPT):
             run = replace(run, late_report="older" if is_older else "newest")
         if not entry.has_started:
-            end, reason = _ENDS[entry.action]
-            if end is RunState.MISSED and job.paused_at and job.paused_at <= entry.time:
-                end, reason = RunState.SKIPPED, Reason.PAUSED
-            run = not_launched(run, end, reason, self, entry.detail)
-            adoption = ADOPTIONS.of(state).get(job.id)
-            is_last = report.is_final and entry.time == report.until
-            if is_last and adoption and adoption.phase == "releasing":
-                # The recall came before the node could catch up, so the leader does.
-                note_missed_time(state, replace(run, delegated_to=""))
-            return end_run(state, run, self)
+            return self._record_unstarted(state, owner, run, entry)
         members = [it for it in state.nodes.index.members if state.nodes[it].up]
         run = replace(
             run,
@@ -167,9 +161,28 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             due_at=min(run.due_at, max(entry.at, entry.time)),
             claimed_at=run.decided_at,
         )
-        (state.reopen_run if known and not known.is_open else state.put_run)(run)
         forget_missed_times(state, run)
-        return []
+        return self._open(state, run)
+
+    def _open(self, state: ClusterState, run: Run) -> list[Run]:
+        """Store the run in place of its unreported record, and of reruns that still wait."""
+        is_on_time = run.id in state.open_runs
+        (state.reopen_run if state.has_finished_run(run.id) else state.put_run)(run)
+        others = () if is_on_time else state.runs_of_job(run.job_id, run.target)
+        reruns = [it for it in others if it.rerun_of == run.id and not it.attempts]
+        detail = f"{self.node} has now reported run {run.id}, which this one would repeat"
+        return skip_pending(state, reruns, Reason.REPLACED, self, detail)
+
+    def _record_unstarted(
+        self, state: ClusterState, owner: Delegation, run: Run, entry: Entry
+    ) -> list[Run]:
+        if entry.action in _MISFIRES and (stop := owner.stop_at(entry.time)):
+            return self._skip(state, run, stop)
+        if entry.action == "returned" and owner.terms.is_recalled:
+            run = replace(run, due_at=self.at, decided_at=self.at, late_report="")
+            return self._open(state, run) + self._hand_back(state, run, [])
+        end, reason = _ENDS.get(entry.action, _ENDS["late"])
+        return end_run(state, not_launched(run, end, reason, self, entry.detail), self)
 
     def _hand_back(self, state: ClusterState, run: Run, others: list[Run]) -> list[Run]:
         """Turn a time that the node will never start into an ordinary run."""

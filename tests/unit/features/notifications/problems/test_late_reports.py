@@ -301,3 +301,10 @@ async def test_late_records_correct_the_results_and_failures_of_their_dates(worl
         (days[0], "failed"),
         (days[2], "lost"),
     ]
+
+
+async def test_days_that_are_lost_together_are_one_alert(world):
+    world.own(schedule="0 3 * * *")
+    world.now += timedelta(days=30)
+    await world.cut(4)
+    assert world.counts() == [("lost", 1)]
