@@ -209,6 +209,7 @@ class LocalJobs:
         owners = state.delegations.of_node(self._name)
         for local in [*journal.jobs.values()]:
             if local.id not in owners or owners[local.id].terms.id != local.terms.id:
+                self._note_unrecorded(local)
                 self._release(local, local.entries)
                 self._unsynced.add(local.id)
                 self._former_jobs.add(local.id)
@@ -228,6 +229,15 @@ class LocalJobs:
                 self._unsynced.add(job_id)
             elif known.late is not None:
                 known.look_at = facts.now
+
+    def _note_unrecorded(self, local: LocalJob) -> None:
+        """Make known the runs that an ended delegation can no longer report."""
+        keys = (local.key_of(it) for it in local.entries if it.has_started)
+        name = local.definition.job.name if local.definition.job else local.id
+        for key in keys:
+            if self.has_attempt(key) and not self._take_over(key):
+                log.warning("the cluster no longer accepts run %s of job %r", key.run_id, name)
+                self._host.note_unrecorded()
 
     def _give_up(self, local: LocalJob, facts: Facts) -> None:
         if job := local.definition.job:
@@ -255,7 +265,7 @@ class LocalJobs:
             self._needs_cluster.set()
         elif ended:
             for key in sorted(ended):
-                log.warning("the cluster no longer accepts the result of run %s", key.run_id)
+                log.info("deleting the leftover files of run %s", key.run_id)
             self._released -= ended
             await self._host.runner.forget(*ended)
 

@@ -31,7 +31,7 @@ from tests.support.state.problem_cluster import ProblemCluster
 pytestmark = pytest.mark.heavy
 
 MINUTE = timedelta(minutes=1)
-SILENCE = "has no result: n2 has not reported since {:%F %H:%M} UTC and may still run this job"
+SILENCE = "has no result: n2 has not reported this job since {:%F %H:%M} UTC and may still run it"
 ACTIONS = {"s": "started", "f": "started", "r": "started", "o": "overlap", "m": "late"}
 
 
@@ -124,7 +124,7 @@ async def test_silence_is_one_failure_and_one_alert_and_pauses_nothing(world):
     await world.cut(5)
     assert count_states(world.state, None) == {job_state(world.state, job): 1} == {"lost": 1}
     assert world.counts() == [("lost", 1)]
-    assert "n2 has not reported since" in world.heard("ops")[-1]
+    assert "n2 has not reported this job since" in world.heard("ops")[-1]
     world.do(PauseJob(at=world.now, by="user:ada", job_id=job.id, paused=True))
     world.succeeds(job)
     assert world.problems(job) == [SILENCE.format(NOON)]
