@@ -77,7 +77,7 @@ _HELP: Final = {
     Reason.OUTSIDE_DATES: _Help("skipped", "Change or remove that date.", "jobs/schedules#start-and-end-dates"),
     Reason.PERMISSION_REVOKED: _Help("skipped", "Request the run again."),
     Reason.HOST_OFF: _Help("missed skipped", "Run the job manually if it cannot wait."),
-    Reason.UNREPORTED: "../jobs/autonomous.md#while-a-node-is-unreachable",
+    Reason.UNREPORTED: _Help("pending lost", "Restore the connection to the node. Do not rerun it.", "jobs/autonomous#while-a-node-is-unreachable"),
     Reason.NODE_LEFT: _Help("skipped", "Nothing. The other nodes decide the outcome."),
     Reason.CLUSTER_DELAY: _Help(
         "skipped", "Read the run's detail. Look for a failover at that time, and check the leader and the node that "

@@ -1,0 +1,114 @@
+"""What users did while the node of an autonomous job was away, and how that ends at its return."""
+
+import pytest
+
+from croncord.domain.model import Retries
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import PauseJob
+from croncord.state.workflows.reruns import ContinueFlow
+from tests.simulation.autonomous_checker import every
+from tests.simulation.autonomous_scene import LOST, RAN, case, run_case
+from tests.simulation.autonomous_stage import JOB, on
+
+pytestmark = [pytest.mark.simulation, pytest.mark.heavy]
+
+
+def manual_results(s):
+    runs = (it for it in s.world.account.seen.values() if it.trigger == "manual")
+    return [(it.state, it.reason) for it in runs]
+
+
+@pytest.mark.parametrize(
+    ("edits", "node"),
+    [
+        ([{"target": on("w2")}], "w2"),
+        ([{"autonomous": False}], "w1"),
+        ([{"paused": True}, {"paused": False}], "w1"),
+    ],
+)
+def test_recall_from_a_stopped_node_keeps_the_catch_up(edits, node):
+    async def play(s):
+        s.w1.power_cut()
+        for edit in edits:
+            await s.save(**edit)
+        await s.at(310)
+        assert s.results(120, 240) == LOST
+        s.w1.boot()
+        await s.at(330)
+        assert (s.starts(node), s.results(120), s.results(240)) == ([240], {"missed late"}, RAN)
+
+    assert run_case(play, schedule=every(120)) == []
+
+
+@pytest.mark.parametrize(
+    ("command", "fields", "reason"),
+    [(PauseJob, {"job_id": JOB}, "paused"), (PauseCluster, {}, "cluster_paused")],
+)
+def test_times_within_an_ended_pause_are_not_missed(command, fields, reason):
+    async def play(s):
+        s.w1.power_cut()
+        await s.at(130)
+        await s.do(command, paused=True, **fields)
+        await s.at(400)
+        await s.do(command, paused=False, **fields)
+        s.w1.boot()
+        await s.at(420)
+        assert (s.results(120), s.results(240, 360)) == ({"missed late"}, {f"skipped {reason}"})
+        assert s.starts() == []
+
+    assert run_case(play, schedule=every(120)) == []
+
+
+@pytest.mark.parametrize("back_at", [33, 45, 333])
+@pytest.mark.parametrize("asked_at", [15.5, 25])
+def test_manual_run_is_not_skipped_for_runs_that_have_ended(asked_at, back_at):
+    async def play(s):
+        s.w1.cut_off()
+        await s.at(asked_at)
+        await s.do(s.trigger)
+        await s.at(back_at)
+        s.w1.reconnect()
+        await s.at(back_at + 20)
+        assert manual_results(s) == [("succeeded", None)]
+
+    assert run_case(play) == []
+
+
+@case(script="play 1 100 0", pause_after_failures=2, retries=Retries(count=1, delay_seconds=1))
+async def test_only_the_newest_run_of_a_short_outage_is_retried(s):
+    s.w1.cut_off()
+    await s.at(42)
+    s.w1.reconnect()
+    await s.at(49)
+    assert [s.record(it).attempt for it in (20, 30, 40)] == [1, 1, 2]
+
+
+@pytest.mark.parametrize(("leave", "come_back"), [("cut_off", "reconnect"), ("power_cut", "boot")])
+def test_waiting_rerun_does_not_repeat_a_time_that_the_node_starts(leave, come_back):
+    async def play(s):
+        getattr(s.w1, leave)()
+        await s.at(190)
+        lost = s.record(120)
+        fields = {"failed_run": lost.id, "flow": lost.id, "nominal_time": lost.nominal_time}
+        await s.do(ContinueFlow, job_id=JOB, **fields)
+        getattr(s.w1, come_back)()
+        await s.at(220)
+        assert (len(s.world.witnesses), s.results(120)) == (1, RAN)
+        assert manual_results(s) == [("skipped", "replaced")]
+        assert not s.state.failures
+
+    assert run_case(play, schedule=every(120)) == []
+
+
+@case(overlap="queue_one", script="play 4 0 0")
+async def test_claimed_run_precedes_the_next_local_one(s):
+    await s.save(script="play 11 0 0")
+    await s.at(18.5)
+    run = await s.do(s.trigger)
+    await s.until(lambda: s.state.run(run.id).claimed_at)
+    s.w1.cut_off()
+    await s.at(20.2)
+    s.w1.reconnect()
+    await s.save(script="play 1 0 0")
+    await s.at(35)
+    assert [it.trigger for it in s.world.witnesses] == ["schedule", "schedule", "manual"]
