@@ -80,6 +80,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         "problems",
         "next_ping",
         "unconfirmed_nodes",
+        "unreported_runs",
     )
     components["JobAnswer"] = {
         "title": "Job",

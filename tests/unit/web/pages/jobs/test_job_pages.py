@@ -153,7 +153,7 @@ async def test_editing_keeps_what_the_form_shows_and_bumps_the_version(page_clie
     assert fields["tags"] == "prod"
     fields |= {"schedule": "@daily", "script": "true\n", "environment": "A=1", "name": "renamed"}
     unchecked = "target.every_node", "retries.other_node", "container.use_entrypoint", "paused"
-    for name in ("target.nodes", "heartbeat", *unchecked):
+    for name in ("target.nodes", "heartbeat", "autonomous", *unchecked):
         fields.pop(name, None)
     answer = await page_client.post("/jobs/backup/edit", fields)
     assert (answer.status, answer.headers["Location"]) == (303, "/jobs/renamed")
