@@ -50,7 +50,7 @@ def expect(
     shard = (row.shard_index, row.shard_count) if row.target else owner.shard
     row = replace(
         row,
-        id=tick_run_id(job, time, target),
+        id=tick_run_id(job, time, target) if job.spec.target.every_node or target else row.id,
         flow=tick_run_id(job, time, first_node) if target not in ("", first_node) else "",
         trigger=Trigger.EVERY_NODE if target else Trigger.SCHEDULE,
         reason=Reason.UNREPORTED,
@@ -76,6 +76,8 @@ def expect(
         return lose(state, [row], command, detail)
     series = tuple(it for it in (*owner.series, row.id) if it in BACKLOG.of(state))
     state.delegations.put(replace(owner, shard=shard, series=series, undecided_from=job.next_due))
+    if not job.spec.target.every_node:  # its only delegation is up to date, so spare it a review
+        state.delegations.changed_jobs.discard(job.id)
     state.put_run(row)
     return []
 

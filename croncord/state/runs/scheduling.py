@@ -151,7 +151,8 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
                 rest += made.values()
                 continue
             head = owners[min(owners)].terms.target
-            firsts[time] = tick_run_id(job, time, head)
+            if job.spec.target.every_node:
+                firsts[time] = tick_run_id(job, time, head)
             for name in sorted(owners):
                 decision = made.get(name) or msgspec.structs.replace(first, target="")
                 undecided = msgspec.structs.replace(
