@@ -225,7 +225,7 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo hours of work")
     await unfold(desk_tab, "#group-resources")
-    await desk_tab.click("Placement nodes, labels, every node")
+    await desk_tab.click("Placement nodes, labels, every node, autonomous")
     await desk_tab.click("n1")
     await desk_tab.click("Runs")
     await desk_tab.until("location.pathname === '/runs'")

@@ -71,7 +71,7 @@ def why_not_autonomous(state: ClusterState, spec: JobSpec) -> str:
         return "autonomous jobs need cluster feature level 6"
     if fields := cluster_fields(spec):
         return f"it cannot be autonomous with its {', '.join(fields)}"
-    if state.downstream_jobs(spec.name, with_suspended=True):
+    if state.jobs_after(spec.name):
         return "it cannot be autonomous while other jobs depend on it"
     if set(spec.schedule) <= {"@manual"}:
         return "it has no scheduled times"

@@ -118,8 +118,6 @@ class RequiredCopies:
         if isinstance(command, ReportRuns):  # the results of older runs follow at once
             started = command.created_runs(self._replica.state)
             self._consider([it for it in started if it.late_report != "older"], at=command.at)
-        if isinstance(command, ReportRuns):
-            self._consider([*command.created_runs(self._replica.state)], at=command.at)
         if isinstance(command, _ABOUT_OUTPUT):
             open_runs = self._replica.state.open_runs
             touched = [open_runs[run_id] for run_id in outcome.value if run_id in open_runs]
