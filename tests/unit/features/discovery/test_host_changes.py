@@ -439,6 +439,7 @@ async def test_a_job_warns_of_its_conflict_and_of_settings_that_miss_its_service
     host.write(HEAD)
     await problem(host)
     await edit(host, script=starting_fields("a.service")["script"], user="app")
+    await host.node.follow()  # the warnings wait for the node to confirm the edit
     found = await host.backend.services.jobs.checks.warnings(ADMIN, JobQuery(job=job(host).name))
     assert GONE in found.conflict
     for words in ("Only root can start", "gets none of its variables"):

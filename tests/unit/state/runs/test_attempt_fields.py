@@ -10,7 +10,7 @@ from tests.support.builders import Cluster
 
 RUN_FIELDS = """
     id job_id job job_version script_sha256 image nominal_time business_date trigger by is_later
-    is_date_given variant was_held
+    is_date_given variant was_held delegated_to report_by late_report
     is_deferred environment secrets given approval wait target item upstream joined upstream_members
     flow inherited rerun_of respects_pauses fire_dependents backfill max_parallel locks group
     repeats_failure turn shard_index shard_count attempt attempts fence decided_at decided_by

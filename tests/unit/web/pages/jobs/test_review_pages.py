@@ -27,7 +27,7 @@ async def form_of(page_client, **changes):
     page = await page_client.text("/jobs/backup/edit")
     fields = dict(re.findall(r'<input[^>]* name="([^"]+)" value="([^"]*)"', page))
     unchecked = "target.every_node", "retries.other_node", "container.use_entrypoint", "paused"
-    for name in ("target.nodes", "heartbeat", *unchecked):
+    for name in ("target.nodes", "heartbeat", "autonomous", *unchecked):
         fields.pop(name, None)
     return fields | {"schedule": "0 3 * * *", "script": "echo one\n"} | changes
 
