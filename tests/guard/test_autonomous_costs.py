@@ -225,6 +225,10 @@ def test_a_node_without_delegations_never_wakes_up():
         with counted() as lines:
             await asyncio.sleep(3600)
         assert not host.task.done()
-        return [it for it in lines if it.startswith(("LocalJobs", "Reporter", "wait_for"))]
+        return [
+            it
+            for it in lines
+            if it.startswith(("LocalJobs", "LocalStarts", "Reporter", "wait_for"))
+        ]
 
     assert simulate(main()) == []

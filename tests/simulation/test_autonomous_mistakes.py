@@ -144,10 +144,14 @@ def return_before_all_reported(right, self, local, *rest):
     return report and replace(report, is_final=local.terms.is_recalled)
 
 
-@mistake(LocalJobs, "_sync", "once", outages.test_run_without_a_result_after_a_power_cut_is_lost)
+@mistake(LocalJobs, "run", "once", outages.test_run_without_a_result_after_a_power_cut_is_lost)
 async def journal_after_start(right, self):
-    if not self.is_starting and not self.scripts():
-        await right(self)
+    async def sync_when_idle():
+        if not self.is_starting and not self.scripts():
+            await Journal.sync(self._journal)
+
+    self._journal.sync = sync_when_idle
+    await right(self)
 
 
 @mistake(Journal, "define", "once", edits.test_recall_outlasts_a_reboot)

@@ -534,3 +534,14 @@ async def test_returning_node_catches_up_since_all_clocks_were_set_back(s):
     s.w1.reconnect()
     await s.at(155)
     assert (s.results(90), s.results(120, 150)) == ({"missed late"}, RAN)
+
+
+def test_node_says_once_that_its_clock_is_before_its_reports(caplog):
+    async def play(s):
+        s.w1.cut_off()
+        s.w1.set_clock(-600_000)
+        await s.at(55)
+        assert s.starts() == [10]
+
+    assert run_case(play) == []
+    assert caplog.text.count("this host's clock shows an earlier time") == 1

@@ -3,6 +3,7 @@
 The store has these keys: `job/JOB`, `progress/JOB` and `entry/JOB/MILLISECONDS`.
 """
 
+import asyncio
 import logging
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
@@ -112,7 +113,10 @@ class Journal:
         self._store = store
         self._unwritten: dict[str, bytes | None] = {}
         self._count = 0
+        self._writing = asyncio.Lock()
         self.jobs: dict[str, LocalJob] = {}
+        self.unsynced: set[str] = set()
+        """The jobs with changes that must be on disk before anything starts or is reported."""
 
     def load(self) -> None:
         stored = self._store.load()
@@ -125,18 +129,18 @@ class Journal:
         for key, value in stored.items():
             insort(self.jobs[key.split("/")[1]].entries, _decode(value, type=Entry), key=_time)
 
-    @property
-    def is_synced(self) -> bool:
-        return not self._unwritten
-
     async def sync(self) -> None:
-        """Write all changes. Calls must not overlap. Raises StoreError, and keeps them then."""
-        changes, self._unwritten = self._unwritten, {}
-        try:
-            await self._store.write(changes)
-        except BaseException:
-            self._unwritten = changes | self._unwritten
-            raise
+        """Write all changes if a job is `unsynced`. Raises StoreError, and keeps them then."""
+        async with self._writing:
+            while self.unsynced:
+                changes, self._unwritten = self._unwritten, {}
+                try:
+                    await self._store.write(changes)
+                except BaseException:
+                    self._unwritten = changes | self._unwritten
+                    raise
+                if not self._unwritten:
+                    self.unsynced.clear()
 
     def begin(self, job_id: str, definition: Definition, progress: Progress) -> LocalJob:
         local = self.jobs[job_id] = LocalJob(job_id, definition, progress)

@@ -1,30 +1,23 @@
-"""Follows a node's delegations, and starts their runs. Starting never waits for the network."""
+"""Keeps a node's journal in step with its delegations, and hands reported runs to the agent."""
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final
 
-from msgspec.structs import replace
-
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.delegation import Delegation, Entry, run_of
-from croncord.domain.model import Job
+from croncord.domain.delegation import Delegation, Entry
 from croncord.domain.runs.record import Run, tick_run_id
 from croncord.domain.runs.start_window import REPEATED_HOURS
-from croncord.errors import CronCordError, ScheduleError, StoreError
-from croncord.node.agent.inputs import Inputs
-from croncord.node.agent.starter import launch_request
+from croncord.errors import CronCordError
 from croncord.node.autonomous import terms
-from croncord.node.autonomous.decisions import Decider, Facts
-from croncord.node.autonomous.journal import ENTRIES_MAX, Journal, LocalJob
+from croncord.node.autonomous.journal import Journal, LocalJob
 from croncord.node.autonomous.ports import LocalHost
-from croncord.node.autonomous.reporter import LOOK_SECONDS, Reporter, wait_for
+from croncord.node.autonomous.reporter import LOOK_SECONDS, Reporter
+from croncord.node.autonomous.starts import RETRY_SECONDS, LocalStarts
 from croncord.node.task_set import TaskSet
-from croncord.protocol.ports import LaunchRequest, LogKey
+from croncord.protocol.ports import LogKey
 from croncord.state.delegations.reports import JobReport
 from croncord.state.port import ReplicatedState
 
@@ -32,14 +25,6 @@ log = logging.getLogger(__name__)
 
 FIRST_CONTACT_SECONDS: Final = 5.0
 """A starting daemon tries the cluster for this long, because a job may have been recalled."""
-_RETRY_SECONDS: Final = 1.0
-_TOGETHER_SECONDS: Final = 0.1
-_BURST_JOBS: Final = 20
-_BURST_AHEAD: Final = timedelta(seconds=1.5)
-"""With the usual head start, it must stay below what `terms.rewind` takes for a clock step."""
-_REST_SECONDS_PER_JOB: Final = 0.0001
-"""A step passes over all jobs, so a node with many collects its wakeups for this long."""
-_LATE_MIN, _LATE_MAX = 10, 5000
 
 
 class LocalJobs:
@@ -71,23 +56,22 @@ class LocalJobs:
         self._take_over = take_over
         self._journal = Journal(host.store)
         self._started_at = clock.monotonic()
-        self._looked_at = to_milliseconds(clock.now())
-        self._confirmed_at = float("-inf")
         self._seen: object = None
-        self._unsynced: set[str] = set()
-        """The jobs with changes that must be on disk before anything starts or is reported."""
-        self._starting = Counter[str]()
         self._released: set[LogKey] = set()
         """Attempts without an entry that the agent has not taken over."""
         self._former_jobs: set[str] = set()
         """Their scripts may outlast their delegations."""
-        self._next_in_turn: dict[str, tuple[str, float]] = {}
-        """By job ID, a claimed run that precedes the next local start, as long as it keeps asking."""
         self._is_stopping = False
-        self._problem = ""
-        self._writing = asyncio.Lock()
         self._wakeup, self._needs_cluster = asyncio.Event(), asyncio.Event()
         self._background = TaskSet("the autonomous jobs")
+        self._starts = LocalStarts(
+            host,
+            self._journal,
+            name=name,
+            clock=clock,
+            wakeup=self._wakeup,
+            background=self._background,
+        )
         self._reporters = [
             Reporter(
                 self,
@@ -114,23 +98,16 @@ class LocalJobs:
                     group.create_task(reporter.run())
                 while True:
                     self._wakeup.clear()
-                    await self._wait(await self._step())
+                    await self._starts.wait(await self._step())
         finally:
             await self._background.cancel()
-
-    async def _wait(self, seconds: float | None) -> None:
-        count, began = len(self._journal.jobs), self._clock.monotonic()
-        if seconds is not None and count > _BURST_JOBS:
-            await self._clock.sleep(max(0.0, min(seconds, count * _REST_SECONDS_PER_JOB)))
-            seconds -= self._clock.monotonic() - began
-        await wait_for(self._wakeup, self._clock, seconds)
 
     def stop_starting(self) -> None:
         self._is_stopping = True
 
     @property
     def is_starting(self) -> bool:
-        return bool(self._starting)
+        return bool(self._starts.starting)
 
     @property
     def has_entries(self) -> bool:
@@ -151,13 +128,7 @@ class LocalJobs:
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None or job.spec.overlap == "allow" or run.backfill:
             return False
-        own = map(self.has_attempt, self._host.runner.scripts_of(job.id))
-        is_blocked = job.id in self._starting or any(own)
-        if is_blocked and run.claimed_at:
-            self._next_in_turn[job.id] = run.id, self._clock.monotonic() + _RETRY_SECONDS
-        elif run.claimed_at:
-            self._next_in_turn.pop(job.id, None)
-        return is_blocked
+        return self._starts.blocks(run)
 
     def _will_report_original(self, rerun: Run) -> bool:
         local, time = self._journal.jobs.get(rerun.job_id), rerun.nominal_time
@@ -167,8 +138,6 @@ class LocalJobs:
             return False
         is_scheduled = rerun.rerun_of == tick_run_id(job, time, local.terms.target)
         return is_scheduled and (local.has_entry(time) or local.progress.done_until < time)
-
-    # The cluster
 
     def on_state_change(self) -> None:
         state = self._replica.state
@@ -195,23 +164,23 @@ class LocalJobs:
                 await self._replica.barrier()
             except CronCordError as error:
                 log.debug("cannot confirm the autonomous jobs yet: %s", error)
-                await self._clock.sleep(_RETRY_SECONDS)
+                await self._clock.sleep(RETRY_SECONDS)
                 continue
             self._needs_cluster.clear()
             if self._is_current():
-                self._confirmed_at = asked_at
+                self._starts.confirmed_at = asked_at
                 self._take_terms()
                 await self._hand_over(is_confirmed=True)
                 self._wakeup.set()
 
     def _take_terms(self) -> None:
-        state, journal, facts = self._replica.state, self._journal, self._facts()
+        state, journal, facts = self._replica.state, self._journal, self._starts.facts()
         owners = state.delegations.of_node(self._name)
         for local in [*journal.jobs.values()]:
             if local.id not in owners or owners[local.id].terms.id != local.terms.id:
                 self._note_unrecorded(local)
                 self._release(local, local.entries)
-                self._unsynced.add(local.id)
+                self._journal.unsynced.add(local.id)
                 self._former_jobs.add(local.id)
                 journal.end(local)
         process_start = facts.now - timedelta(seconds=facts.monotonic - self._started_at)
@@ -219,14 +188,14 @@ class LocalJobs:
             job, known = state.jobs.get(job_id), journal.jobs.get(job_id)
             if known is None:
                 terms.begin(journal, owner, job, to_milliseconds(process_start))
-                self._unsynced.add(job_id)
+                self._journal.unsynced.add(job_id)
                 continue
             self._release(known, terms.acknowledge(journal, known, owner))
             if known.terms != owner.terms:
                 if owner.terms.is_recalled and not known.terms.is_recalled:
-                    self._give_up(known, facts)
+                    self._starts.give_up(known, facts)
                 terms.change(journal, known, owner, job, facts)
-                self._unsynced.add(job_id)
+                self._journal.unsynced.add(job_id)
             elif known.late is not None:
                 known.look_at = facts.now
 
@@ -238,14 +207,6 @@ class LocalJobs:
             if self.has_attempt(key) and not self._take_over(key):
                 log.warning("the cluster no longer accepts run %s of job %r", key.run_id, name)
                 self._host.note_unrecorded()
-
-    def _give_up(self, local: LocalJob, facts: Facts) -> None:
-        if job := local.definition.job:
-            with suppress(ScheduleError):  # it was logged, and its times stay lost
-                late = Decider(local, job, facts, "").given_up()
-                terms.record(
-                    self._journal, local, [self._unless_released(local, job, it) for it in late]
-                )
 
     def _acknowledge(self) -> None:
         for job_id, owner in self._replica.state.delegations.of_node(self._name).items():
@@ -273,7 +234,7 @@ class LocalJobs:
         owners = self._replica.state.delegations.of_node(self._name) if self._is_current() else {}
         for job_id, owner in owners.items():
             local = self._journal.jobs.get(job_id)
-            if local is None or job_id in self._unsynced or job_id in self._starting:
+            if local is None or job_id in self._journal.unsynced or job_id in self._starts.starting:
                 continue
             has_news = local.entries or not owner.is_confirmed or owner.has_backlog
             if has_news and local.terms == owner.terms:
@@ -286,11 +247,11 @@ class LocalJobs:
             has_drops = any(not it.has_started for it in report.entries)
             if has_drops and report.until > local.progress.sent_until:
                 self._journal.advance(local, sent_until=report.until)
-                self._unsynced.add(local.id)
+                self._journal.unsynced.add(local.id)
                 is_new = True
         if is_new:
             try:
-                await self._sync()
+                await self._journal.sync()
             finally:
                 self._wakeup.set()
 
@@ -299,8 +260,6 @@ class LocalJobs:
         late = {LogKey(it.id, 1) for it in runs if it.late_report and it.attempt == 1}
         return bool(late and late - self.scripts())
 
-    # The schedule
-
     async def _step(self) -> float | None:
         """Do what is due, and return the seconds until the next step."""
         jobs = self._journal.jobs.values()
@@ -308,7 +267,7 @@ class LocalJobs:
             self._acknowledge()
             await self._hand_over(is_confirmed=False)
             await self._move_early_runs()
-        seconds = await self._start_due() if jobs or self._unsynced else None
+        seconds = await self._start_due() if jobs or self._journal.unsynced else None
         if self._is_current() and (self._is_outdated() or any(map(self._awaits_cluster, jobs))):
             self._needs_cluster.set()
         for reporter in self._reporters:
@@ -316,124 +275,20 @@ class LocalJobs:
         return LOOK_SECONDS if seconds is None and (jobs or self._released) else seconds
 
     def _awaits_cluster(self, local: LocalJob) -> bool:
-        return local.late is not None and self._confirmed_at < local.late[1]
+        return local.late is not None and self._starts.confirmed_at < local.late[1]
 
     async def _start_due(self) -> float | None:
-        facts, starts = self._facts(), list[tuple[LocalJob, Entry, LaunchRequest]]()
-        obstacle, is_set_back = self._host.obstacle(), facts.now < self._looked_at
-        self._looked_at = facts.now
-        may_start = not obstacle and not self._is_stopping and self._has_tried_cluster()
-        for local in self._journal.jobs.values():
-            terms.rewind(self._journal, local, facts.now)
-            if is_set_back:
-                local.look_at = facts.now
-            if may_start and local.look_at is not None and local.look_at <= facts.now:
-                starts += self._decide(local, facts)
-        burst_at, burst = self._next_burst(facts.now)
-        for local in burst if may_start and burst_at <= facts.now else ():
-            starts += self._decide(local, facts._replace(ahead=_BURST_AHEAD))
-        self._starting.update(local.id for local, _, _ in starts)
-        try:
-            await self._sync()
-        except StoreError as error:
-            self._withdraw(starts, error)
-            self._note_problem(f"{error.message} {error.hint}")
-            return _RETRY_SECONDS
-        self._note_problem(obstacle)
-        for local, _, request in starts:
-            self._background.start(self._launch(local.id, request))
+        is_allowed = not self._is_stopping and self._has_tried_cluster()
+        seconds = await self._starts.start_due(is_allowed=is_allowed)
         if dropped := self._journal.trim():
             self._released.update(self.scripts().intersection(dropped))
             self._background.start(self._host.runner.forget(*set(dropped) - self._released))
-        if not may_start:
-            return _RETRY_SECONDS
-        looks = [it.look_at for it in self._journal.jobs.values() if it.look_at]
-        if burst_at > facts.now:
-            looks.append(burst_at)
-        return (min(looks) - self._clock.now()).total_seconds() if looks else None
-
-    def _next_burst(self, now: datetime) -> tuple[datetime, list[LocalJob]]:
-        """Return when to prepare the next jobs of which many are due together, and those jobs."""
-        groups, soon = dict[datetime, list[LocalJob]](), now + timedelta(seconds=2 * LOOK_SECONDS)
-        for local in self._journal.jobs.values():
-            at = local.look_at or soon
-            # A very frequent job would always be starting, and never be reported.
-            if now < at < soon and at - local.progress.done_until > 2 * _BURST_AHEAD:
-                groups.setdefault(at, []).append(local)
-        first = min((at for at, jobs in groups.items() if len(jobs) > _BURST_JOBS), default=None)
-        return (first - _BURST_AHEAD, groups[first]) if first else (now, [])
+        return seconds
 
     def _has_tried_cluster(self) -> bool:
         if self._clock.monotonic() - self._started_at >= FIRST_CONTACT_SECONDS:
             return True
         return self._is_current() and not self._is_outdated()
-
-    def _decide(self, local: LocalJob, facts: Facts) -> list[tuple[LocalJob, Entry, LaunchRequest]]:
-        job = local.definition.job
-        if job is None or local.terms.is_recalled:
-            local.look_at = None
-            return []
-        running = min((it.run_id for it in self._host.runner.scripts_of(local.id)), default="")
-        if local.id in self._starting and not running:  # the runner does not know it yet
-            return []
-        claimed, until = self._next_in_turn.get(local.id, ("", 0.0))
-        if not running and facts.monotonic < until:
-            running = claimed
-        try:
-            entries = Decider(local, job, facts, running).entries()
-        except ScheduleError as error:  # for instance a time zone that only other nodes know
-            log.error("cannot schedule job %s: %s", job.name, error.message)  # noqa: TRY400
-            local.look_at = facts.now + timedelta(hours=1)
-            return []
-        if not entries:
-            return []
-        entries = [self._unless_released(local, job, it) for it in entries]
-        terms.record(self._journal, local, entries)
-        self._unsynced.add(local.id)
-        last = entries[-1]
-        if not last.has_started:
-            return []
-        request = replace(
-            launch_request(self._run_of(local, job, last), job, self._name, Inputs()),
-            not_before=facts.monotonic + (last.at - facts.now).total_seconds(),
-        )
-        return [(local, last, request)]
-
-    def _run_of(self, local: LocalJob, job: Job, entry: Entry) -> Run:
-        return run_of(job, self._name, local.terms.target, local.progress.shard, entry)
-
-    def _unless_released(self, local: LocalJob, job: Job, entry: Entry) -> Entry:
-        cause = local.terms.is_adopted and self._host.release_cause(self._run_of(local, job, entry))
-        return replace(entry, action="released", detail=cause) if cause else entry
-
-    async def _sync(self) -> None:
-        async with self._writing:
-            while self._unsynced:
-                await self._journal.sync()
-                if self._journal.is_synced:
-                    self._unsynced.clear()
-
-    def _withdraw(
-        self, starts: list[tuple[LocalJob, Entry, LaunchRequest]], error: StoreError
-    ) -> None:
-        """Record as missed the runs whose starts could not be journaled."""
-        self._starting -= Counter(local.id for local, _, _ in starts)
-        for local, entry, _ in starts:
-            if local.has_entry(entry.time):
-                self._journal.remove(local, [entry])
-                detail = error.message[:400]
-                self._journal.add(local, [replace(entry, action="late", detail=detail)])
-
-    async def _launch(self, job_id: str, request: LaunchRequest) -> None:
-        try:
-            await self._host.runner.launch_local(request)
-        finally:
-            self._starting[job_id] -= 1
-            if not self._starting[job_id]:
-                del self._starting[job_id]
-        if self._starting:  # runs that start together share a report
-            await self._clock.sleep(_TOGETHER_SECONDS)
-        self._wakeup.set()
 
     async def _move_early_runs(self) -> None:
         """Let the cluster record the runs that a clock started hours or years too early."""
@@ -452,26 +307,7 @@ class LocalJobs:
                 )
                 if entry.has_started and is_undecided and key not in self.scripts():
                     moved = terms.move_to_now(self._journal, local, entry, now)
-                    self._unsynced.add(local.id)
+                    self._journal.unsynced.add(local.id)
                     await self._host.runner.rename(key, local.key_of(moved))
                     self._wakeup.set()
                     return  # the delegation may have ended meanwhile
-
-    def _facts(self) -> Facts:
-        # In this order, preemption in between delays a start instead of advancing it.
-        now, monotonic = to_milliseconds(self._clock.now()), self._clock.monotonic()
-        share = ENTRIES_MAX // max(1, len(self._journal.jobs))
-        return Facts(
-            node=self._name,
-            now=now,
-            monotonic=monotonic,
-            instance_since=now - timedelta(seconds=self._host.instance_seconds()),
-            confirmed_at=self._confirmed_at,
-            off_periods=self._host.off_periods(),
-            late_max=min(max(share, _LATE_MIN), _LATE_MAX),
-        )
-
-    def _note_problem(self, problem: str) -> None:
-        if problem and problem != self._problem:
-            log.warning("autonomous jobs cannot start: %s", problem)
-        self._problem = problem

@@ -20,7 +20,7 @@ from croncord.state.delegations.owners import why_not_delegated
 from croncord.state.state import ClusterState
 
 _CONFIRM_SECONDS: Final = 2.5
-"""A worker reports at most once a second."""
+"""A connected node needs a barrier, a sync and a report."""
 _POLL_SECONDS: Final = 0.1
 
 
