@@ -211,9 +211,6 @@ class Checker(Watch):
                 continue
             if row is not None and row.attempt > it.key.attempt:
                 continue
-            # As for other jobs, a deletion makes `lost` final.
-            if row and row.reason is Reason.NODE_DOWN and it.job_id in self.account.deleted:
-                continue
             if row is None or row.is_unreported or row.state != _RESULTS.get(it.how, it.how):
                 yield f"{told(it)} is recorded as {told(row)}"
 

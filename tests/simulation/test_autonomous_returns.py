@@ -1,14 +1,16 @@
 """What users did while the node of an autonomous job was away, and how that ends at its return."""
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.model import Retries
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.jobs import PauseJob
+from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.simulation.autonomous_checker import every
 from tests.simulation.autonomous_scene import LOST, RAN, case, run_case
 from tests.simulation.autonomous_stage import JOB, on
+from tests.simulation.cluster_workload import put
 
 pytestmark = [pytest.mark.simulation, pytest.mark.heavy]
 
@@ -112,3 +114,62 @@ async def test_claimed_run_precedes_the_next_local_one(s):
     await s.save(script="play 1 0 0")
     await s.at(35)
     assert [it.trigger for it in s.world.witnesses] == ["schedule", "schedule", "manual"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "kill", "result"),
+    [(5, False, "succeeded"), (100, False, "succeeded"), (100, True, "killed deleted")],
+)
+@pytest.mark.parametrize("knows_report", [False, True])
+def test_lost_run_of_a_deleted_job_gets_its_result(seconds, kill, result, knows_report):
+    async def play(s):
+        if not knows_report:
+            s.drop_answers_after_next_report()
+        await s.at(122)
+        s.w1.cut_off()
+        await s.at(190)
+        assert s.results(120) == {"lost node_down"}
+        await s.do(DeleteJob, job_id=JOB, kill=kill)
+        s.w1.reconnect()
+        await s.at(230)
+        assert s.results(120) == {result}
+
+    assert run_case(play, schedule=every(120), script=f"play {seconds} 0 0") == []
+
+
+async def delete_and_restore(s):
+    spec = s.state.jobs[JOB].spec
+    await s.do(DeleteJob, job_id=JOB)
+    await s.until(lambda: s.results(100) == RAN)
+    await s.do(lambda at: replace(put(JOB, spec, at, 0, None), restores=True))
+
+
+async def reboot(s):
+    s.w1.reboot()
+
+
+INTERRUPTIONS = {
+    "edit": lambda s: s.save(),
+    "move": lambda s: s.save(target=on("w2")),
+    "pause": lambda s: s.do(PauseJob, job_id=JOB, paused=True),
+    "restore": delete_and_restore,
+    "reboot": reboot,
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", INTERRUPTIONS)
+def test_interrupted_backlog_is_a_problem_until_it_is_complete(name):
+    async def play(s):
+        s.w1.cut_off()
+        await s.at(301)
+        s.w1.reconnect()
+        await s.until(lambda: s.results(20) == RAN)
+        await INTERRUPTIONS[name](s)
+        assert s.results(230) == LOST
+        await s.until(lambda: not s.state.failures)
+        assert not s.results(*range(16, 301, 2)) & LOST
+        await s.at(380)
+        assert (s.results(*range(16, 301, 2)), [*s.state.failures]) == (RAN, [])
+
+    assert run_case(play, schedule=every(2), script="play 0.01 0 0") == []

@@ -29,12 +29,14 @@ from croncord.state.state import ClusterState, Outcome, refuse
 def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> Run | None:
     """Return the record of a lost attempt that its node may resume.
 
-    Returns None if another attempt has started or the job was deleted.
+    Returns None if another attempt has started, or the job was deleted and is not autonomous.
     """
     run = state.lost.get(run_id) or state.open_runs.get(run_id)
     if run is not None and run.state is RunState.PENDING and run.attempts:
         run = as_last_attempt(run)
-    if run is None or run.state is not RunState.LOST or run.job_id not in state.jobs:
+    if run is None or run.state is not RunState.LOST:
+        return None
+    if run.job_id not in state.jobs and not (run.delegated_to and run.job_id in state.deleted_jobs):
         return None
     return run if (run.node, run.attempt) == (node, attempt) else None
 
@@ -82,7 +84,8 @@ def reopen(state: ClusterState, lost: Run, at: datetime) -> None:
             detail="",
         )
     )
-    update_next_due(state, state.jobs[lost.job_id], at)
+    if job := state.jobs.get(lost.job_id):
+        update_next_due(state, job, at)
 
 
 def is_owed_retry(state: ClusterState, ended: Run) -> bool:
