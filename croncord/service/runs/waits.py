@@ -88,6 +88,8 @@ def _of_blocker(blocker: Blocker, upstream: str = "") -> Obstacle:
     if blocker.failure is not None:
         text = "has an open failure for that date; rerun or acknowledge that failure"
         return Obstacle(f"{upstream or 'it'} {text}", blocker.failure.run.id)
+    if blocker.reporting_node:
+        return Obstacle(f"{blocker.reporting_node} has not reported all runs of that date yet")
     if blocker.due is not None:
         paused = ", but it is paused" if blocker.job.spec.paused else ""
         subject = upstream or "its next run"

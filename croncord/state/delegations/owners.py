@@ -190,6 +190,7 @@ def _reclaim(state: ClusterState, owner: Delegation, command: Command) -> list[R
 
 def end_delegation(state: ClusterState, owner: Delegation, at: datetime) -> None:
     del state.delegations[owner.key]
+    state.waits.mark(owner.job_id)
     settle_silence(state, owner.job_id, owner.terms.target, (), at)
     if owner.terms.target:
         state.delegations.changed_nodes.add(owner.node)

@@ -105,6 +105,8 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         )
         if report.has_backlog or any(entries[it].is_overdue(self.at) for it in times):
             extend_hold(state, job.id, self.at)
+        if owner.has_backlog or report.has_backlog:
+            state.waits.mark(job.id)
         rows: list[Run] = []
         for time in times:
             rows += self._record(state, owner, job, entries[time], report)

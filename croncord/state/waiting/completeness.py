@@ -33,6 +33,7 @@ class Blocker(NamedTuple):
     run: Run | None = None
     due: datetime | None = None
     failure: OpenFailure | None = None
+    reporting_node: str = ""
 
 
 def steps_up_to(state: ClusterState, job: Job) -> list[Step]:
@@ -73,7 +74,7 @@ def is_sufficient(result: DateResult, day: AwaitedDay) -> bool:
 
 
 def blocker_of(state: ClusterState, job: Job, day: AwaitedDay) -> Blocker | None:
-    """Return work of the job or an upstream job that is active, due or failed for the date."""
+    """Return work of the job or an upstream job that is unfinished or failed for the date."""
     for step in steps_up_to(state, job):
         # A run without a business date could be one for this date.
         for date in (day.date, None):
@@ -83,6 +84,9 @@ def blocker_of(state: ClusterState, job: Job, day: AwaitedDay) -> Blocker | None
         due = step.job.next_due
         if due is not None and due < day.end_for(step.job.id):
             return Blocker(step.job, due=due)
+        for name, owner in sorted(state.delegations.of_job(step.job.id).items()):
+            if owner.has_backlog and owner.reported_until < day.end_for(step.job.id):
+                return Blocker(step.job, reporting_node=name)
     for step, failure in _failures(state, job, day):
         if not failure.is_waived and not step.is_handled:
             return Blocker(step.job, failure=failure)

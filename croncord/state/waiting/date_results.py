@@ -129,7 +129,7 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
 
 
 def _without_unreported(known: DateResult, run: Run) -> DateResult:
-    """Let reported runs decide. The open failure of a later unreported time still blocks waits."""
+    """Let reported runs decide. `blocker_of` waits for the rest of a backlog."""
     known = replace(known, gaps=tuple(it for it in known.gaps if it.run != run.id))
     if run.shard_count == 1 and [it.reason for it in known.problems.values()] == [
         Reason.UNREPORTED

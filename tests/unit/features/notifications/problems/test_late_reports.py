@@ -308,3 +308,20 @@ async def test_days_that_are_lost_together_are_one_alert(world):
     world.now += timedelta(days=30)
     await world.cut(4)
     assert world.counts() == [("lost", 1)]
+
+
+@pytest.mark.parametrize("recovery", ["any_success", "same_date"])
+async def test_partly_reported_date_is_not_complete(world, recovery):
+    world.step = timedelta(hours=4)
+    job = world.own("job", "0 */4 * * *", recovery=recovery)
+    world.job("waiter", wait_for=(WaitCondition(job="job"),))
+    await world.cut(6)
+    world.back()
+    job = world.state.jobs[job.id]
+    day = AwaitedDay(date=NOON.date(), ends_at=NOON + timedelta(hours=12))
+    known = date_result(world.state, job.id, day.date)
+    store_result(world.state, job.id, day.date, replace(known, has_history=True))
+    world.send(job, "s", more=True)
+    assert evidence_of(world.state, job, day) is None
+    world.send(job, "ss", 2, more=True)
+    assert evidence_of(world.state, job, day) is not None
