@@ -58,6 +58,7 @@ class Scenario:
         self._witness.touch()
         with hosts.running(program):
             names = self._join(program)
+            without_jobs = self._sizes("without jobs")
             self._clock.skip_to(first - 59)
             hosts.apply(
                 [_job(it, it, "* * * * *", self._witness) | {"autonomous": True} for it in names]
@@ -68,7 +69,7 @@ class Scenario:
             self._run(times, len(names))
             with_backlog = self._sizes("with the backlog")
             self._drain()
-            self._figures |= with_backlog | self._sizes("afterwards")
+            self._figures |= without_jobs | with_backlog | self._sizes("afterwards")
             self._check({(name, at) for name in names for at in times})
         return self._figures
 

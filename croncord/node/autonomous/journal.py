@@ -5,12 +5,10 @@ The store has these keys: `job/JOB`, `progress/JOB` and `entry/JOB/MILLISECONDS`
 
 import asyncio
 import logging
-from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from heapq import nsmallest
 from itertools import takewhile
-from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -19,6 +17,7 @@ from croncord.domain.delegation import Entry, Terms
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.record import milliseconds
+from croncord.node.autonomous.entries import Entries
 from croncord.node.autonomous.ports import Store
 from croncord.protocol.ports import LogKey
 
@@ -27,7 +26,6 @@ log = logging.getLogger(__name__)
 ENTRIES_MAX: Final = 10_000
 MILLISECOND: Final = timedelta(milliseconds=1)
 
-_time = attrgetter("time")
 _encode, _decode = msgspec.msgpack.encode, msgspec.msgpack.decode
 
 
@@ -61,8 +59,7 @@ class LocalJob:
         self.id = job_id
         self.definition = definition
         self.progress = progress
-        self.entries: list[Entry] = []
-        """Oldest first."""
+        self.entries = Entries()
         self.look_at: datetime | None = progress.done_until
         """When it has to be decided again; None for never."""
         self.queued: datetime | None = None
@@ -79,16 +76,9 @@ class LocalJob:
     def key_of(self, entry: Entry) -> LogKey:
         return LogKey(entry.run_id(self.id, self.terms.target), 1)
 
-    def entries_until(self, time: datetime) -> list[Entry]:
-        return self.entries[: bisect_right(self.entries, time, key=_time)]
-
-    def has_entry(self, time: datetime) -> bool:
-        index = bisect_left(self.entries, time, key=_time)
-        return index < len(self.entries) and self.entries[index].time == time
-
     def times_after(self, after: datetime) -> Iterator[datetime]:
         """Yield the scheduled times that have no entry. Raises ScheduleError."""
-        return (it for it in self._scheduled_after(after) if not self.has_entry(it))
+        return (it for it in self._scheduled_after(after) if not self.entries.has(it))
 
     def _scheduled_after(self, after: datetime) -> Iterator[datetime]:
         for it in self.definition.former:
@@ -112,7 +102,7 @@ class Journal:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._unwritten: dict[str, bytes | None] = {}
-        self._count = 0
+        self.count = 0
         self._writing = asyncio.Lock()
         self.jobs: dict[str, LocalJob] = {}
         self.unsynced: set[str] = set()
@@ -125,9 +115,9 @@ class Journal:
             definition = _decode(stored.pop(key), type=Definition)
             progress = _decode(stored.pop(f"progress/{job_id}"), type=Progress)
             self.jobs[job_id] = LocalJob(job_id, definition, progress)
-        self._count = len(stored)
+        self.count = len(stored)
         for key, value in stored.items():
-            insort(self.jobs[key.split("/")[1]].entries, _decode(value, type=Entry), key=_time)
+            self.jobs[key.split("/")[1]].entries.add(_decode(value, type=Entry))
 
     async def sync(self) -> None:
         """Write all changes if a job is `unsynced`. Raises StoreError, and keeps them then."""
@@ -163,29 +153,30 @@ class Journal:
 
     def add(self, local: LocalJob, entries: Iterable[Entry]) -> None:
         for entry in entries:
-            insort(local.entries, entry, key=_time)
+            local.entries.add(entry)
             self._unwritten[_entry_key(local, entry)] = _encode(entry)
-            self._count += 1
+            self.count += 1
 
     def remove(self, local: LocalJob, entries: Iterable[Entry]) -> None:
         for entry in [*entries]:
-            del local.entries[bisect_left(local.entries, entry.time, key=_time)]
+            local.entries.remove(entry)
             self._unwritten[_entry_key(local, entry)] = None
-            self._count -= 1
+            self.count -= 1
 
     def trim(self) -> list[LogKey]:
         """Drop the entries over the limit, and return the attempts that will never be reported.
 
         Times that did not start go first, and a frequent job does not displace a nightly one.
         """
-        if self._count <= ENTRIES_MAX:
+        if self.count <= ENTRIES_MAX:
             return []
         ranked = (
             (entry.has_started, index - len(local.entries), local.id, entry)
             for local in self.jobs.values()
-            for index, entry in enumerate(local.entries[:-1])
+            for index, entry in enumerate(local.entries)
+            if index < len(local.entries) - 1
         )
-        dropped = nsmallest(self._count - ENTRIES_MAX + ENTRIES_MAX // 100, ranked)
+        dropped = nsmallest(self.count - ENTRIES_MAX + ENTRIES_MAX // 100, ranked)
         log.warning("too many unreported runs: %d old ones will stay lost", len(dropped))
         for _, _, job_id, entry in dropped:
             self.remove(self.jobs[job_id], [entry])

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -137,7 +137,7 @@ class LocalJobs:
         if not (local and job and owner) or time <= owner.reported_until:
             return False
         is_scheduled = rerun.rerun_of == tick_run_id(job, time, local.terms.target)
-        return is_scheduled and (local.has_entry(time) or local.progress.done_until < time)
+        return is_scheduled and (local.entries.has(time) or local.progress.done_until < time)
 
     def on_state_change(self) -> None:
         state = self._replica.state
@@ -214,7 +214,7 @@ class LocalJobs:
             if local is not None and local.terms == owner.terms:
                 self._release(local, terms.acknowledge(self._journal, local, owner))
 
-    def _release(self, local: LocalJob, entries: list[Entry]) -> None:
+    def _release(self, local: LocalJob, entries: Iterable[Entry]) -> None:
         self._released.update(local.key_of(it) for it in entries if it.has_started)
 
     async def _hand_over(self, *, is_confirmed: bool) -> None:
@@ -300,7 +300,7 @@ class LocalJobs:
             # The cluster's time is known only from what it has decided: this clock may be behind.
             if owner is None or owner.terms != local.terms or owner.reported_until > limit:
                 continue
-            for entry in local.entries[len(local.entries_until(limit)) :]:
+            for entry in local.entries.after(limit):
                 key = local.key_of(entry)
                 is_undecided = (
                     not owner.has_passed(entry.time, entry.time) or owner.terms.is_recalled

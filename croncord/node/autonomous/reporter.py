@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 from datetime import datetime
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final, Protocol
 
 from msgspec.structs import replace
@@ -109,30 +109,32 @@ class Reporter:
     def _report(
         self, local: LocalJob, owner: Delegation, now: datetime, room: int
     ) -> JobReport | None:
-        unsent = local.entries[len(local.entries_until(owner.reported_until)) :]
+        first = next(local.entries.after(owner.reported_until), None)
         report = JobReport(
             job_id=local.id,
             delegation=local.terms.id,
             job_version=owner.confirmed_version,
             until=owner.reported_until,
         )
-        is_overdue = bool(unsent) and unsent[0].is_overdue(now)
+        is_overdue = first is not None and first.is_overdue(now)
         if is_overdue != self._is_for_backlog:
             # The cluster learns of a backlog at once, even if its entries have to wait.
             is_news = is_overdue and not owner.has_backlog
             return replace(report, has_backlog=True) if is_news else None
         done_until, is_recalled = local.progress.done_until, local.terms.is_recalled
-        passed = takewhile(lambda it: self._has_passed(owner, it.time, now), unsent[:room])
+        unsent = islice(local.entries.after(owner.reported_until), room)
+        passed = takewhile(lambda it: self._has_passed(owner, it.time, now), unsent)
         entries = tuple(it for it in passed if is_recalled or it.time <= done_until)
-        rest, until = unsent[len(entries) :], entries[-1].time if entries else owner.reported_until
-        is_final = is_recalled and not rest and self._has_passed(owner, done_until, now)
+        until = entries[-1].time if entries else owner.reported_until
+        following = next(local.entries.after(until), None)
+        is_final = is_recalled and following is None and self._has_passed(owner, done_until, now)
         report = replace(
             report,
-            job_version=min((it.job_version for it in rest), default=local.terms.job_version),
+            job_version=local.entries.oldest_version(until, default=local.terms.job_version),
             until=max(until, done_until) if is_final else until,
             entries=entries,
-            newest_start=next((it.time for it in reversed(unsent) if it.has_started), None),
-            has_backlog=bool(rest) and rest[0].is_overdue(now),
+            newest_start=local.entries.newest_start(owner.reported_until),
+            has_backlog=following is not None and following.is_overdue(now),
             is_final=is_final,
         )
         is_news = report.job_version > owner.confirmed_version or owner.has_backlog > is_overdue

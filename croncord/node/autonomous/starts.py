@@ -33,6 +33,8 @@ _BURST_AHEAD: Final = timedelta(seconds=1.5)
 """With the usual head start, it must stay below what `terms.rewind` takes for a clock step."""
 _REST_SECONDS_PER_JOB: Final = 0.0001
 """A step passes over all jobs, so a node with many collects its wakeups for this long."""
+_MISSED_PER_STEP: Final = 500
+"""Further jobs wait for the next step, because the memory of a large write stays with the process."""
 _LATE_MIN, _LATE_MAX = 10, 5000
 
 _Start = tuple[LocalJob, Entry, LaunchRequest]
@@ -87,12 +89,13 @@ class LocalStarts:
         facts, starts = self.facts(), list[_Start]()
         obstacle, is_set_back = self._host.obstacle(), facts.now < self._looked_at
         self._looked_at = facts.now
-        may_start = is_allowed and not obstacle
+        may_start, count = is_allowed and not obstacle, self._journal.count
         for local in self._journal.jobs.values():
             terms.rewind(self._journal, local, facts.now)
             if is_set_back:
                 local.look_at = facts.now
-            if may_start and local.look_at is not None and local.look_at <= facts.now:
+            has_room = self._journal.count - count - len(starts) < _MISSED_PER_STEP
+            if may_start and local.look_at is not None and local.look_at <= facts.now and has_room:
                 starts += self._decide(local, facts)
         burst_at, burst = self._next_burst(facts.now)
         for local in burst if may_start and burst_at <= facts.now else ():
@@ -176,7 +179,7 @@ class LocalStarts:
         """Record as missed the runs whose starts could not be journaled."""
         self.starting -= Counter(local.id for local, _, _ in starts)
         for local, entry, _ in starts:
-            if local.has_entry(entry.time):
+            if local.entries.has(entry.time):
                 self._journal.remove(local, [entry])
                 detail = error.message[:400]
                 self._journal.add(local, [replace(entry, action="late", detail=detail)])

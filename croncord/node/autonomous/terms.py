@@ -35,7 +35,7 @@ def begin(journal: Journal, owner: Delegation, job: Job | None, process_start: d
 def acknowledge(journal: Journal, local: LocalJob, owner: Delegation) -> list[Entry]:
     """Forget and return the entries that the cluster has."""
     progress, until = local.progress, owner.reported_until
-    reported = local.entries_until(until)
+    reported = local.entries.until(until)
     journal.remove(local, reported)
     if until > progress.sent_until or owner.shard != progress.shard:
         journal.advance(
@@ -79,7 +79,7 @@ def _passed_unknown(
     """Return entries for the times of a new schedule that passed while the old one was followed."""
     progress = local.progress
     times = takewhile(progress.done_until.__ge__, times_of(job, first_due, progress.sent_until))
-    unknown = islice((it for it in times if not local.has_entry(it)), facts.late_max)
+    unknown = islice((it for it in times if not local.entries.has(it)), facts.late_max)
     detail = f"{facts.node} had not received the schedule of version {job.version} yet"
     return [new_entry(job, it, "late", facts.now, detail) for it in unknown]
 
@@ -95,7 +95,7 @@ def rewind(journal: Journal, local: LocalJob, now: datetime) -> None:
     progress = local.progress
     if progress.done_until > now + _SET_BACK and progress.done_until > progress.sent_until:
         back = max(now - _SET_BACK, progress.sent_until)
-        journal.remove(local, [it for it in local.entries if it.time > back and not it.has_started])
+        journal.remove(local, [it for it in local.entries.after(back) if not it.has_started])
         journal.advance(local, done_until=back)
         local.look_at = now
     elif local.entries and local.entries[-1].time > progress.done_until:
@@ -106,15 +106,15 @@ def _pass_early_runs(journal: Journal, local: LocalJob, now: datetime) -> None:
     """Let the times that started early be reported when they have come."""
     done_until = local.progress.done_until
     with suppress(ScheduleError):  # logged when the job is decided
-        passed = local.entries_until(min(now, next(local.times_after(done_until), now)))
-        if passed and passed[-1].time > done_until:
+        until = min(now, next(local.times_after(done_until), now))
+        if passed := [*takewhile(lambda it: it.time <= until, local.entries.after(done_until))]:
             journal.advance(local, done_until=passed[-1].time)
 
 
 def move_to_now(journal: Journal, local: LocalJob, entry: Entry, now: datetime) -> Entry:
     """Give an entry that started far too early an unused time, so that its own can recur."""
     time = max(now - _SET_BACK, local.progress.sent_until) + MILLISECOND
-    while local.has_entry(time):
+    while local.entries.has(time):
         time += MILLISECOND
     moved = replace(entry, time=time, at=time, business_date=None, set_back_at=None)
     journal.remove(local, [entry])
