@@ -28,7 +28,7 @@ from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.features.notifications.alerts.missed_pings import MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
-from croncord.features.notifications.alerts.sla import Deadlines, slowest_deadline
+from croncord.features.notifications.alerts.sla import Deadlines, late_report_deadline
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.service.supervisor import report_failure
 from croncord.state.command import Command
@@ -64,7 +64,7 @@ def alarms(
         return (is_new_leader and is_delegated) or is_arriving(state, job_id, now)
 
     arrived = (it for it in LATE_REPORTS.of(state) if not is_arriving(state, it, now))
-    reported = tuple((it, slowest_deadline(state, it)) for it in islice(arrived, BATCH))
+    reported = tuple((it, late_report_deadline(state, it)) for it in islice(arrived, BATCH))
     late = [
         job_id
         for job_id, watch in state.watches.items()

@@ -34,8 +34,8 @@ class LateReports(Value, frozen=True, kw_only=True):
     changed_at: Instant
     notices: dict[str, Notice] = {}  # noqa: RUF012  # msgspec copies it
     """The last one of each kind."""
-    slowest: SlowRun | None = None
-    """Of the successes, if the job has a deadline. Only the leader can compute that."""
+    slowest_runs: dict[str, SlowRun] = {}  # noqa: RUF012  # msgspec copies it
+    """The successes that may have missed a deadline, which only the leader can compute."""
 
 
 LATE_REPORTS = FeatureTable("late_reports", LateReports)
@@ -64,11 +64,14 @@ def hold(state: ClusterState, run: Run, notice: Notice) -> bool:
     return True
 
 
-def note_finish_time(state: ClusterState, run: Run, at: datetime) -> None:
-    held = extend_hold(state, run.job_id, at)
-    known, new = held.slowest, SlowRun(due=run.nominal_time, finished_at=run.finished_at or at)
+def note_finish_time(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+    held = extend_hold(state, job.id, at)
+    # With a deadline such as 06:30, each time of day allows another duration.
+    key = f"{run.nominal_time:%H:%M}" if ":" in job.spec.must_end_by else ""
+    known = held.slowest_runs.get(key)
+    new = SlowRun(due=run.nominal_time, finished_at=run.finished_at or at)
     if known is None or new.finished_at - new.due >= known.finished_at - known.due:
-        LATE_REPORTS.of(state)[run.job_id] = replace(held, slowest=new)
+        LATE_REPORTS.of(state)[job.id] = replace(held, slowest_runs=held.slowest_runs | {key: new})
 
 
 def is_arriving(state: ClusterState, job_id: str, now: datetime) -> bool:
@@ -87,12 +90,12 @@ def is_arriving(state: ClusterState, job_id: str, now: datetime) -> bool:
 
 
 def release(state: ClusterState, job_id: str, deadline: datetime | None, at: datetime) -> None:
-    """Queue the held notifications. `deadline` is that of the slowest run."""
+    """Queue the held notifications. `deadline` is the last one that a success has missed."""
     job, held = state.jobs.get(job_id), LATE_REPORTS.of(state).pop(job_id, None)
     if job is None or held is None:
         return
-    if held.slowest and deadline and held.slowest.finished_at > deadline:
-        _notify_deadline(state, job, held.slowest, deadline, at)
+    if deadline is not None:
+        _notify_deadline(state, job, held, deadline, at)
     is_open = has_open_alert(state, job, at)
     notices = [held.notices[it] for it in _ORDER if it in held.notices]
     if success := held.notices.get("success"):
@@ -104,16 +107,18 @@ def release(state: ClusterState, job_id: str, deadline: datetime | None, at: dat
 
 
 def _notify_deadline(
-    state: ClusterState, job: Job, run: SlowRun, deadline: datetime, at: datetime
+    state: ClusterState, job: Job, held: LateReports, deadline: datetime, at: datetime
 ) -> None:
     known = state.watches.get(job.id, Watch()).last_deadline
-    if (known is None or known < deadline) and "too_long" in kinds_of(job, state.notify_rule):
+    times = [it.due for it in held.slowest_runs.values() if it.due < deadline < it.finished_at]
+    is_new = times and (known is None or known < deadline)
+    if is_new and "too_long" in kinds_of(job, state.notify_rule):
         notice = Notice(
             kind="too_long",
             at=at,
             job_id=job.id,
             job=job.name,
-            nominal_time=run.due,
+            nominal_time=max(times),
             must_end_by=deadline,
             detail="The run succeeded after that time, and its node has now reported it.",
             is_late_report=True,

@@ -79,7 +79,7 @@ def notify_run_finished(
     """
     job = state.jobs.get(row.job_id)
     if job and job.spec.must_end_by and row.late_report and status(row).deadline == "met":
-        note_finish_time(state, row, at)
+        note_finish_time(state, job, row, at)
     if job is None or _is_unwatched_success(state, job, row):
         return
     before = state.watches.get(job.id, _EMPTY_WATCH)

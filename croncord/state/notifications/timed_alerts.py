@@ -49,14 +49,14 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
     missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
     ends_delay_alert: Annotated[bool, since(4)] = False
     reported: Annotated[tuple[tuple[str, Instant | None], ...], since(6)] = ()
-    """The jobs whose late reports have arrived, each with the deadline of its slowest run."""
+    """The jobs whose late reports have arrived, each with the last deadline that it missed."""
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Raise the alerts that are new and still apply; the value is their job and run IDs."""
         if self.ends_delay_alert:
             end_delay_alert(state, self.at)
-        for job_id, slowest_deadline in self.reported:
-            release(state, job_id, slowest_deadline, self.at)
+        for job_id, late_report_deadline in self.reported:
+            release(state, job_id, late_report_deadline, self.at)
         alerted = [it for it in self.late if self._mark_late(state, it)]
         for open_id in self.too_long:
             run = state.open_runs.get(open_id)

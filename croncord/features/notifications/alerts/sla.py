@@ -159,13 +159,14 @@ class Deadlines:
             yield MissedDeadline(job_id=job.id, due=newest, at=deadline_of(newest))
 
 
-def slowest_deadline(state: ClusterState, job_id: str) -> datetime | None:
-    """Return the deadline of the slowest success in a job's late reports."""
-    job, run = state.jobs.get(job_id), LATE_REPORTS.of(state)[job_id].slowest
-    if job is None or run is None or not job.spec.must_end_by:
+def late_report_deadline(state: ClusterState, job_id: str) -> datetime | None:
+    """Return the last deadline that a success in a job's late reports has missed."""
+    job, runs = state.jobs.get(job_id), LATE_REPORTS.of(state)[job_id].slowest_runs.values()
+    if job is None or not job.spec.must_end_by:
         return None
     try:
-        return deadline(job.spec.must_end_by, job.spec.timezone, run.due)
+        ends = ((deadline(job.spec.must_end_by, job.spec.timezone, it.due), it) for it in runs)
+        return max((end for end, it in ends if it.finished_at > end), default=None)
     except ScheduleError as error:
         log.debug("cannot check the deadline of %s: %s", job.name, error)
         return None

@@ -325,3 +325,15 @@ async def test_partly_reported_date_is_not_complete(world, recovery):
     assert evidence_of(world.state, job, day) is None
     world.send(job, "ss", 2, more=True)
     assert evidence_of(world.state, job, day) is not None
+
+
+async def test_slower_run_does_not_hide_a_missed_time_of_day(world):
+    world.step = timedelta(hours=1)
+    job = world.own("job", "0 * * * *", must_end_by="14:10")
+    world.now += 3.5 * world.step
+    world.decide()
+    world.send(job, "s", more=True, took=3000)
+    world.send(job, "ss", 2, took=700)
+    await world.rest()
+    late = [it.nominal_time for it in world.received["ops"] if it.kind == "too_long"]
+    assert late == [NOON + 2 * world.step]
