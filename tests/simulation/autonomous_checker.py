@@ -111,9 +111,13 @@ class Checker(Watch):
                 duty = Duty(it.job_id, it.node, state.jobs[it.job_id].spec, since)
                 self._open_duties[terms] = duty
                 self._duties.append(duty)
+        self._note_pauses()
         return ()
 
     def before(self, _command):
+        self._note_pauses()
+
+    def _note_pauses(self):
         for job in self.state.jobs.values():
             if job.spec.paused or self.state.paused:
                 self._paused[job.id].append(self._world.time)

@@ -6,9 +6,11 @@ from tests.simulation.autonomous_scenario import run_seed
 
 pytestmark = pytest.mark.simulation
 
+SLOW = (*range(6, 40), 1088)
+
 
 @pytest.mark.parametrize(
-    "seed", [*range(6), 40, *(pytest.param(it, marks=pytest.mark.slow) for it in range(6, 40))]
+    "seed", [*range(6), 40, *(pytest.param(it, marks=pytest.mark.slow) for it in SLOW)]
 )
 def test_seed(seed):
     scenario, found = run_seed(seed)
