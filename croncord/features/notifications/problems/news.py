@@ -138,6 +138,13 @@ def while_quiet(row: Reported) -> Reported | None:
     return replace(row, problem=still_open, waits_since=None, is_quiet=True)
 
 
+def during_backlog(row: Reported | None) -> Reported | None:
+    """Return the row while late reports arrive, with which a job's problems come and go."""
+    if row and row.heard == "nothing" and row.group == NODES:  # the reports replace the silence
+        return None
+    return row
+
+
 def after_end(
     row: Reported, ending: ProblemChange, now: datetime, *, is_unaided: bool
 ) -> Reported | None:

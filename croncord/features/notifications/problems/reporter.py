@@ -117,7 +117,7 @@ class Report:
     ) -> Reported | None:
         job_id = found.problem.job_id if found else row and row.problem.job_id
         if job_id in LATE_REPORTS.of(self._state) and not (found and found.alert):
-            return row  # the problems of a backlog come and go
+            return news.during_backlog(row)
         return self._updated(row, found, is_wanted=is_wanted)
 
     def _updated(

@@ -139,7 +139,32 @@ async def test_the_jobs_of_a_node_share_the_messages_of_its_outage(world):
         await world.report()
     await world.rest()
     await world.passes(20, step=2)
-    assert world.events("chat") == ["node_down", "node_up"]
+    assert world.heard("chat") == ["node n2 is down", "node n2 came back"]
+
+
+@pytest.mark.parametrize(("letter", "news"), [("s", []), ("f", ["job failed (exit code 1)"])])
+async def test_a_slow_backlog_is_no_new_problem_of_the_returned_node(world, letter, news):
+    job = world.own()
+    await world.cut(7)
+    world.back()
+    world.send(job, "s", more=True)
+    await world.report()
+    world.now += timedelta(seconds=65)
+    await world.report()
+    world.send(job, "sssss" + letter, 2)
+    await world.rest()
+    assert world.heard("chat") == ["node n2 is down", "node n2 came back", *news]
+
+
+async def test_times_that_stay_lost_are_news_at_the_return(world):
+    job = world.own()
+    await world.cut(4)
+    world.back()
+    world.send(job, "ss--")
+    await world.report()
+    await world.rest()
+    await world.passes(1)
+    assert world.events("chat") == ["node_down", "node_up", "lost"]
 
 
 async def test_successes_of_other_nodes_do_not_hide_a_silent_one(world):
