@@ -84,9 +84,9 @@ def blocker_of(state: ClusterState, job: Job, day: AwaitedDay) -> Blocker | None
         due = step.job.next_due
         if due is not None and due < day.end_for(step.job.id):
             return Blocker(step.job, due=due)
-        for name, owner in sorted(state.delegations.of_job(step.job.id).items()):
-            if owner.has_backlog and owner.reported_until < day.end_for(step.job.id):
-                return Blocker(step.job, reporting_node=name)
+        backlogs = (it for it in state.delegations.of_job(step.job.id).values() if it.has_backlog)
+        if behind := [it.node for it in backlogs if it.reported_until < day.end_for(step.job.id)]:
+            return Blocker(step.job, reporting_node=min(behind))
     for step, failure in _failures(state, job, day):
         if not failure.is_waived and not step.is_handled:
             return Blocker(step.job, failure=failure)
