@@ -10,7 +10,7 @@ from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
 from croncord.domain.runs.delays import jitter_seconds
 from croncord.domain.runs.lifecycle import MaybeReason, Reason, RunState, Trigger
-from croncord.domain.runs.record import Run, milliseconds, run_id, tick_key
+from croncord.domain.runs.record import Kill, Run, milliseconds, run_id, tick_key
 
 REPORT_WITHIN: Final = timedelta(seconds=60)
 """After this long without a report, a run is lost."""
@@ -75,6 +75,8 @@ class Delegation(Value, frozen=True, kw_only=True):
     """How many more times it has lately reported than one per second of the schedule."""
     stops: tuple[tuple[Instant, MaybeReason], ...] = ()
     """Each time at which the job was paused or deleted, or no longer so, since the recall."""
+    kill: Kill | None = None
+    """From a deletion, for the runs that the node has yet to report."""
     outlasts_node: bool = False
     """Set by a restore from a backup, whose former nodes may still be running."""
 
@@ -88,6 +90,12 @@ class Delegation(Value, frozen=True, kw_only=True):
 
     def stop_at(self, time: datetime) -> Reason | None:
         return next((reason for at, reason in reversed(self.stops) if at <= time), None)
+
+    def kill_for(self, time: datetime) -> Kill | None:
+        """Return the kill for the run of that time, unless the job had been restored by then."""
+        if self.kill and any(self.kill.requested_at < at <= time for at, _ in self.stops):
+            return None
+        return self.kill
 
     def has_passed(self, time: datetime, now: datetime) -> bool:
         """Whether the leader, whose clock shows `now`, will decide nothing more up to that time."""

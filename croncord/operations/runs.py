@@ -354,7 +354,7 @@ class RunView(View, frozen=True, kw_only=True):
     waits_for: str
     """Why a queued run has not started. Set only when a single run is requested."""
     node_warning: str = ""
-    """Names the unreachable nodes of an autonomous job, if they matter to the run. Not in lists."""
+    """Names the unreachable nodes that matter to the run. Not in lists."""
 
 
 class NodeRun(View, frozen=True, kw_only=True):

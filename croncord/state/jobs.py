@@ -19,7 +19,7 @@ from croncord.domain.model import (
     timing,
 )
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.record import Kill, Run
+from croncord.domain.runs.record import Run
 from croncord.domain.source_model import SOURCE_ACTOR, is_same_definition
 from croncord.state.adoptions.table import ADOPTIONS, refuse_during_handover
 from croncord.state.audit import code_text, container_changes, job_audit, script_digest, shorten
@@ -45,7 +45,7 @@ from croncord.state.runs.endings import (
     update_held_runs,
 )
 from croncord.state.runs.holds import runs_to_update
-from croncord.state.runs.reconnecting import may_still_run
+from croncord.state.runs.kills import kill_runs_of_deleted
 from croncord.state.sources.managed_jobs import (
     refuse_managed,
     track_deletion,
@@ -530,20 +530,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
         job = state.jobs[self.job_id]
         rows = skip_pending(state, state.runs_of_job(job.id), Reason.DELETED, self)
         if self.kill:
-            kill = Kill(
-                requested_at=self.at,
-                by=self.by,
-                grace_seconds=job.spec.kill_grace_seconds,
-                reason=Reason.DELETED,
-            )
-            for run in state.runs_of_job(job.id):
-                if run.kill is None:
-                    state.put_run(msgspec.structs.replace(run, kill=kill))
-            lost = [run for run in state.lost.values() if run.job_id == job.id and run.kill is None]
-            for run in lost:
-                if may_still_run(state, run.id) is not None:
-                    rows.append(msgspec.structs.replace(run, kill=kill))
-                    state.close_run(rows[-1])
+            rows += kill_runs_of_deleted(state, job, self)
         suspended = suspend_downstream(state, job, frozenset(self.suspends))
         last = state.jobs[job.id]  # skipping a run can set `next_due`
         if state.has(Rule.JOB_IDENTITY):

@@ -5,6 +5,8 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Retries
 from croncord.state.cluster.settings import PauseCluster
+from croncord.state.delegations.owners import ReclaimJob
+from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.simulation.autonomous_checker import every
@@ -135,6 +137,74 @@ def test_lost_run_of_a_deleted_job_gets_its_result(seconds, kill, result, knows_
         assert s.results(120) == {result}
 
     assert run_case(play, schedule=every(120), script=f"play {seconds} 0 0") == []
+
+
+@pytest.mark.parametrize(
+    ("deleted_at", "back_at"), [(119.9, 120.5), (110, 130), (125, 130), (125, 230), (190, 230)]
+)
+def test_deletion_kills_a_run_that_was_not_reported(deleted_at, back_at):
+    async def play(s):
+        s.w1.cut_off()
+        await s.at(deleted_at)
+        await s.do(DeleteJob, job_id=JOB, kill=True)
+        await s.at(back_at)
+        s.w1.reconnect()
+        await s.at(back_at + 8)
+        assert (s.scripts()[120].how, s.results(120)) == ("killed", {"killed deleted"})
+
+    assert run_case(play, schedule=every(120), script="play 500 0 0") == []
+
+
+@case(script="play 25 0 0", overlap="allow")
+async def test_deletion_kills_no_finished_run_and_none_after_a_restore(s):
+    spec = s.state.jobs[JOB].spec
+    s.w1.cut_off()
+    await s.at(35)
+    await s.do(DeleteJob, job_id=JOB, kill=True)
+    await s.at(45)
+    await s.do(lambda at: replace(put(JOB, spec, at, 0, None), restores=True))
+    await s.at(51)
+    s.w1.reconnect()
+    await s.at(80)
+    assert (s.results(20, 50), s.results(30, 40)) == (RAN, {"killed deleted"})
+    assert (s.record(20).kill, s.record(50).kill) == (None, None)
+    await s.save(script="play 1 0 0")
+    await s.at(110)
+
+
+@pytest.mark.parametrize(("kill", "result"), [(False, "succeeded"), (True, "killed deleted")])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_lost_run_of_a_purged_job_gets_its_result(kill, result, restarts):
+    async def play(s):
+        await s.at(122)
+        s.w1.cut_off()
+        await s.at(190)
+        await s.do(DeleteJob, job_id=JOB, kill=kill)
+        await s.do(PurgeJobs, job_ids=(JOB,))
+        if restarts:
+            s.w1.restart()
+        s.w1.reconnect()
+        await s.at(230)
+        assert s.results(120) == {result}
+
+    assert run_case(play, schedule=every(120), script="play 100 0 0") == []
+
+
+@pytest.mark.parametrize("seconds", [1, 60])
+@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
+def test_reclaimed_node_does_not_repeat_a_time_that_it_has_started(seconds, overlap):
+    async def play(s):
+        s.w1.cut_off()
+        await s.at(100)
+        await s.do(ReclaimJob, job_id=JOB, nodes=("w1",))
+        await s.at(130)
+        s.w1.reconnect()
+        await s.at(200)
+        assert (len(s.world.witnesses), s.results(120)) == (1, RAN)
+        await s.save(script="play 1 0 0")
+
+    fields = {"schedule": every(120), "script": f"play {seconds} 0 0", "overlap": overlap}
+    assert run_case(play, **fields) == []
 
 
 async def delete_and_restore(s):

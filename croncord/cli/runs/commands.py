@@ -498,10 +498,10 @@ async def _request_kill(
             KILL_RUN, RunKill(run=run_id, body=KillBody(grace_seconds=args.grace))
         )
     except Conflict:
-        if (
-            not args.all
-            or (await client.call(GET_RUN, RunQuery(run=run_id))).value.state in OPEN_STATES
-        ):
+        if not args.all:
+            raise
+        run = (await client.call(GET_RUN, RunQuery(run=run_id))).value
+        if run.state in OPEN_STATES or run.reason == "unreported":
             raise
     note(f"Run {run_id} has already finished.")
     return None

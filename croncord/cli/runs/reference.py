@@ -24,6 +24,8 @@ Which = Literal["newest", "newest started", "newest finished"]
 _RUN_ID: Final = re.compile(r"0[0-9a-v]{23}")
 _EXECUTED: Final = (RunState.SUCCEEDED, RunState.KILLED, *BROKEN_STATES)
 _LISTED_MAX: Final = 10
+_LOST_MAX: Final = 1000
+"""The cluster accepts kills for this many lost runs."""
 
 
 class _Job(NamedTuple):
@@ -86,11 +88,16 @@ async def find_active_runs(client: Transport, ref: str, *, several: bool) -> lis
     if _RUN_ID.fullmatch(ref):
         return [ref]
     job = await _job(client, ref)
-    runs = await _runs(client, job.id, OPEN_STATES)
-    # An unreported run cannot be killed. If there is no other, the node's refusal explains that.
-    runs = [run for run in runs if run.reason != "unreported"] or runs[:1]
+    active = await _runs(client, job.id, OPEN_STATES)
+    runs = [run for run in active if run.reason != "unreported"]
+    if several or not runs:
+        runs += await _runs_on_down_nodes(client, job)
     if not runs:
-        raise _no_run(job, "active run")
+        # An unreported run cannot be killed, which the member's refusal explains.
+        last = active[0] if active else job.last_run
+        if last is None or last.reason != "unreported":
+            raise _no_run(job, "active run")
+        return [last.id]
     if len(runs) > 1 and not several:
         for run in runs[:_LISTED_MAX]:
             note(f"  {_describe(run)}")
@@ -98,6 +105,14 @@ async def find_active_runs(client: Transport, ref: str, *, several: bool) -> lis
             f"job {job.name!r} has {len(runs)} active runs", hint="Pass one run ID, or add --all."
         )
     return [run.id for run in sorted(runs, key=lambda run: run.state != RunState.PENDING)]
+
+
+async def _runs_on_down_nodes(client: Transport, job: _Job) -> list[RunView]:
+    """Return the lost runs whose scripts may still be running."""
+    query = RunsQuery(job=job.id, state=(RunState.LOST.value,), reason=("node_down",))
+    lost = (await client.call_all(LIST_RUNS, query, at_most=_LOST_MAX)).value
+    details = [(await client.call(GET_RUN, RunQuery(run=it.id))).value for it in lost]
+    return [it for it in details if it.node_warning]
 
 
 async def find_active_group(client: Transport, ref: str) -> str:

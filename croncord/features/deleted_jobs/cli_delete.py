@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected, print_done
+from croncord.cli.calling import connected, note_unconfirmed, print_done
 from croncord.cli.jobs.bulk import (
     Item,
     add_bulk_options,
@@ -28,6 +28,7 @@ from croncord.client.http import Transport
 from croncord.errors import CronCordError, OutcomeUnknown, Unsupported
 from croncord.features.deleted_jobs import operations as ops
 from croncord.jobfiles.plan import JobChange, in_saving_order
+from croncord.operations import STOP_THE_HOST
 from croncord.operations.jobs import DELETE_JOB, JobDeletion
 
 _OLD_NODE: Final = "The deletion cannot be undone, because the node runs an older release."
@@ -172,6 +173,8 @@ async def _finish(
 
 async def _purge(client: Transport, result: ops.DeletionResult) -> None:
     kept = tuple(job.id for job in result.items[-result.restorable :])
+    if await note_unconfirmed(client, jobs={*kept}):
+        note(STOP_THE_HOST)
     try:
         await client.call(ops.PURGE_JOBS, ops.PurgeRequest(body=ops.PurgeBody(jobs=kept)))
     except CronCordError:

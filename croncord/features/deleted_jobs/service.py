@@ -1,9 +1,10 @@
 """The API of deleted jobs: listing, purging, and the entry points of deleting and restoring."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from croncord.clock.pacing import paced
 from croncord.domain.deleted_job import DeletedJob
+from croncord.domain.model import Job, join_names
 from croncord.errors import Conflict, Forbidden
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.changes import Rejection, commit_parts, require_none
@@ -13,6 +14,7 @@ from croncord.service import Caller, Services
 from croncord.service.auth.approval_permissions import require_deletion
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
+from croncord.service.autonomous.nodes import unconfirmed_jobs
 from croncord.service.implements import implements
 from croncord.service.jobs.service import has_words
 from croncord.service.jobs.views import job_definition
@@ -88,6 +90,8 @@ class DeletedJobService:
                 refusal = Forbidden(error.message, hint="Ask an admin to purge the job.")
                 rejections.append(Rejection(job, refusal))
         require_none(rejections, is_single=len(refs) == 1)
+        await unconfirmed_jobs(cluster, caller, jobs)
+        require_none([*_awaiting_kills(cluster.state, jobs.values())], is_single=len(refs) == 1)
 
         async def purge_all(job_ids: Sequence[str]) -> None:
             purged = await cluster.propose(
@@ -98,6 +102,18 @@ class DeletedJobService:
                 raise Conflict(f"job {name!r} was not purged, because it has just been restored")
 
         await commit_parts(in_parts(jobs), purge_all, "purged")
+
+
+def _awaiting_kills(state: ClusterState, jobs: Iterable[Job]) -> Iterator[Rejection]:
+    """Reject the jobs whose purge would drop a kill that a node has not received."""
+    for job in jobs:
+        if nodes := [it.node for it in state.delegations.of_job(job.id).values() if it.kill]:
+            error = Conflict(
+                f"the kill of this job's runs has not reached {join_names(nodes)} yet",
+                hint="Purge the job after a reconnect. If a node will not return, stop its host "
+                "and run `croncord node remove NAME`.",
+            )
+            yield Rejection(job, error)
 
 
 def _only(known: DeletedJobs, ref: str) -> DeletedJob:

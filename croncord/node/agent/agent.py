@@ -563,7 +563,11 @@ class Agent:
             return True
         state = self._replica.state
         run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
-        if run is None or not run.delegated_to or (run.node, run.attempt) != (self._name, 1):
+        if run is None or (run.node, run.attempt) != (self._name, 1):
+            return False
+        # After a reclaim, the leader can give this node a time that it has already started.
+        is_repeated = run.claimed_at and self._local and self._local.has_attempt(key)
+        if not (run.delegated_to or is_repeated):
             return False
         self._launched.add(key)
         if self._runner.is_alive(key):

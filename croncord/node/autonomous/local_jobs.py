@@ -25,6 +25,8 @@ log = logging.getLogger(__name__)
 
 FIRST_CONTACT_SECONDS: Final = 5.0
 """A starting daemon tries the cluster for this long, because a job may have been recalled."""
+_LEFTOVER_SECONDS: Final = 20.0
+"""Unrecorded attempts are kept this long, because the leader may still assign their times."""
 
 
 class LocalJobs:
@@ -59,6 +61,7 @@ class LocalJobs:
         self._seen: object = None
         self._released: set[LogKey] = set()
         """Attempts without an entry that the agent has not taken over."""
+        self._keep_until = float("-inf")
         self._former_jobs: set[str] = set()
         """Their scripts may outlast their delegations."""
         self._is_stopping = False
@@ -123,6 +126,8 @@ class LocalJobs:
         """Whether a run from the cluster would overlap or repeat one that this node starts itself."""
         if run.rerun_of and self._will_report_original(run):
             return True
+        if self.has_attempt(LogKey(run.id, run.attempt)):  # the agent takes that script over
+            return False
         if run.job_id not in self._journal.jobs and run.job_id not in self._former_jobs:
             return False
         job = self._replica.state.job_version(run.job_id, run.job_version)
@@ -207,6 +212,7 @@ class LocalJobs:
             if self.has_attempt(key) and not self._take_over(key):
                 log.warning("the cluster no longer accepts run %s of job %r", key.run_id, name)
                 self._host.note_unrecorded()
+                self._keep_until = self._clock.monotonic() + _LEFTOVER_SECONDS
 
     def _acknowledge(self) -> None:
         for job_id, owner in self._replica.state.delegations.of_node(self._name).items():
@@ -221,7 +227,10 @@ class LocalJobs:
         """Pass the released attempts to the agent, and delete the ended ones that have no record."""
         keys = (it for it in sorted(self._released) if self.has_attempt(it))
         self._released = {it for it in keys if not self._take_over(it)}
-        ended = self._released - self.scripts() if self._released else set()
+        if not self._released or self._clock.monotonic() < self._keep_until:
+            return
+        assigned = self._replica.state.open_runs
+        ended = {it for it in self._released - self.scripts() if it.run_id not in assigned}
         if ended and not is_confirmed:
             self._needs_cluster.set()
         elif ended:

@@ -10,9 +10,10 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from croncord.clock import Clock
-from croncord.domain.delegation import REPORT_ENTRIES_MAX, Delegation
+from croncord.domain.delegation import REPORT_ENTRIES_MAX, Delegation, Entry
 from croncord.errors import CronCordError
 from croncord.node.autonomous.journal import LocalJob
+from croncord.protocol.ports import LogKey
 from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.port import ReplicatedState
 
@@ -32,6 +33,9 @@ class Reportable(Protocol):
 
     async def note_sent(self, reports: list[JobReport]) -> None:
         """Keep these times from becoming due again. Raises StoreError."""
+
+    def scripts(self) -> set[LogKey]:
+        """Return the local attempts that are starting or running."""
 
     def is_uploading(self) -> bool:
         """Whether reported runs of a backlog have ended, but lack their results in the cluster."""
@@ -134,11 +138,16 @@ class Reporter:
             until=max(until, done_until) if is_final else until,
             entries=entries,
             newest_start=local.entries.newest_start(owner.reported_until),
+            ended=self._ended(local, entries) if is_recalled else (),
             has_backlog=following is not None and following.is_overdue(now),
             is_final=is_final,
         )
         is_news = report.job_version > owner.confirmed_version or owner.has_backlog > is_overdue
         return report if entries or is_final or is_news else None
+
+    def _ended(self, local: LocalJob, entries: tuple[Entry, ...]) -> tuple[datetime, ...]:
+        scripts = self._jobs.scripts()
+        return tuple(it.time for it in entries if local.key_of(it) not in scripts)
 
     def _has_passed(self, owner: Delegation, time: datetime, now: datetime) -> bool:
         if time > now:

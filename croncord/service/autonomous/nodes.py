@@ -8,7 +8,6 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job, join_names
-from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.operations.jobs import STOP_THE_SERVICE, UnconfirmedJob, unconfirmed_text
 from croncord.service.adoption_status import handover_text
@@ -17,6 +16,7 @@ from croncord.service.auth.visibility import sees
 from croncord.service.lookup import DeletedJobs
 from croncord.service.state_client import StateClient
 from croncord.state.delegations.owners import why_not_delegated
+from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState
 
 _CONFIRM_SECONDS: Final = 2.5
@@ -96,10 +96,11 @@ def namesake_warnings(state: ClusterState, deleted: DeletedJobs, name: str) -> I
 
 
 def run_warning(state: ClusterState, run: Run) -> str:
-    """Say what an unreachable node of an autonomous job means for a run; usually empty."""
-    down = [it for it in down_owners(state, run.job_id) if run.target in ("", it)]
-    if run.node in down and run.claimed_at and (run.is_open or run.reason is Reason.NODE_DOWN):
+    """Say what an unreachable node means for a run; usually empty."""
+    is_alive = run.claimed_at and (run.is_open or may_still_run(state, run.id))
+    if is_alive and run.node and not _is_up(state, run.node):
         return f"The cluster cannot reach {run.node}. A kill takes effect only after a reconnect."
+    down = [it for it in down_owners(state, run.job_id) if run.target in ("", it)]
     if down and run.is_open and not run.is_unreported:
         return (
             f"The cluster cannot reach {join_names(down)}, which may still run this job on its "

@@ -19,7 +19,7 @@ from croncord.service.cluster.worker_values import (
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.command import Command
-from croncord.state.delegations.reports import ReportRuns
+from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.reconnecting import ReconnectRuns
@@ -68,7 +68,7 @@ def _bounded(command: Command, now: datetime) -> Command:
                 raise Malformed(f"a worker may report at most {RUNS_MAX} results at once")
             results = tuple(bounded_result(it, now) for it in command.results)
             return msgspec.structs.replace(command, results=results)
-        case ReportRuns() if sum(1 + len(it.entries) for it in command.reports) > 2 * RUNS_MAX:
+        case ReportRuns() if sum(map(_size, command.reports)) > 2 * RUNS_MAX:
             raise Malformed(f"a worker may report at most {RUNS_MAX} scheduled times at once")
         case ReportKill():
             signalled_at = past_instant(command.signalled_at, now)
@@ -76,6 +76,10 @@ def _bounded(command: Command, now: datetime) -> Command:
         case PutNode():
             return msgspec.structs.replace(command, node=bounded_node(command.node, now))
     return command
+
+
+def _size(report: JobReport) -> int:
+    return 1 + max(len(report.entries), len(report.ended))
 
 
 def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) -> Vitals:

@@ -343,6 +343,11 @@ class RunService:
         if request.body.group:
             await self._kill_group(caller, run, grace_seconds)
             return run_view(self._find(self._state_client.state, caller, run.id))
+        if run.is_unreported and not run.is_open:
+            raise Conflict(
+                f"{run.delegated_to} has not reported the run, so its script may still be running",
+                hint="Kill it after the node has reported it, or end the script on that host.",
+            )
         changed: Run = await self._state_client.propose(
             lambda at: RequestKill(
                 at=at, by=caller.name, run_id=run.id, grace_seconds=grace_seconds

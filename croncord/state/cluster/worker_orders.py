@@ -88,7 +88,7 @@ class OrderTracker:
         for key in sorted(
             self._active_attempts - {LogKey(run.id, run.attempt) for run in mine.values()}
         ):
-            if lost_attempt(state, self.name, key.run_id, key.attempt) is None:
+            if not self._is_lost_here(state, key):
                 self._active_attempts.discard(key)
             elif key.run_id in state.open_runs:
                 mine[key.run_id] = state.open_runs[key.run_id]
@@ -118,6 +118,13 @@ class OrderTracker:
             delegations=delegations,
             members=members,
         )
+
+    def _is_lost_here(self, state: ClusterState, key: LogKey) -> bool:
+        if lost_attempt(state, self.name, key.run_id, key.attempt) is not None:
+            return True
+        # A run of a purged job cannot reconnect, but its node needs the record for a kill or result.
+        run = state.lost.get(key.run_id)
+        return run is not None and (run.delegated_to, run.attempt) == (self.name, key.attempt)
 
     def _delegation_news(self, state: ClusterState) -> DelegationNews | None:
         now, sent = state.delegations.of_node(self.name), self._delegations or {}

@@ -51,6 +51,8 @@ class JobReport(Part, frozen=True, kw_only=True):
     entries: tuple[Entry, ...] = ()
     newest_start: Instant | None = None
     """The time of its last started entry, which may be after `until`."""
+    ended: tuple[Instant, ...] = ()
+    """After a recall, the times of the entries without a living script, which need no kill."""
     has_backlog: bool = False
     is_final: bool = False
     """The node has stored the recall, and has started nothing after `until`."""
@@ -162,6 +164,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             replicas=choose_replicas(run.id, self.member, members),
             due_at=min(run.due_at, max(entry.at, entry.time)),
             claimed_at=run.decided_at,
+            kill=None if entry.time in report.ended else owner.kill_for(entry.time),
         )
         forget_missed_times(state, run)
         return self._open(state, run)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.model import Instant
+from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import KnownReason, Reason, RunState
 from croncord.domain.runs.record import Kill, Run
 from croncord.state.audit import run_audit
@@ -87,6 +87,27 @@ def _caused_by(state: ClusterState, run: Run, command: RequestKill) -> str:
     others = state.runs_of_job(run.job_id) if command.reason is Reason.REPLACED else []
     queued = state.in_order(it for it in others if it.is_queued and not it.is_later)
     return next((it.inherited.request.by for it in reversed(queued) if it.inherited.request), "")
+
+
+def kill_runs_of_deleted(state: ClusterState, job: Job, command: Command) -> list[Run]:
+    """Request a kill wherever a script of the job may be running. Return the changed lost runs."""
+    kill = Kill(
+        requested_at=command.at,
+        by=command.by,
+        grace_seconds=job.spec.kill_grace_seconds,
+        reason=Reason.DELETED,
+    )
+    for run in state.runs_of_job(job.id):
+        if run.kill is None and not run.is_unreported:
+            state.put_run(msgspec.structs.replace(run, kill=kill))
+    for owner in [*state.delegations.of_job(job.id).values()]:
+        state.delegations.put(msgspec.structs.replace(owner, kill=kill))
+    rows = []
+    for run in [it for it in state.lost.values() if it.job_id == job.id and it.kill is None]:
+        if may_still_run(state, run.id) is not None:
+            rows.append(msgspec.structs.replace(run, kill=kill))
+            state.close_run(rows[-1])
+    return rows
 
 
 class ReportKill(Command[Run], frozen=True, kw_only=True, tag="ReportKill"):

@@ -392,4 +392,28 @@ def test_a_run_that_was_lost_while_running_may_still_be_reported(croncord, node,
         node.do(node.backend.do(command))
     assert "became unreachable" in _cause(state.lost[run_id]).message
     assert "may still report" in croncord("failure", "rerun", "--all")[1]
-    assert "only after a reconnect" in croncord("run", "kill", run_id)[2]
+    for reference in (["dump"], ["dump", "--all"], [run_id]):
+        assert "only after a reconnect" in croncord("run", "kill", *reference)[2]
+        assert state.lost[run_id].kill
+    node.do(node.backend.do(MarkNodes(at=due, term=state.term, up=("n2",))))
+    assert "has no active run" in croncord("run", "kill", "dump")[2]
+
+
+@pytest.mark.parametrize("options", [[], ["--all"]])
+def test_a_lost_unreported_run_has_not_finished(croncord, node, dump, options):
+    run_id = node.do(lose(node.backend))
+    for reference in ("dump", run_id):
+        status, _, err = croncord("run", "kill", reference, *options)
+        assert (bool(status), "n2 has not reported the run" in err) == (True, True)
+
+
+def test_a_purge_waits_for_the_kill_to_reach_the_node(croncord, node, dump):
+    status, _, err = croncord("job", "delete", "dump", "--kill", "--purge")
+    assert (bool(status), "has not reached n2 yet" in err) == (True, True)
+    node.do(confirm(node.backend))
+    assert croncord("job", "purge", "dump", "--yes")[0] == 0
+
+
+def test_a_deletion_with_a_purge_warns_of_unrecorded_runs(croncord, dump):
+    status, _, err = croncord("job", "delete", "dump", "--purge")
+    assert (status, STOP_THE_HOST in err) == (0, True)
