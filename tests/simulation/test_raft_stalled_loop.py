@@ -53,6 +53,14 @@ def test_a_stalled_leader_transfers_leadership_once_and_logs_it(world, caplog):
     assert commits(world)
 
 
+def test_a_transfer_takes_one_term_and_no_election_timeout(world):
+    engine = world.nodes["n1"].engine
+    term = engine.term
+    assert engine.hand_leadership_over()
+    settle(world, rounds=10, seconds=engine.conf.raftMinTimeout / 50)
+    assert (world.leader().name, world.leader().engine.term) == ("n3", term + 1)
+
+
 def test_a_stalled_follower_is_passed_over(world):
     assert stall(world, ["n1", "n3"], 4) == ["n1", "n2"]
 

@@ -122,4 +122,4 @@ def test_leadership_can_be_handed_over_without_losing_a_command(members):
     answer = leader.ask("transfer")
     assert answer["role"] != "leader"
     assert leader.ask("put", id="after")["ok"]
-    assert leader.ask("status")["term"] == term + 1
+    assert leader.ask("status")["term"] > term  # a slow sync of a vote costs another election
