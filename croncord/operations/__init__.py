@@ -57,7 +57,7 @@ class QuietBody(Value, frozen=True, kw_only=True):
 
 STOP_THE_HOST = (
     "Make sure that the host or its CronCord service is stopped. A node that is only cut off keeps "
-    "starting its autonomous jobs, and those runs are never recorded."
+    "starting its autonomous jobs. At its return, it kills those runs and does not record them."
 )
 INDEFINITELY: Final = QuietBody()
 QUIET_FIELD: Final = re.compile(

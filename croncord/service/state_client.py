@@ -122,10 +122,7 @@ _HINTED: Final[Mapping[str, tuple[type[CronCordError], str]]] = MappingProxyType
         ),
         "unreported": (
             Conflict,
-            (
-                "Its node starts this run itself. Kill it after the node has reported the start, "
-                "or pause the job to prevent later runs."
-            ),
+            "Its node starts this run itself. Kill it after the node has reported the start.",
         ),
         "handover": (
             Conflict,

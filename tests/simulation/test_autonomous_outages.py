@@ -302,6 +302,7 @@ async def test_reclaimed_node_drops_its_delegation_when_it_returns(s):
     s.heal()
     await s.at(65)
     assert (s.results(20, 30), s.starts("w1"), s.starts("w2")) == (LOST, tens(10, 30), tens(40, 60))
+    await s.at(80)
     assert len(s.w1.machine.unrecorded) == 2
 
 
@@ -316,7 +317,7 @@ async def test_reported_runs_are_not_taken_for_unrecorded_ones(s):
     await s.save(target=on("w2"))
     await s.at(55)
     s.heal()
-    await s.at(65)
+    await s.at(85)
     assert (s.owners, s.w1.machine.unrecorded) == (["w2"], [])
 
 

@@ -200,11 +200,24 @@ def test_reclaimed_node_does_not_repeat_a_time_that_it_has_started(seconds, over
         await s.at(130)
         s.w1.reconnect()
         await s.at(200)
-        assert (len(s.world.witnesses), s.results(120)) == (1, RAN)
+        assert (len(s.world.witnesses), s.results(120), s.w1.machine.unrecorded) == (1, RAN, [])
         await s.save(script="play 1 0 0")
 
     fields = {"schedule": every(120), "script": f"play {seconds} 0 0", "overlap": overlap}
     assert run_case(play, **fields) == []
+
+
+@case(schedule=every(120), script="play 500 0 0")
+async def test_reclaimed_node_kills_the_scripts_that_have_no_record(s):
+    s.w1.cut_off()
+    await s.at(130)
+    await s.do(ReclaimJob, job_id=JOB, nodes=("w1",))
+    await s.do(DeleteJob, job_id=JOB, kill=True)
+    s.w1.machine.disown_runs()
+    s.w1.reconnect()
+    await s.at(165)
+    assert (s.scripts()[120].how, s.results(120)) == ("killed", LOST)
+    assert len(s.w1.machine.unrecorded) == 1
 
 
 async def delete_and_restore(s):

@@ -438,10 +438,13 @@ def _unconfirmed(run: RunView) -> str:
     return f"not confirmed: {fmt.printable(text)}"
 
 
-def _report_leftovers(run: RunView) -> int:
+def _report_leftovers(run: RunView, *, has_waited: bool) -> int:
     """Print what may have survived a kill, and return the exit status."""
     if run.kill is None:
         return 0
+    if has_waited and run.state == RunState.LOST and run.node_warning:
+        note(f"The script may still be running on {fmt.cell(run.node)}.")
+        return 1
     if run.kill.survivors:
         note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
     if run.kill.is_unconfirmed:
@@ -469,7 +472,7 @@ async def kill_run(client: Transport, args: argparse.Namespace) -> int:
     for run in (it.value for it in replies):
         if args.wait and not args.json:
             echo(summary(run))
-        status |= _report_leftovers(run)
+        status |= _report_leftovers(run, has_waited=args.wait)
     return status
 
 
@@ -485,7 +488,8 @@ async def _kill_group(client: Transport, args: argparse.Namespace) -> int:
     status = 0
     for member in ended.value.outcome.runs:
         if member.node and member.state in (RunState.KILLED, RunState.LOST):
-            status |= _report_leftovers((await client.call(GET_RUN, RunQuery(run=member.id))).value)
+            run = (await client.call(GET_RUN, RunQuery(run=member.id))).value
+            status |= _report_leftovers(run, has_waited=True)
     return status
 
 

@@ -4,7 +4,7 @@ import argparse
 import re
 import shlex
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final, Literal, NamedTuple
 
 from croncord.cli import format as fmt
@@ -18,12 +18,14 @@ from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Conflict, NotFound
 from croncord.operations.jobs import GET_JOB, JobQuery, LastRun
 from croncord.operations.runs import GET_RUN, LIST_RUNS, RunQuery, RunsQuery, RunView
+from croncord.text.timestamps import iso_utc
 
 Which = Literal["newest", "newest started", "newest finished"]
 
 _RUN_ID: Final = re.compile(r"0[0-9a-v]{23}")
 _EXECUTED: Final = (RunState.SUCCEEDED, RunState.KILLED, *BROKEN_STATES)
 _LISTED_MAX: Final = 10
+_REPORTED_WITHIN: Final = timedelta(seconds=5)
 _LOST_MAX: Final = 1000
 """The cluster accepts kills for this many lost runs."""
 
@@ -92,19 +94,29 @@ async def find_active_runs(client: Transport, ref: str, *, several: bool) -> lis
     runs = [run for run in active if run.reason != "unreported"]
     if several or not runs:
         runs += await _runs_on_down_nodes(client, job)
+    # An unreported run cannot be killed. It goes last, so that the refusal spares no other run.
+    runs += await _unreported_run(client, job, active, is_alone=not runs)
     if not runs:
-        # An unreported run cannot be killed, which the member's refusal explains.
-        last = active[0] if active else job.last_run
-        if last is None or last.reason != "unreported":
-            raise _no_run(job, "active run")
-        return [last.id]
+        raise _no_run(job, "active run")
     if len(runs) > 1 and not several:
         for run in runs[:_LISTED_MAX]:
             note(f"  {_describe(run)}")
         raise Conflict(
             f"job {job.name!r} has {len(runs)} active runs", hint="Pass one run ID, or add --all."
         )
-    return [run.id for run in sorted(runs, key=lambda run: run.state != RunState.PENDING)]
+    runs.sort(key=lambda run: (run.reason == "unreported", run.state != RunState.PENDING))
+    return [run.id for run in runs]
+
+
+async def _unreported_run(
+    client: Transport, job: _Job, active: list[RunView], *, is_alone: bool
+) -> list[RunView]:
+    """Return one run whose node is silent, if any. A healthy node's next run counts only alone."""
+    if job.last_run and job.last_run.reason == "unreported":
+        return [(await client.call(GET_RUN, RunQuery(run=job.last_run.id))).value]
+    overdue = iso_utc(datetime.now(UTC) - _REPORTED_WITHIN)
+    unreported = (it for it in active if it.reason == "unreported")
+    return [it for it in unreported if is_alone or it.due_at < overdue][:1]
 
 
 async def _runs_on_down_nodes(client: Transport, job: _Job) -> list[RunView]:

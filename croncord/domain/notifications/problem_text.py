@@ -19,6 +19,8 @@ _TITLES: Final[dict[ChangeStatus, str]] = {
     "ended": "ended",
     "open": "still open",
 }
+_TIMED_FROM: Final = timedelta(seconds=10)
+"""A problem that was reported late seems to end at once."""
 _NAMES_PER_LINE: Final = 10
 """Chats that limit a message's size drop whole lines."""
 
@@ -101,7 +103,7 @@ def _section(title: str, changes: Iterable[ProblemChange], notice: Notice) -> li
         for start in range(0, len(same), _NAMES_PER_LINE):
             part = same[start : start + _NAMES_PER_LINE]
             line = f"- {', '.join(it.name for it in part)}: {summary}"
-            if has_ended and notice.reason == OUTAGE:
+            if has_ended and (notice.reason == OUTAGE or _longest(part, notice.at) < _TIMED_FROM):
                 line += " (has ended)"
             elif has_ended:
                 line += f" (ended after {_duration(part, notice.at)})"
@@ -112,8 +114,11 @@ def _section(title: str, changes: Iterable[ProblemChange], notice: Notice) -> li
 
 
 def _duration(changes: list[ProblemChange], now: datetime) -> str:
-    longest = max((it.ended_at or now) - it.since for it in changes)
-    return ("up to " if len(changes) > 1 else "") + _span(longest)
+    return ("up to " if len(changes) > 1 else "") + _span(_longest(changes, now))
+
+
+def _longest(changes: list[ProblemChange], now: datetime) -> timedelta:
+    return max((it.ended_at or now) - it.since for it in changes)
 
 
 def _span(duration: timedelta) -> str:

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected, note_unconfirmed, print_done
+from croncord.cli.calling import connected, print_done
 from croncord.cli.jobs.bulk import (
     Item,
     add_bulk_options,
@@ -29,7 +29,7 @@ from croncord.errors import CronCordError, OutcomeUnknown, Unsupported
 from croncord.features.deleted_jobs import operations as ops
 from croncord.jobfiles.plan import JobChange, in_saving_order
 from croncord.operations import STOP_THE_HOST
-from croncord.operations.jobs import DELETE_JOB, JobDeletion
+from croncord.operations.jobs import DELETE_JOB, STOP_THE_SERVICE, JobDeletion
 
 _OLD_NODE: Final = "The deletion cannot be undone, because the node runs an older release."
 _PURGED: Final = "The deletion cannot be undone, because of --purge."
@@ -173,14 +173,14 @@ async def _finish(
 
 async def _purge(client: Transport, result: ops.DeletionResult) -> None:
     kept = tuple(job.id for job in result.items[-result.restorable :])
-    if await note_unconfirmed(client, jobs={*kept}):
-        note(STOP_THE_HOST)
     try:
         await client.call(ops.PURGE_JOBS, ops.PurgeRequest(body=ops.PurgeBody(jobs=kept)))
     except CronCordError:
         note(f"Purging failed. To repeat it: croncord job purge --deletion {result.deletion}")
         raise
     note(f"Purged {fmt.plural(len(kept), 'job')}.")
+    if any(STOP_THE_SERVICE in it for job in result.items for it in job.warnings):
+        note(STOP_THE_HOST)
 
 
 def _undo_text(args: argparse.Namespace, result: ops.DeletionResult | None) -> str:

@@ -3,14 +3,16 @@
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.delegation import Delegation, Entry
+from croncord.domain.model import Job
 from croncord.domain.runs.record import Run, tick_run_id
 from croncord.domain.runs.start_window import REPEATED_HOURS
-from croncord.errors import CronCordError
+from croncord.errors import CronCordError, NotFound
 from croncord.node.autonomous import terms
 from croncord.node.autonomous.journal import Journal, LocalJob
 from croncord.node.autonomous.ports import LocalHost
@@ -61,6 +63,8 @@ class LocalJobs:
         self._seen: object = None
         self._released: set[LogKey] = set()
         """Attempts without an entry that the agent has not taken over."""
+        self._leftovers: dict[LogKey, Job] = {}
+        """Those of them whose delegations ended before their reports."""
         self._keep_until = float("-inf")
         self._former_jobs: set[str] = set()
         """Their scripts may outlast their delegations."""
@@ -183,7 +187,7 @@ class LocalJobs:
         owners = state.delegations.of_node(self._name)
         for local in [*journal.jobs.values()]:
             if local.id not in owners or owners[local.id].terms.id != local.terms.id:
-                self._note_unrecorded(local)
+                self._keep_leftovers(local)
                 self._release(local, local.entries)
                 self._journal.unsynced.add(local.id)
                 self._former_jobs.add(local.id)
@@ -204,15 +208,24 @@ class LocalJobs:
             elif known.late is not None:
                 known.look_at = facts.now
 
-    def _note_unrecorded(self, local: LocalJob) -> None:
-        """Make known the runs that an ended delegation can no longer report."""
-        keys = (local.key_of(it) for it in local.entries if it.has_started)
-        name = local.definition.job.name if local.definition.job else local.id
-        for key in keys:
-            if self.has_attempt(key) and not self._take_over(key):
-                log.warning("the cluster no longer accepts run %s of job %r", key.run_id, name)
-                self._host.note_unrecorded()
-                self._keep_until = self._clock.monotonic() + _LEFTOVER_SECONDS
+    def _keep_leftovers(self, local: LocalJob) -> None:
+        keys, job = (local.key_of(it) for it in local.entries), local.definition.job
+        unknown = [it for it in keys if self.has_attempt(it) and not self._take_over(it)]
+        if job and unknown:
+            log.warning("job %r was taken back with %d unreported runs", job.name, len(unknown))
+            self._leftovers |= dict.fromkeys(unknown, job)
+            self._keep_until = self._clock.monotonic() + _LEFTOVER_SECONDS
+
+    def _give_up(self, key: LogKey, job: Job) -> None:
+        log.warning("the cluster no longer accepts run %s of job %r", key.run_id, job.name)
+        self._host.note_unrecorded()
+        if key in self.scripts():  # without a record, no user could see or kill it
+            log.warning("killing the script of run %s", key.run_id)
+            self._background.start(self._kill(key, job.spec.kill_grace_seconds))
+
+    async def _kill(self, key: LogKey, grace_seconds: int) -> None:
+        with suppress(NotFound):  # it has ended meanwhile
+            await self._host.runner.kill(key, grace_seconds=grace_seconds)
 
     def _acknowledge(self) -> None:
         for job_id, owner in self._replica.state.delegations.of_node(self._name).items():
@@ -227,10 +240,14 @@ class LocalJobs:
         """Pass the released attempts to the agent, and delete the ended ones that have no record."""
         keys = (it for it in sorted(self._released) if self.has_attempt(it))
         self._released = {it for it in keys if not self._take_over(it)}
+        self._leftovers = {key: it for key, it in self._leftovers.items() if key in self._released}
         if not self._released or self._clock.monotonic() < self._keep_until:
             return
-        assigned = self._replica.state.open_runs
-        ended = {it for it in self._released - self.scripts() if it.run_id not in assigned}
+        assigned = {it.id for it in self._replica.state.runs_of_node(self._name)}
+        unknown = {it for it in self._released if it.run_id not in assigned}
+        for key in sorted(unknown & self._leftovers.keys()):
+            self._give_up(key, self._leftovers.pop(key))
+        ended = unknown - self.scripts()
         if ended and not is_confirmed:
             self._needs_cluster.set()
         elif ended:

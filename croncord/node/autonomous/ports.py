@@ -40,6 +40,9 @@ class LocalRunner(Protocol):
     async def rename(self, key: LogKey, new: LogKey) -> None:
         """Give another key to a local attempt that has ended, if it has left a trace."""
 
+    async def kill(self, key: LogKey, *, grace_seconds: int) -> None:
+        """See `Runner`."""
+
     async def forget(self, *keys: LogKey) -> None:
         """See `Runner`."""
 

@@ -346,7 +346,7 @@ class RunService:
         if run.is_unreported and not run.is_open:
             raise Conflict(
                 f"{run.delegated_to} has not reported the run, so its script may still be running",
-                hint="Kill it after the node has reported it, or end the script on that host.",
+                hint="End the script on that host, or kill the run if the node reports it later.",
             )
         changed: Run = await self._state_client.propose(
             lambda at: RequestKill(

@@ -140,8 +140,8 @@ def while_quiet(row: Reported) -> Reported | None:
 
 def during_backlog(row: Reported | None) -> Reported | None:
     """Return the row while late reports arrive, with which a job's problems come and go."""
-    if row and row.heard == "nothing" and row.group == NODES:  # the reports replace the silence
-        return None
+    if row and row.group == NODES:  # the reports replace the silence
+        return while_quiet(row)
     return row
 
 
@@ -152,7 +152,8 @@ def after_end(
     ended_at = ending.ended_at or now
     is_stable = has_passed(STABLE_AFTER, ended_at, now)
     may_return = row.heard == "unstable" and not is_stable and ending.summary != DELETED
-    if row.heard == "open" and is_unaided and ended_at - ending.since < BRIEF:
+    was_silence = row.is_quiet and row.group == NODES
+    if row.heard == "open" and is_unaided and not was_silence and ended_at - ending.since < BRIEF:
         may_return = not has_passed(RELAPSE_WAIT, ended_at, now)
     if is_unannounced(row) or may_return:
         return replace(row, problem=replace(row.problem, ended_at=ending.ended_at))

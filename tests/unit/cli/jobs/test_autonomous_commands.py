@@ -395,6 +395,8 @@ def test_a_run_that_was_lost_while_running_may_still_be_reported(croncord, node,
     for reference in (["dump"], ["dump", "--all"], [run_id]):
         assert "only after a reconnect" in croncord("run", "kill", *reference)[2]
         assert state.lost[run_id].kill
+    status, _, err = croncord("run", "kill", run_id, "--wait")
+    assert (status, "may still be running on n2" in err) == (1, True)
     node.do(node.backend.do(MarkNodes(at=due, term=state.term, up=("n2",))))
     assert "has no active run" in croncord("run", "kill", "dump")[2]
 
@@ -407,9 +409,19 @@ def test_a_lost_unreported_run_has_not_finished(croncord, node, dump, options):
         assert (bool(status), "n2 has not reported the run" in err) == (True, True)
 
 
+def test_killing_all_runs_fails_for_an_unreported_one_after_the_others(croncord, node, dump):
+    node.do(lose(node.backend))
+    manual = node.do(node.backend.services.jobs.run(ADMIN, "dump"))
+    assert "has 2 active runs" in croncord("run", "kill", "dump")[2]
+    status, _, err = croncord("run", "kill", "dump", "--all")
+    assert (bool(status), "n2 has not reported the run" in err) == (True, True)
+    assert node.state.run(manual.id).state is RunState.KILLED
+
+
 def test_a_purge_waits_for_the_kill_to_reach_the_node(croncord, node, dump):
     status, _, err = croncord("job", "delete", "dump", "--kill", "--purge")
     assert (bool(status), "has not reached n2 yet" in err) == (True, True)
+    assert STOP_THE_HOST not in err
     node.do(confirm(node.backend))
     assert croncord("job", "purge", "dump", "--yes")[0] == 0
 

@@ -156,6 +156,28 @@ async def test_a_slow_backlog_is_no_new_problem_of_the_returned_node(world, lett
     assert world.heard("chat") == ["node n2 is down", "node n2 came back", *news]
 
 
+async def test_an_announced_silence_is_not_repeated_during_the_backlog(world):
+    job = world.own()
+    await world.cut(125)
+    assert "job: has no result" in world.last_text()
+    world.back()
+    world.send(job, "s", more=True)
+    await world.report()
+    world.now += timedelta(seconds=65)
+    await world.report()
+    assert world.heard("chat")[-1] == "node n2 came back"
+
+
+async def test_a_channel_without_node_alerts_hears_the_end_of_a_silence_at_once(world):
+    job = world.own(notify=Notify(channels=("team",)))
+    await world.cut(4)
+    world.back()
+    world.send(job, "ssss", took=61)
+    await world.report()
+    await world.rest()
+    assert world.events("team") == ["lost", "recovery"]
+
+
 async def test_times_that_stay_lost_are_news_at_the_return(world):
     job = world.own()
     await world.cut(4)
