@@ -167,6 +167,30 @@ def test_script_that_outlives_its_daemon_is_not_overlapped(member, worker, tmp_p
     job.check()
 
 
+@pytest.mark.parametrize("change", ["delete", "reclaim"])
+def test_returning_worker_kills_an_unreported_script(member, worker, tmp_path, change):
+    hold, held, killed = (tmp_path / it for it in ("hold", "held", "killed"))
+    script = f"trap ': >{killed}; exit 1' TERM\nwhile [ -e {hold} ]; do : >{held}; sleep .1; done"
+    job = Job(member, worker, script, overlap="skip")
+    member.kill()
+    job.more()
+    hold.touch()
+    wait_for(held.exists)
+    run_id = job.starts()[-1]
+    worker.kill()
+    member.start()
+    wait_for(lambda: member.call("GET", "/api/v1/nodes/w1").json().get("state") == "down")
+    wait_for(lambda: member.call("GET", f"/api/v1/runs/{run_id}").json().get("delegated_to"))
+    if change == "delete":
+        member.change("DELETE", "/api/v1/jobs/w1?kill=true")
+    else:
+        member.change("POST", "/api/v1/jobs/w1/reclaim")
+    worker.start()
+    wait_for(killed.exists, what="the script to be killed")
+    hold.unlink()
+    member.fleet.wait_run(run_id, "killed" if change == "delete" else "lost")
+
+
 def test_shutdown_without_the_cluster_terminates_the_script(member, tmp_path):
     worker = add_worker(member, "--shutdown-wait-seconds", "0")
     hold, held = tmp_path / "hold", tmp_path / "held"

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.model import Misfire, Retries, Target
+from croncord.domain.model import Misfire, Retention, Retries, Target
 from croncord.domain.notifications.model import Channel, Notify
 from croncord.node.autonomous import journal
 from croncord.service.jobs.views import job_state
@@ -405,7 +405,10 @@ def test_oldest_entries_over_the_limit_stay_lost(monkeypatch, limit):
         assert s.results(20, 60) <= {*LOST, None}
 
     monkeypatch.setattr(journal, "ENTRIES_MAX", limit)
-    assert run_case(play, schedule=every(1), script="play 0.1 0 0") == []
+    # The leader omits the times of an outage that exceed either of these.
+    monkeypatch.setattr("croncord.scheduler.misfire._RECORDS_MAX", limit + 1000)
+    kept = Retention(runs=limit + 1000)
+    assert run_case(play, schedule=every(1), script="play 0.1 0 0", retention=kept) == []
 
 
 # Clocks
