@@ -12,6 +12,7 @@ from croncord.text.manual import anchor_of
 from croncord.web.manual.sources import Source, Sources
 from tests import ROOT
 from tests.support.command_lines import commands_in, is_refused
+from tests.support.manual import blocks
 from tests.support.releases import releases
 
 DOCS = ROOT / "docs"
@@ -146,3 +147,11 @@ def test_every_command_that_is_shown_can_be_typed(page, monkeypatch):
     monkeypatch.setattr(Path, "exists", lambda _path: True)  # the reader has the files
     refused = [shlex.join(words) for words in shown_commands(page) if is_refused(words)]
     assert refused == []
+
+
+def test_the_commands_that_tests_on_real_hosts_read_are_in_the_manual():
+    """Those tests run rarely, so they would notice a moved section late."""
+    sources = (it.read_text() for it in (ROOT / "tests").rglob("*.py"))
+    read = {it for text in sources for it in re.findall(r'\bblocks\("(\S+\.md)", "(.+?)"\)', text)}
+    assert read
+    assert [it for it in sorted(read) if not blocks(*it)] == []

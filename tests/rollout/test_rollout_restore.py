@@ -68,7 +68,7 @@ def test_a_member_that_had_joined_becomes_the_first_member(members):
 
 
 def test_the_manual_undoes_the_restore(members):
-    (undo,) = blocks("operate/backup.md", "Undo a restore")
+    (undo,) = blocks("reference/backup-details.md", "Undo a restore")
     for shell in members:
         shell(undo.replace("replaced-TIME", shell(f"cd {DATA}; echo replaced-*").stdout.strip()))
     for shell in members:
