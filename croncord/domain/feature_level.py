@@ -133,6 +133,7 @@ class Rule(Enum):
     MASKED_CSRF_TOKENS = 5, "Pages hold masked CSRF tokens, which every member accepts"
     START_TIME_ZONES = 5, "Every member reads a start time in the time zone that its form names"
     LATE_RETRIES = 6, "A lost run gets its retries if its node reports a failure later"
+    OWED_STEP_ALERTS = 6, "A step that was skipped for a loss alerts if that run has succeeded"
     REQUEUE_RUNS = 6, "A run without a usable node follows an edit, and frees its locks and turn"
     RECORD_BACKLOG = 6, "After an outage, runs start before the missed times get their records"
     REPLACED_STEPS = 6, "A repaired step closes its failures for an earlier list or upstream node"

@@ -61,6 +61,7 @@ _RUN_OF = {
     "ping": "ping",
 }
 """By `Notice.source`; all others are scheduled runs."""
+LATE_UPSTREAM = "the result of its upstream run came too late"
 _DROPPED_BECAUSE = {
     "overlap": "another run of the job was still active",
     "file_replaced": "its file was replaced",
@@ -76,6 +77,7 @@ _DROPPED_BECAUSE = {
     "outside_dates": "it was outside the job's start and end dates",
     "permission_revoked": "its requester is no longer allowed to run the job",
     "expired": "it expired before it could start",
+    "dependency_failed": LATE_UPSTREAM,
 }
 _BROADCAST_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 """Mentions that notify a whole channel in chats that do not require `<!channel>`."""
@@ -211,6 +213,8 @@ def _other_event_lines(notice: Notice, zone: tzinfo) -> list[str]:
         lines.append("Further skips like this one are not reported until the job succeeds again.")
     if notice.kind == "missed" and notice.reason == "no_quorum":
         lines.append(CATCH_UP_ADVICE)
+    if notice.kind == "missed" and notice.reason == "dependency_failed":
+        lines.append(f"To start it, run: croncord failure rerun --job {shlex.quote(notice.job)}")
     if notice.kind == "delayed":
         lines.append("Run `croncord doctor` for advice.")
     if notice.kind == "approval":

@@ -24,6 +24,7 @@ from croncord.domain.notifications.routing import (
     late_since,
 )
 from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.status import status
 from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.auth.rbac import Caller
@@ -126,7 +127,9 @@ def _causes_alert(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
     row = status(failure.run)
     if row.broke != "no" and is_below_threshold(job, failure.work):
         return False
-    event = "missed" if row.alert in ("dropped", "stopped") else row.alert
+    # Such a step is a failure only if its upstream run has succeeded after all.
+    is_owed_step = failure.run.reason is Reason.DEPENDENCY_FAILED
+    event = "missed" if is_owed_step or row.alert in ("dropped", "stopped") else row.alert
     return event in kinds_of(job, state.notify_rule)
 
 

@@ -36,7 +36,7 @@ from croncord.state.failures.reading import (
     repeated_failure,
     work_of_run,
 )
-from croncord.state.notifications.alerts import blocking_runs
+from croncord.state.notifications.alerts import blocking_runs, notify_owed_step
 from croncord.state.state import LOST_KEPT, ClusterState, FeatureTable
 
 HELD_STEPS = FeatureTable("held_steps", tuple[OpenFailure, ...])
@@ -339,6 +339,7 @@ def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
     for step in HELD_STEPS.of(state).pop(run.group or run.id, ()):
         if step.job_id in state.jobs and not _has_succeeded_since(state, step):
             _open(state, step, at)
+            notify_owed_step(state, step, at)
 
 
 def _has_succeeded_since(state: ClusterState, step: OpenFailure) -> bool:

@@ -12,6 +12,7 @@ from itertools import chain, count
 import msgspec
 
 from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Instant, Job, timing
 from croncord.domain.notifications.alert_rules import (
     STUCK_AFTER,
@@ -35,7 +36,7 @@ from croncord.domain.notifications.routing import (
     watch_after_job_change,
 )
 from croncord.domain.runs.approval_text import input_lines, option_lines
-from croncord.domain.runs.gates import gates_of, source_of
+from croncord.domain.runs.gates import Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, run_id
@@ -132,6 +133,33 @@ def notify_result(
         _notify_dropped(state, channels, notice, may_merge=may_merge)
     else:
         notify_job(state, job, notice, notice.at)
+
+
+def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> None:
+    """Alert on a step that was skipped for a lost run, whose own alert ends with its late success."""
+    is_listed = state.failures.get(step.key) is not None  # its node may have been removed
+    if not (is_listed and state.has(Rule.OWED_STEP_ALERTS)):
+        return
+    job, run = state.jobs[step.job_id], step.run
+    before, wanted = state.watches.get(job.id, _EMPTY_WATCH), kinds_of(job, state.notify_rule)
+    store_watch(state, job.id, before, with_alert(before, "", "missed", due=None, wanted=wanted))
+    if "missed" not in wanted:
+        return
+    notice = Notice(
+        kind="missed",
+        at=at,
+        job_id=job.id,
+        job=job.name,
+        run_id=run.id,
+        state=str(run.state),
+        reason=str(run.reason),
+        nominal_time=run.nominal_time,
+        business_date=step.business_date,
+        work=step.work.text[:_DETAIL_CHARACTERS],
+        source=str(Source.BACKFILL_STEP if step.backfill else Source.DEPENDENCY),
+    )
+    channels = route_event(state, job, notice)
+    _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
 
 
 def _is_unwatched_success(state: ClusterState, job: Job, row: Run) -> bool:

@@ -11,6 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.model import Notice, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import alert_kind, channels_of
+from croncord.domain.notifications.text import LATE_UPSTREAM
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.failure_cause import Cause, cause_of
 from croncord.domain.runs.lifecycle import Reason
@@ -36,6 +37,7 @@ _SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
     Reason.UNREPORTED: Cause(NODES, "its node did not report the run"),
     Reason.NO_QUORUM: Cause(OUTAGE, reason_words(Reason.NO_QUORUM)),
     Reason.LATE: Cause(OUTAGE, "the cluster did not start the run in time"),
+    Reason.DEPENDENCY_FAILED: Cause("late upstream", LATE_UPSTREAM),
 }
 _ENDED_ALERTS: Final = {
     "late": "was late",
