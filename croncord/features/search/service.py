@@ -226,7 +226,7 @@ class _Search:
             for each in pending:
                 if each.holders:
                     groups.setdefault(each.holders[0], []).append(each.key)
-                else:
+                elif not self._is_unwritten(each):
                     self._unsearched += 1
             answers = await asyncio.gather(
                 *(
@@ -250,6 +250,12 @@ class _Search:
                 if answer is not None and len(answer.hits) < self._remaining:
                     pending += [found[key] for key in keys[done:]]
         return hits
+
+    def _is_unwritten(self, absent: _SearchTarget) -> bool:
+        """A run is claimed before its script starts, and a worker holds back its first output."""
+        run = absent.run
+        is_current = run.is_open and absent.key.attempt == run.attempt
+        return is_current and self._unreachable.isdisjoint(run.replicas)
 
     def _part(self, keys: list[LogKey], position: _Cursor | None) -> LogSearchRequest:
         is_first = position is not None and keys[0] == LogKey(position.run_id, position.attempt)

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import msgspec
+import pytest
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import RunState
@@ -33,6 +34,20 @@ async def page(backend, caller=VIEWER, **options):
     found = backend.search.search(caller, SearchQuery(q="needle", **options))
     *hits, summary = [it async for it in found]
     return [hit.run for hit in hits], summary.next_cursor
+
+
+@pytest.mark.parametrize(("replica", "missing"), [("n1", 0), ("n2", 1)])
+async def test_a_log_that_has_not_begun_is_missing_only_if_its_member_does_not_respond(
+    backend, replica, missing
+):
+    await backend.job()
+    run = backend.replica.state.open_runs[(await backend.run()).id]
+    claimed = {"state": RunState.RUNNING, "claimed_at": backend.clock.now()}
+    backend.replica.state.put_run(
+        msgspec.structs.replace(run, node="n1", replicas=(replica,), **claimed)
+    )
+    (summary,) = [it async for it in backend.search.search(VIEWER, SearchQuery(q="needle"))]
+    assert summary.runs_not_searched == missing
 
 
 async def test_active_runs_are_listed_once(backend, monkeypatch):
