@@ -242,6 +242,27 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.holds("n1", True)
 
 
+async def test_a_draft_is_kept_until_the_job_is_saved(desk_tab, backend):
+    job = await backend.job("tidy")
+    await desk_tab.go("/jobs/tidy/edit")
+    await desk_tab.fill("Script", "echo hours of work")
+    await backend.services.jobs.delete(ADMIN, job.id)
+    await desk_tab.click("Save")
+    await desk_tab.see("Job tidy was deleted.")
+    await desk_tab.ready()
+    await desk_tab.click("Restore")
+    await desk_tab.see("Job tidy restored.")
+    await desk_tab.ready()
+    await desk_tab.go("/jobs/tidy/edit")
+    assert await desk_tab.run("!document.getElementById('draft').hidden")
+    await desk_tab.click("Restore draft")
+    await desk_tab.holds("Script", "echo hours of work")
+    await desk_tab.click("Save")
+    await desk_tab.see("Saved as version")
+    await desk_tab.ready()
+    assert "hours of work" not in await desk_tab.run("JSON.stringify(sessionStorage)")
+
+
 async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, backend):
     name = f"asks in {desk_tab.name}"
     kinds = {

@@ -24,9 +24,10 @@ addEventListener("drop", (event) => {
   field.files = event.dataTransfer.files;
   field.dispatchEvent(new Event("change"));
 });
-// Another page followed the submitted job form, so the job was saved and its draft is obsolete.
+// A job form redirects once it is saved. After an error page, the draft is the only copy of the input.
 if ("signedIn" in document.body.dataset && !document.querySelector("[data-draft], [data-unsaved]")) {
-  sessionStorage.removeItem(sessionStorage.getItem("croncord-draft-sent"));
+  const isSaved = performance.getEntriesByType("navigation")[0].redirectCount > 0;
+  if (isSaved) sessionStorage.removeItem(sessionStorage.getItem("croncord-draft-sent"));
   sessionStorage.removeItem("croncord-draft-sent");
 }
 startLive(); // first: it records the unmodified regions
