@@ -26,6 +26,7 @@ from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.detail import JOB_CARDS, JOB_LINKS
 from croncord.web.pages.paging import shown
 from croncord.web.pages.runs.start_form import needs_values, retry_message
+from croncord.web.pages.submission import once_per_submission
 from croncord.web.query import address, job_path, local_path
 from croncord.web.request_origin import visit_of
 
@@ -203,7 +204,8 @@ class WorkflowPage:
         job = await self._services.jobs.get(caller, request.match_info["job"])
         if needs_values(job):
             return see_other(f"{job_path(job.name, job.id)}/run")
-        run = await self._services.jobs.run(caller, job.id)
+        with once_per_submission(request, await form_of(request)):
+            run = await self._services.jobs.run(caller, job.id)
         return see_other(address(workflow_path(job.name, job.id), {"run": run.id}))
 
     async def retry_step(self, request: web.Request) -> web.Response:

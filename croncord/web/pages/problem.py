@@ -15,6 +15,7 @@ from croncord.web.forms import form_of, starts_run
 from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import FRAME, Frame, see_other, signed_in
+from croncord.web.pages.submission import generated_fields
 from croncord.web.query import local_path
 
 _KEPT_BYTES_MAX = 64 * 1024
@@ -87,9 +88,10 @@ async def _fields_to_resubmit(request: web.Request) -> list[tuple[str, str]] | N
     if request.method != "POST" or size is None or size > _KEPT_BYTES_MAX:
         return None
     try:
-        fields, lacks = kept_in_page((await form_of(request)).items())
+        form = await form_of(request)
     except CronCordError:
         return None
+    fields, lacks = kept_in_page([*form.items(), *generated_fields(request, form)])
     if lacks:
         return [*fields, (LACKS, " ".join(lacks))] if starts_run(request) else None
     return fields

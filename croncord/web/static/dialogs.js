@@ -17,6 +17,10 @@ export function startDialogs() {
     if (form.method !== "post" || event.defaultPrevented) return;
     if (form.dataset.sent) event.preventDefault();
     form.dataset.sent = "yes";
+    // A reload sends the same key, so it starts no second run. See pages/submission.py.
+    if (!/\/(re)?run$/.test(form.getAttribute("action")) || form.elements.submission) return;
+    const key = crypto.getRandomValues(new BigUint64Array(2)).join("-");
+    form.addEventListener("formdata", ({ formData }) => formData.set("submission", key), { once: true });
   });
   addEventListener("pageshow", () => {
     for (const form of document.querySelectorAll("form[data-sent]")) delete form.dataset.sent;

@@ -21,6 +21,7 @@ from croncord.web.pages.frame import Frame
 from croncord.web.pages.jobs.detail import RESUME_WARNING
 from croncord.web.pages.jobs.quiet import read_quiet
 from croncord.web.pages.jobs.selection import Selection
+from croncord.web.pages.submission import once_per_submission
 from croncord.web.query import spread
 
 JOBS_MAX: Final = 5000
@@ -134,7 +135,7 @@ class BulkPages:
         if name == "spread":
             outcomes, notes = await self._spread(caller, jobs)
         else:
-            outcomes = await self._do(caller, action, jobs, read_quiet(post))
+            outcomes = await self._do(request, caller, action, jobs)
         client = self._frame.services.state_client
         notes += filter(None, [await with_unconfirmed("", client, caller, [it.id for it in jobs])])
         refused = [outcome for outcome in outcomes if outcome.refusal]
@@ -161,8 +162,10 @@ class BulkPages:
         return outcomes, report.notes
 
     async def _do(
-        self, caller: Caller, action: Action, jobs: Sequence[JobAnswer], body: QuietBody
+        self, request: web.Request, caller: Caller, action: Action, jobs: Sequence[JobAnswer]
     ) -> list[Outcome]:
+        post = await form_of(request)
+        body = read_quiet(post)
         outcomes = [Outcome(job.name, job.id, "") for job in jobs]
         remaining = enumerate(jobs)
 
@@ -170,7 +173,8 @@ class BulkPages:
             assert action.do is not None
             async for index, job in paced(remaining):
                 try:
-                    await action.do(self._frame.services.jobs, caller, job, body)
+                    with once_per_submission(request, post, job.id):
+                        await action.do(self._frame.services.jobs, caller, job, body)
                 except CronCordError as error:
                     outcomes[index] = Outcome(job.name, job.id, sentence(error.message))
 

@@ -40,6 +40,7 @@ from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
 from croncord.web.pages.runs.same_error import same_error
 from croncord.web.pages.runs.timeline import kill_steps, steps
+from croncord.web.pages.submission import once_per_submission
 from croncord.web.query import address, job_path
 
 
@@ -166,7 +167,8 @@ class RunPage:
         """Rerun the job, or open the run form if the old parameters are no longer valid."""
         caller, runs = auth.caller(request), self._frame.services.runs
         try:
-            run = await self._frame.services.reruns.rerun(caller, request.match_info["run"])
+            with once_per_submission(request, await form_of(request)):
+                run = await self._frame.services.reruns.rerun(caller, request.match_info["run"])
         except Invalid as error:
             old = await runs.get(caller, request.match_info["run"])
             form = f"{job_path(old.job, old.job_id)}/run"

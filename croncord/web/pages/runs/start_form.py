@@ -23,6 +23,7 @@ from croncord.web.forms import files_of, form_of
 from croncord.web.pages.auth.resubmit import LACKS, SECRET
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.runs.date_use import job_uses_dates
+from croncord.web.pages.submission import SUBMISSION, once_per_submission
 from croncord.web.pages.time_range import for_job
 from croncord.web.query import job_path
 
@@ -109,19 +110,20 @@ class StartFormPage:
                 return await self._retry_step(
                     caller, part, values=values, parameter_values=parameter_values, files=files
                 )
-            run = await jobs.run(
-                caller,
-                ref,
-                environment=changed,
-                parameters=parameter_values,
-                files=files,
-                like=like,
-                node=node,
-                at=for_job(when, zone, job.timezone),
-                business_date=day,
-                fire_dependents=not no_dependents,
-                wait_for=not post.get("no_wait_for"),
-            )
+            with once_per_submission(request, post):
+                run = await jobs.run(
+                    caller,
+                    ref,
+                    environment=changed,
+                    parameters=parameter_values,
+                    files=files,
+                    like=like,
+                    node=node,
+                    at=for_job(when, zone, job.timezone),
+                    business_date=day,
+                    fire_dependents=not no_dependents,
+                    wait_for=not post.get("no_wait_for"),
+                )
         except Invalid as error:
             return await self._form(
                 request,
@@ -186,7 +188,7 @@ class StartFormPage:
             kept = earlier.given
             kept_secrets = earlier.secrets if earlier.job_id == job.id else []
         state = services.replica.state
-        is_submitted = request.method == "POST"
+        is_submitted, post = request.method == "POST", await form_of(request)
         valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)
         titles = {f"{_PARAMETER}{it.name}": it.title or it.name for it in job.parameters}
@@ -212,7 +214,8 @@ class StartFormPage:
             "part": part,
             "like": like,
             "no_dependents": no_dependents,
-            "no_wait_for": is_submitted and (await form_of(request)).get("no_wait_for"),
+            "no_wait_for": post.get("no_wait_for"),
+            "submission": post.get(LACKS) and post.get(SUBMISSION),
             "has_downstream": services.jobs.checks.has_downstream(auth.caller(request), job.name),
             "kept": kept,
             "nodes": [it.name for it in nodes],
