@@ -261,9 +261,10 @@ async def test_the_job_page_names_its_neighbors_and_what_prevents_deletion(backe
     card = re.search(r'<h2 id="workflow">.*?</section>', text)[0]
     assert re.findall('href="(.*?)"', card) == ["/workflows/left", "/jobs/start", "/jobs/join"]
     assert 'href="/jobs/join">join<' in re.search(r'<dialog id="delete".*?</dialog>', text)[0]
-    assert "/jobs/left/delete" not in text
+    assert '/delete"' not in text
     assert "Job join depends on" in await (await page_client.post("/jobs/left/delete")).text()
-    assert "/jobs/join/delete" in await page(page_client, "/jobs/join")
+    join = backend.replica.state.job_named("join")
+    assert f'/jobs/{join.id}/delete"' in await page(page_client, "/jobs/join")
 
 
 async def test_an_upstream_job_named_like_a_page_has_no_dead_link(backend, page_client):
