@@ -1,9 +1,10 @@
 """Converts a backup's state into the initial state of a new cluster. Does no I/O.
 
-The old cluster's activity after the backup is unknown, and its nodes are gone. Runs that were
-active are therefore closed, and runs that became due since are recorded as skipped. Neither
-triggers retries, downstream jobs or a pause after failures. Delegations are kept, because a node
-that survived still starts its autonomous jobs; their times are lost instead of skipped.
+The old cluster's nodes are gone, and only the run history can tell what it did after the backup.
+Its results are replayed. Other runs that were active are closed, and those that became due since
+are recorded as skipped. None of them triggers retries, downstream jobs or a pause after failures.
+Delegations are kept, because a node that survived still starts its autonomous jobs; their times are
+lost instead of skipped.
 """
 
 from collections import deque
@@ -13,6 +14,7 @@ from typing import Protocol
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.scheduled_times import due_at
@@ -25,11 +27,18 @@ from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.delegations.expecting import owners_at
-from croncord.state.failures.recording import close_for_former_nodes, record_run
+from croncord.state.failures.auto_pause import count_result
+from croncord.state.failures.recording import close_for_former_nodes, record_group, record_run
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.handover import HANDOVERS
-from croncord.state.groups.results import close_member
-from croncord.state.notifications.alerts import reset_alerts_after_restore
+from croncord.state.groups.results import Ending, close_member
+from croncord.state.notifications.alerts import notify_run_finished, reset_alerts_after_restore
+from croncord.state.notifications.incidents import (
+    FIRST_CLUSTER_ID,
+    incident_cluster_id,
+    note_received,
+)
+from croncord.state.notifications.outbox import NEW_ALERTS
 from croncord.state.quiet.table import CLUSTER, clear_pause_details
 from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
@@ -46,10 +55,13 @@ repeat."""
 
 
 class History(Protocol):
-    """The run history and logs that the backup contains, already restored to this disk."""
+    """The run history and logs on this disk: those of the backup, or those that the node keeps."""
 
     def row(self, run_id: str) -> Run | None:
         """Return a finished run's record, which is newer than the state's."""
+
+    def newest(self, job_id: str, since: datetime | None, limit: int) -> list[Run]:
+        """Return the records of a job's latest scheduled times, from `since` on."""
 
     def holds(self, run_id: str, attempt: int) -> bool:
         """Check whether an attempt's logs were restored."""
@@ -88,11 +100,17 @@ class Restoring:
         """Runs that were queued."""
         self.ticks = 0
         """Run records created for scheduled times in the gap."""
+        self._replayed: set[str] = set()
+        self._queued = set(state.deliveries)
 
     def steps(self) -> Iterator[list[Run]]:
         """Perform the conversion, yielding the run records that become final."""
         state, beginning, history = self._state, self._beginning, self._history
         yield from self._close_open_runs()
+        for job_id in sorted(state.jobs):
+            for row in self._finished_since_backup(job_id):
+                self._replay(row)
+        _forget_active_work(state)
         for job in sorted(state.jobs.values(), key=lambda job: job.id):
             if after_end_delay(job.spec):
                 _drop_past_time(state, job, beginning, history)
@@ -129,11 +147,11 @@ class Restoring:
         command = Command(at=beginning.at, by=BY)
         taken = iso_utc(beginning.backup_at)
         for run in list(state.open_runs.values()):
-            if run.is_later and run.due_at > beginning.at:
+            if row := self._history.row(run.id):
+                self._replayed.add(row.id)
+                self._replay(row)
                 continue
-            row = self._history.row(run.id)
-            if row is not None:  # it ended while the backup was written
-                self._close(row)
+            if run.is_later and run.due_at > beginning.at:
                 continue
             if run.state is RunState.RUNNING:
                 self.lost += 1
@@ -155,19 +173,53 @@ class Restoring:
             row = _with_local_replicas(row, beginning, self._history)
             self._close(row)
             yield [row]
-        GROUPS.of(state).clear()
-        HANDOVERS.of(state).clear()
-        MISSED_TIMES.of(state).clear()
-        for job_id in list(DATES.of(state)):
-            forget_results(state, job_id)
-        state.external_runs.clear()  # their results may have gone to the old cluster
 
-    def _close(self, row: Run) -> None:
+    def _close(self, row: Run) -> tuple[Ending, bool]:
+        """Store a record. The second value: whether it has closed an open failure."""
         if row.group:
-            close_member(self._state, row, self._beginning.at, is_correction=False)
+            ending = close_member(self._state, row, self._beginning.at, is_correction=False)
         else:
             self._state.close_run(row)
-        record_run(self._state, row, self._beginning.at)
+            ending = Ending(row, row)
+        return ending, record_run(self._state, row, self._beginning.at)
+
+    def _finished_since_backup(self, job_id: str) -> list[Run]:
+        state, backup_at = self._state, self._beginning.backup_at
+        # A rerun has the time of its failure, and an external run that of its start.
+        has_earlier_times = job_id in state.failures.counts or job_id in state.addresses
+        since = None if has_earlier_times else backup_at
+        rows = [
+            it
+            for it in self._history.newest(job_id, since, self._beginning.rows_per_job)
+            if _ended_at(it) > backup_at
+            and it.id not in self._replayed
+            and not state.has_row(job_id, it.id)
+        ]
+        return sorted(rows, key=lambda it: (_ended_at(it), it.id))
+
+    def _replay(self, row: Run) -> None:
+        """Apply a result of the old cluster, whose notifications count as delivered."""
+        state, at = self._state, _ended_at(row)
+        if row.trigger is Trigger.ELSEWHERE and row.state is RunState.MISSED:
+            watch = state.watches.get(row.job_id)
+            if watch and watch.since:  # a missed ping has no result of its own
+                state.watches[row.job_id] = msgspec.structs.replace(watch, is_late=True)
+            return
+        ending, repairs = self._close(row)
+        job = state.jobs.get(row.job_id)
+        if job and ending.result:
+            if row.group:
+                repairs |= record_group(state, ending.result, at)
+            failures = count_result(state, job, ending.result, counts_failure=True)
+            state.put_job(msgspec.structs.replace(job, failures=failures))
+        if ending.notified:
+            notify_run_finished(
+                state, ending.notified, at, is_tolerated=ending.is_tolerated, repairs=repairs
+            )
+        for delivery in [it for it in state.deliveries.values() if it.id not in self._queued]:
+            if state.has(Rule.PROBLEM_REPORTS):
+                note_received(state, delivery, at)
+            del state.deliveries[delivery.id]
 
     def _skip_gap(self, job: Job) -> list[Run]:
         """Advance the job. Runs due since the backup are skipped, unless the history has a result."""
@@ -190,8 +242,7 @@ class Restoring:
         ]
         fresh = []
         for position, row in enumerate(records):
-            if finished := history.row(row.id):
-                self._close(finished)
+            if history.row(row.id):
                 continue
             fresh.append(row)
             self.unreported += row.is_unreported
@@ -201,6 +252,19 @@ class Restoring:
         decided = newest[-1] if newest else job.decided_until
         state.put_job(msgspec.structs.replace(job, next_due=next_due, decided_until=decided))
         return fresh
+
+
+def _ended_at(row: Run) -> datetime:
+    return row.finished_at or row.decided_at
+
+
+def _forget_active_work(state: ClusterState) -> None:
+    GROUPS.of(state).clear()
+    HANDOVERS.of(state).clear()
+    MISSED_TIMES.of(state).clear()
+    for job_id in list(DATES.of(state)):
+        forget_results(state, job_id)
+    state.external_runs.clear()  # their results may have gone to the old cluster
 
 
 def _with_local_replicas(row: Run, beginning: RestoreParameters, history: History) -> Run:
@@ -286,16 +350,34 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
         only_for = reservations.get(node.name, ())
         state.nodes[node.name] = msgspec.structs.replace(node, only_for=only_for)
     close_for_former_nodes(state, state.failures.values())
+    if state.has(Rule.PROBLEM_REPORTS):
+        FIRST_CLUSTER_ID.of(state)[""] = incident_cluster_id(state)
     state.cluster_id = beginning.cluster_id
     state.session_key = beginning.session_key
     state.join_tokens.clear()
     state.links.clear()
     state.ended_sessions.clear()
-    reset_alerts_after_restore(state, beginning.at)
+    _restart_alerts(state, beginning.at)
     state.fence += FENCE_STEP
     state.paused = state.paused or beginning.paused
     if beginning.paused:
         clear_pause_details(state, CLUSTER)
+
+
+def _restart_alerts(state: ClusterState, at: datetime) -> None:
+    """Restart the timers of missed-run alerts, except where a job is known to be late."""
+    late = {job_id: it.since for job_id, it in state.watches.items() if it.is_late}
+    reset_alerts_after_restore(state, at)
+    NEW_ALERTS.of(state).clear()
+    for job_id, since in late.items() if state.has(Rule.PROBLEM_REPORTS) else ():
+        job = state.jobs.get(job_id)
+        if job and since:
+            state.watches[job_id] = msgspec.structs.replace(
+                state.watches[job_id],
+                since=since,
+                is_late=True,
+                recorded_until=at if job.spec.heartbeat else None,
+            )
 
 
 def on_disk_of(run: Run, name: str, held: Callable[[str, int], bool]) -> Run:

@@ -246,7 +246,7 @@ class AutonomousWorld(World):
             rows_per_job=1000,
             catch_up=catch_up,
         )
-        history = SimpleNamespace(row=lambda _: None, holds=lambda *_: False)
+        history = SimpleNamespace(row=lambda _: None, newest=lambda *_: [], holds=lambda *_: False)
         rows = [it[-1] for it in account.rows.values() if it[-1].finished_at <= backup_at]
         rows += (row for step in Restoring(state, parameters, history).steps() for row in step)
         account.rows = {it.id: [it] for it in rows}

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -22,7 +23,7 @@ from croncord.errors import StoreError
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
-from croncord.protocol.ports import LogKey
+from croncord.protocol.ports import LogKey, RunFilter
 from croncord.state.audit import chained
 from croncord.state.image import decode_image
 from croncord.state.restoring import Restoring, on_disk_of
@@ -126,6 +127,10 @@ class Unpacking:
     def row(self, run_id: str) -> Run | None:
         """Return the record of a finished run."""
         return self._ledger.get(run_id)
+
+    def newest(self, job_id: str, since: datetime | None, limit: int) -> list[Run]:
+        """Return the records of a job's latest scheduled times."""
+        return self._ledger.page(RunFilter(job_id=job_id, since=since), limit=limit)
 
     def holds(self, run_id: str, attempt: int) -> bool:
         """Return whether the attempt's complete log is stored."""

@@ -20,7 +20,15 @@ from croncord.state.notifications.node_alerts import NODE_ALERTS
 from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import INCIDENTS, finish, gets_changes
 from croncord.state.sources.table import SOURCES
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, FeatureTable
+
+FIRST_CLUSTER_ID = FeatureTable("first_cluster_id", str)
+"""Under the empty key, the cluster's ID before its first restore."""
+
+
+def incident_cluster_id(state: ClusterState) -> str:
+    """Return the ID in the keys of incidents. A restore keeps it, so that they can be closed."""
+    return FIRST_CLUSTER_ID.of(state).get("", state.cluster_id)
 
 
 def wants_recovery(state: ClusterState, job: Job | None) -> bool:

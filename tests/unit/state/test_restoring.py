@@ -24,6 +24,11 @@ class Disk:
     def row(self, run_id):
         return self.rows.get(run_id)
 
+    def newest(self, job_id, since, limit):
+        rows = (it for it in self.rows.values() if it.job_id == job_id)
+        found = [it for it in rows if since is None or it.nominal_time >= since]
+        return sorted(found, key=lambda it: it.id, reverse=True)[:limit]
+
     def holds(self, run_id, attempt):
         return (run_id, attempt) in self.outputs
 

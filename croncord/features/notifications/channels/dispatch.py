@@ -27,6 +27,7 @@ from croncord.features.notifications.channels.context import base_url, job_facts
 from croncord.features.notifications.channels.mail import Mailer, compose
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.protocol.ports import Vault
+from croncord.state.notifications.incidents import incident_cluster_id
 from croncord.state.state import ClusterState
 
 SERVICES: Final[
@@ -86,7 +87,8 @@ class Senders:
                 return await self._mail(state, channel, delivery, on_sent)
         link = link_to(base_url(state, self._node), delivery.notice)
         facts = job_facts(state, delivery.notice)
-        outbound = OutboundNotification(delivery.id, delivery.notice, link, state.cluster_id, facts)
+        cluster_id = incident_cluster_id(state)
+        outbound = OutboundNotification(delivery.id, delivery.notice, link, cluster_id, facts)
         return await SERVICES[channel.kind](self.address_of(channel), outbound)
 
     def address_of(self, channel: Channel) -> Address:

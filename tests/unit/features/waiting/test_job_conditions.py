@@ -405,7 +405,7 @@ async def test_a_restore_skips_waiting_runs_and_forgets_results(backend):
     parameters = RestoreParameters(
         at=now, backup_at=now, cluster_id="new", session_key=b"s", nodes=nodes, rows_per_job=1
     )
-    history = SimpleNamespace(row=backend.ledger.get, holds=lambda *_: False)
+    history = SimpleNamespace(row=backend.ledger.get, newest=lambda *_: [], holds=lambda *_: False)
     steps = Restoring(backend.state, parameters, history).steps()
     assert [run.reason for step in steps for run in step] == ["restored"]
     assert not date_results.RESULTS.of(backend.state)

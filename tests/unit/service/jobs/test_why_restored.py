@@ -16,6 +16,9 @@ class NoHistory:
     def row(self, run_id):
         return self.rows.get(run_id)
 
+    def newest(self, *_):
+        return []
+
     def holds(self, run_id, attempt):
         return (run_id, attempt) in self.rows
 
