@@ -191,7 +191,7 @@ class Restoring:
         rows = [
             it
             for it in self._history.newest(job_id, since, self._beginning.rows_per_job)
-            if _ended_at(it) > backup_at
+            if _ended_at(it) >= backup_at
             and it.id not in self._replayed
             and not state.has_row(job_id, it.id)
         ]

@@ -17,6 +17,7 @@ from croncord.features.backups.files import automatic_backups
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.protocol.ports import LogKey
+from croncord.raft.membership import last_state
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.state.notifications.cluster_problems import SetClusterProblem
 from tests.support.backend.services import Backend, fast_directory
@@ -224,3 +225,4 @@ async def test_a_restore_keeps_later_runs_and_their_logs_if_they_are_intact(is_d
         await ledger.stop()
         await logs.stop()
         assert [it is None for it in found] == [is_damaged] * 2
+        assert (last_state(path).run(run_id) is None) == is_damaged
