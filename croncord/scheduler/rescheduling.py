@@ -10,11 +10,12 @@ from msgspec.structs import replace
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
-from croncord.domain.runs.start_window import REPEATED_HOURS
+from croncord.domain.runs.start_window import REPEATED_HOURS, processed_until
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.clock import NextTick, RescheduleJobs, has_future_timers, is_ahead
+from croncord.state.runs.scheduling import JobDecisions
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
 
@@ -62,5 +63,23 @@ def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:
         job_version=job.version,
         next_due=next((tick for tick in coming if tick not in done), None),
         done=done,
+        calendar_revision=calendar_revision(state, job.spec),
+    )
+
+
+def resumption(
+    state: ClusterState, timetable: Timetable, passed_over: tuple[datetime, datetime] | None
+) -> JobDecisions | None:
+    """Return the decision that continues a job where it was before its clock was behind, if any."""
+    job = timetable.job
+    until = processed_until(job, passed_over)
+    if until is None or job.next_due is None or job.next_due > until:
+        return None
+    return JobDecisions(
+        job_id=job.id,
+        job_version=job.version,
+        due=job.next_due,
+        next_due=timetable.first_after(until),
+        decisions=(),
         calendar_revision=calendar_revision(state, job.spec),
     )

@@ -42,6 +42,7 @@ from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.pause_ends import decidable_until
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerTimeouts
+from croncord.scheduler.rescheduling import resumption
 from croncord.scheduler.zone_updates import postponement
 from croncord.state.business_days import calendar_revision
 from croncord.state.runs.backlog import as_ranges
@@ -135,7 +136,8 @@ def decide_due(
             state, placer, locks, deferrals, timetable=due.timetable, lateness=lateness
         )
         try:
-            decided.append(postponement(state, due.timetable) or ticks.decide(due))
+            resumed = resumption(state, due.timetable, lateness.passed_over)
+            decided.append(resumed or postponement(state, due.timetable) or ticks.decide(due))
         except ScheduleError as error:  # the same for a calendar's time zone
             failures[due.timetable.job.id] = error.message
     return DueDecisions(jobs=tuple(decided), wake_at=min(wakes, default=None), failures=failures)

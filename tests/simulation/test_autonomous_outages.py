@@ -1,5 +1,6 @@
 """Autonomous jobs through partitions, reboots, damaged disks and wrong clocks."""
 
+import re
 from collections import Counter
 from datetime import timedelta
 
@@ -15,7 +16,7 @@ from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.timed_alerts import RaiseAlarms
-from tests.simulation.autonomous_checker import every
+from tests.simulation.autonomous_checker import every, time_of
 from tests.simulation.autonomous_scene import LOST, RAN, UNREPORTED, case, run_case, tens
 from tests.simulation.autonomous_stage import JOB, on
 
@@ -538,6 +539,30 @@ async def test_returning_node_catches_up_since_all_clocks_were_set_back(s):
     s.w1.reconnect()
     await s.at(155)
     assert (s.results(90), s.results(120, 150)) == ({"missed late"}, RAN)
+
+
+@pytest.mark.parametrize("name", ["n1", "w1"])
+@pytest.mark.parametrize("corrected_at", [152, 158, 190])
+@pytest.mark.parametrize("behind_hours", [1, 5])
+def test_boot_with_a_clock_in_the_past_repeats_nothing(behind_hours, corrected_at, name):
+    async def play(s):
+        await s.at(135)
+        s.w1.power_cut()
+        for node in s.world.hosts.values():
+            node.set_clock(-behind_hours * 3_600_000)
+        s.n1.reboot()
+        await s.at(150)
+        s.w1.boot()
+        await s.at(corrected_at)
+        s.heal()
+        await s.at(245)
+        assert [time_of(it) for it in s.world.witnesses] == [120, 240]
+        ends = {it.reason for it in s.world.account.seen.values() if it.state != "succeeded"}
+        assert ends <= {"clock_set_back"}
+
+    found = run_case(play, schedule=every(120), target=on(name))
+    before_creation = re.compile(r"accounted: (-\d+|0) of job has no record")
+    assert [it for it in found if not before_creation.fullmatch(str(it))] == []
 
 
 def test_node_says_once_that_its_clock_is_before_its_reports(caplog):

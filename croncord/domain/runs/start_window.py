@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.model import JobSpec, Misfire
+from croncord.domain.model import Job, JobSpec, Misfire
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.lifecycle import HANDOVER, WITHOUT_NODE, Reason, RunState
 from croncord.domain.runs.record import Run
@@ -16,6 +16,17 @@ LATE_AFTER_SECONDS: Final = 30.0
 REPEATED_HOURS: Final = 3
 """As in cron: a tick that ran at most this many hours early does not run again."""
 _OUTAGES: Final = WITHOUT_NODE | {Reason.LATE, Reason.NO_QUORUM, Reason.HOST_OFF}
+
+
+def processed_until(job: Job, passed_over: tuple[datetime, datetime] | None) -> datetime | None:
+    """Return how far the job had got before its clock was set back, if a step forward undid that.
+
+    A host that boots with a clock in the past does both. The times in between must not recur.
+    """
+    if job.set_back is None or passed_over is None or after_end_delay(job.spec):
+        return None
+    until = max(job.set_back.until, job.updated_at)
+    return until if passed_over[0] < until <= passed_over[1] else None
 
 
 def catch_up_host(spec: JobSpec) -> str:

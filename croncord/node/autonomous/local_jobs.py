@@ -203,10 +203,22 @@ class LocalJobs:
             if known.terms != owner.terms:
                 if owner.terms.is_recalled and not known.terms.is_recalled:
                     self._starts.give_up(known, facts)
+                if owner.terms.set_back_at != known.terms.set_back_at:
+                    self._forget_delivered(known)
                 terms.change(journal, known, owner, job, facts)
                 self._journal.unsynced.add(job_id)
             elif known.late is not None:
                 known.look_at = facts.now
+
+    def _forget_delivered(self, local: LocalJob) -> None:
+        """Drop the acknowledged entries that a restart has brought back.
+
+        After the clock was set back, `reported_until` no longer covers them.
+        """
+        if local.id not in self._starts.starting:
+            started = (it for it in local.entries if it.has_started)
+            delivered = [it for it in started if not self.has_attempt(local.key_of(it))]
+            self._journal.remove(local, delivered)
 
     def _keep_leftovers(self, local: LocalJob) -> None:
         keys, job = (local.key_of(it) for it in local.entries), local.definition.job

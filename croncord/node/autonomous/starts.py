@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.clock import Clock, to_milliseconds
+from croncord.clock.cluster import TOLERANCE
 from croncord.domain.delegation import REPORT_WITHIN, Entry, run_of
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
@@ -58,6 +59,9 @@ class LocalStarts:
         self._wakeup = wakeup
         self._background = background
         self._looked_at = to_milliseconds(clock.now())
+        self._instance_since = self._looked_at - timedelta(seconds=host.instance_seconds())
+        self._passed_over: tuple[datetime, datetime] | None = None
+        """The interval that the last forward step of the clock skipped."""
         self._problem = ""
         self._next_in_turn: dict[str, tuple[str, float]] = {}
         """By job ID, a claimed run that precedes the next local start, as long as it keeps asking."""
@@ -88,10 +92,11 @@ class LocalStarts:
         """Journal and launch what is due, and return the seconds until the next time."""
         facts, starts = self.facts(), list[_Start]()
         obstacle, is_set_back = self._host.obstacle(), facts.now < self._looked_at
-        self._looked_at = facts.now
+        self._note_time(facts)
         may_start, count = is_allowed and not obstacle, self._journal.count
         for local in self._journal.jobs.values():
             terms.rewind(self._journal, local, facts.now)
+            terms.resume(self._journal, local, self._passed_over)
             if is_set_back:
                 local.look_at = facts.now
             has_room = self._journal.count - count - len(starts) < _MISSED_PER_STEP
@@ -116,6 +121,12 @@ class LocalStarts:
         if burst_at > facts.now:
             looks.append(burst_at)
         return (min(looks) - self._clock.now()).total_seconds() if looks else None
+
+    def _note_time(self, facts: Facts) -> None:
+        step = facts.instance_since - self._instance_since
+        if abs(step) > TOLERANCE:
+            self._passed_over = (self._looked_at, facts.now) if step > timedelta() else None
+        self._looked_at, self._instance_since = facts.now, facts.instance_since
 
     def _next_burst(self, now: datetime) -> tuple[datetime, list[LocalJob]]:
         """Return when to prepare the next jobs of which many are due together, and those jobs."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from croncord.domain.delegation import Delegation, Entry
 from croncord.domain.model import Job
+from croncord.domain.runs.start_window import processed_until
 from croncord.errors import ScheduleError
 from croncord.node.autonomous.decisions import Facts, new_entry
 from croncord.node.autonomous.journal import (
@@ -100,6 +101,16 @@ def rewind(journal: Journal, local: LocalJob, now: datetime) -> None:
         local.look_at = now
     elif local.entries and local.entries[-1].time > progress.done_until:
         _pass_early_runs(journal, local, now)
+
+
+def resume(
+    journal: Journal, local: LocalJob, passed_over: tuple[datetime, datetime] | None
+) -> None:
+    """Continue where the job was before its clock was behind."""
+    until = local.definition.job and processed_until(local.definition.job, passed_over)
+    if until and until > local.progress.done_until:
+        journal.advance(local, done_until=until)
+        journal.unsynced.add(local.id)
 
 
 def _pass_early_runs(journal: Journal, local: LocalJob, now: datetime) -> None:

@@ -1,5 +1,7 @@
 """Next ticks after the clock was ahead, decided something, and was set back."""
 
+from datetime import timedelta
+
 import pytest
 from msgspec import structs
 
@@ -143,3 +145,41 @@ def test_clocks_that_differ_a_little_take_nothing_back():
     cluster.set_back(at(14))
     assert cluster.state.jobs[job.id].next_due == at(21)
     assert run_id(job.id, at(14), "set-back") not in {row.id for row in cluster.rows}
+
+
+def be_behind(cluster, seconds, *, corrected_at):
+    """Decide for a while by a clock that is behind, then step it forward."""
+    cluster.set_back(cluster.now - timedelta(seconds=seconds))
+    cluster.run_until(cluster.now + timedelta(seconds=30))
+    cluster.passed_over, cluster.now = (cluster.now, corrected_at), corrected_at
+    cluster.decide()
+
+
+@pytest.mark.parametrize("behind_seconds", [5 * 3600, 10 * DAYS])
+def test_a_clock_that_returns_from_the_past_repeats_and_misses_nothing(behind_seconds):
+    cluster = Cluster()
+    job = cluster.add_job(schedule="1 12 * * *")
+    cluster.run_until(at(60))
+    cluster.finish(cluster.claim_all()[0])
+    cluster.now = at(600)
+    be_behind(cluster, behind_seconds, corrected_at=at(700))
+    assert not cluster.open_runs()
+    assert [row.reason for row in cluster.rows] == [None, "clock_set_back"]
+    assert cluster.state.jobs[job.id].next_due == at(86400 + 60)
+
+
+def test_a_clock_that_returns_from_the_past_catches_up_on_the_time_that_it_kept_from_running():
+    cluster = Cluster()
+    cluster.add_job(schedule="1 12 * * *")
+    be_behind(cluster, 10 * DAYS, corrected_at=at(700))
+    assert [run.nominal_time for run in cluster.open_runs()] == [at(60)]
+    assert [row.reason for row in cluster.rows] == ["clock_set_back"]
+
+
+def test_a_step_forward_within_the_recurring_times_catches_up():
+    cluster = Cluster()
+    cluster.add_job(schedule="5 12 * * *")
+    cluster.be_ahead(DAYS)
+    cluster.passed_over, cluster.now = (cluster.now, at(700)), at(700)
+    cluster.decide()
+    assert [run.nominal_time for run in cluster.open_runs()] == [at(300)]
