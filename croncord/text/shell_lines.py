@@ -39,5 +39,10 @@ def leading_lines(script: str) -> Iterator[tuple[int, str]]:
         if LAST_COMMAND.match(line):
             return
         yield number, line
-        if _CONTINUES.search(_QUOTED.sub("", line)):
+        if _CONTINUES.search(without_literals(line)):
             return
+
+
+def without_literals(line: str) -> str:
+    """Remove a line's quoted text, escaped characters and comment."""
+    return _QUOTED.sub("", line)

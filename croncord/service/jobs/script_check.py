@@ -10,7 +10,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Execution
 from croncord.operations.job_plans import ABOUT_VARIABLE
 from croncord.protocol.script_syntax import Finding, Language
-from croncord.text.shell_lines import LAST_COMMAND, leading_lines
+from croncord.text.shell_lines import LAST_COMMAND, leading_lines, without_literals
 
 _LANGUAGES: Final[dict[str, Language]] = {"bash": "bash", "sh": "sh", "dash": "sh"}
 _PYTHON: Final = re.compile(r"python(?:3(?:\.(\d{1,3}))?)?")
@@ -40,6 +40,10 @@ _WHOLE_WORD: Final = re.compile(r"(?<![^\s:/=])\$[A-Z][A-Z0-9_]+(?![^\s:/@])")
 _USUAL_VARIABLE: Final = re.compile(
     r"(?:PYTHON|LD_LIBRARY_)?PATH|HOME|USER|LOGNAME|HOSTNAME|PWD|TMPDIR|CRONCORD_\w{1,64}"
 )
+_PIPE_INTO_ARCHIVER: Final = re.compile(
+    r"(?<!\|)\| *(?:/[\w/]+/)?(gzip|pigz|bzip2|xz|zstd|lz4|gpg|age|restic|borg)(?= +[^\s|)]|>|$)"
+)
+"""These programs succeed with an empty or truncated input."""
 _STRAY_RETURN: Final = "a carriage return (CR) does not end this line. If it should, save the script with LF line endings"
 _EXPANDED_BY_SHELLS: Final = ("BASH_ENV", "ENV", "PS1", "PS4")
 
@@ -92,6 +96,8 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     elif not has_shebang and (other := other_language(script, interpreter, lines=1)):
         findings.append(other)
         language = None
+    if language == "bash" and (hidden := _hidden_failure(script)):
+        findings.append(hidden)
     if in_container and language:
         # The image's sh may be bash, and its Python may have any version.
         language = None if language == "python" else "bash"
@@ -150,6 +156,18 @@ def _later_shebang(script: str) -> tuple[int, str] | None:
             if _SHEBANG.match(line) and (number > 1 or not line.startswith("#!")):
                 found = number, line.strip()[2:].strip()
     return found
+
+
+def _hidden_failure(script: str) -> Finding | None:
+    if "pipefail" in script or "PIPESTATUS" in script:
+        return None
+    for number, line in leading_lines(script):
+        if found := _PIPE_INTO_ARCHIVER.search(without_literals(line)):
+            return number, (
+                f"if the command before `| {found[1]}` fails, the run still succeeds, with "
+                "incomplete data. Put `set -o pipefail;` before it"
+            )
+    return None
 
 
 def other_language(script: str, interpreter: str, *, lines: int) -> Finding | None:

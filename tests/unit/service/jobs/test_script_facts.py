@@ -59,3 +59,23 @@ def test_likely_mistakes_are_told_with_their_line(text, line, words):
 def test_lines_are_counted(text, lines, ends):
     facts = script_facts(text)
     assert (facts.lines, facts.line_ends) == (lines, ends)
+
+
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        ("pg_dump shop | gzip > shop.gz\n", [1]),
+        ("#!/bin/bash\nset -e\ndump |/usr/bin/zstd -o a\ndump | xz > b\n", [3]),
+        ("dump \\\n  | restic backup --stdin\n", [2]),
+        ("set -euo pipefail\ndump | gzip > a\n", []),
+        ('dump | gzip > a; exit "${PIPESTATUS[0]}"\n', []),
+        ("#!/bin/sh\ndump | gzip > a\n", []),
+        ("test -e a.gz || gzip a\n", []),
+        ("echo 'dump | gzip' # dump | gzip\n", []),
+        ("case $1 in\n  xz | gzip) pack;;\n  a | zstd | b ) pack;;\nesac\n", []),
+        ("df | grep -q full\n", []),
+    ],
+)
+def test_a_backup_pipeline_that_hides_a_failure_is_found(text, lines):
+    findings = script_facts(text).findings
+    assert [line for line, message in findings if "set -o pipefail" in message] == lines
