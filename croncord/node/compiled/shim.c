@@ -275,6 +275,8 @@ static void exec_script(struct request *it, int out, int err) {
     sigprocmask(SIG_SETMASK, &none, NULL);
     umask(it->umask);
     write_file(OOM_SCORE_FILE, common.script_oom_score); /* some sandboxes forbid it */
+    /* Only a pipe's owner can open it as /dev/stdout. The script starts even if this fails. */
+    if (it->switches_user) (void)!(fchown(out, it->uid, -1) || fchown(err, it->uid, -1));
     if (it->switches_user && (setgroups(it->group_count, it->groups) || setgid(it->gid) || setuid(it->uid))) return;
     if (dup2(out, 1) < 0 || dup2(err, 2) < 0 || chdir(it->workdir) != 0) return;
     int script = open(it->script, O_RDONLY | O_CLOEXEC);

@@ -79,6 +79,10 @@ def launch(order: Order, group: Cgroup | None = None) -> Launched:
     """
     out_read, out_write = os.pipe()
     err_read, err_write = os.pipe()
+    if order["uid"] is not None:
+        with contextlib.suppress(OSError):  # only a pipe's owner can open it as /dev/stdout
+            os.fchown(out_write, order["uid"], -1)
+            os.fchown(err_write, order["uid"], -1)
     start = spawn if is_plain(order) else _fork
     try:
         try:

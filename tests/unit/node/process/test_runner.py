@@ -515,3 +515,9 @@ async def test_a_disk_that_refuses_one_write_costs_no_run(bench, monkeypatch):
     monkeypatch.setattr(order, "_write", hiccup)
     _, end = await bench.run("exit 3")
     assert end.exit_code == 3
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root starts scripts as another user")
+async def test_script_of_another_user_can_open_its_streams_by_name(bench):
+    key, end = await bench.run("echo a > /dev/stdout && echo b > /dev/stderr", user="nobody")
+    assert (end.exit_code, bench.logs.output(key), bench.logs.output(key, 2)) == (0, b"a\n", b"b\n")
