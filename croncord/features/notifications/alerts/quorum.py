@@ -8,6 +8,7 @@ because an outage often ends with a restart.
 import asyncio
 import logging
 from collections import deque
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -19,6 +20,7 @@ from croncord.domain.runs.record import run_id
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.features.notifications.notifier import Send
 from croncord.state.port import Replica
+from croncord.storage.disk_reserve import free_bytes
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +28,7 @@ SILENT_SECONDS = 20.0
 """Minimum duration of a quorum loss before the alert. Elections and restarts take less."""
 LOOK_SECONDS = 1.0
 _WAITING_MAX = 100
+_FULL_BYTES = 1024 * 1024
 
 
 class QuorumAlarm:
@@ -79,9 +82,15 @@ class QuorumAlarm:
         is_long = now - self._lost_at >= SILENT_SECONDS
         if is_long and not self._notified and rule.no_quorum and self._name in status.members:
             self._notified = rule.channels
-            self._add("no_quorum", rule.channels)
+            self._add("no_quorum", rule.channels, self._disk_problem())
 
-    def _add(self, kind: Kind, channels: tuple[str, ...]) -> None:
+    def _disk_problem(self) -> str:
+        with suppress(OSError):
+            if free_bytes(self._file.parent) < _FULL_BYTES:
+                return f"The disk that contains {self._file.parent} is full. Free up disk space."
+        return ""
+
+    def _add(self, kind: Kind, channels: tuple[str, ...], detail: str = "") -> None:
         at, reason = self._clock.now(), AUTONOMOUS if self._replica.state.delegations else ""
         for channel in channels:
             queue = self._waiting.setdefault(channel, deque())
@@ -92,7 +101,7 @@ class QuorumAlarm:
                 Delivery(
                     id=run_id(self._name, at, kind, channel),
                     channel=channel,
-                    notice=Notice(kind=kind, at=at, node=self._name, reason=reason),
+                    notice=Notice(kind=kind, at=at, node=self._name, reason=reason, detail=detail),
                     created_at=at,
                     next_at=at,
                 )
