@@ -252,7 +252,7 @@ class _Search:
         return hits
 
     def _is_unwritten(self, absent: _SearchTarget) -> bool:
-        """A run is claimed before its script starts, and a worker holds back its first output."""
+        """Whether no output may have arrived yet. A run is claimed before its script starts."""
         run = absent.run
         is_current = run.is_open and absent.key.attempt == run.attempt
         return is_current and self._unreachable.isdisjoint(run.replicas)
