@@ -11,6 +11,7 @@ import subprocess
 
 import pytest
 
+from croncord.node.process.run_directories import RunDirectories
 from tests.support.certificates import expired, write_files
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet, wipe
@@ -286,14 +287,20 @@ def test_job_continues_through_role_changes(member, worker):
         job.check()
 
 
-def test_full_disk_stops_no_start(member, tmp_path):
-    disk = tmp_path / "w1"
+@contextlib.contextmanager
+def small_disk(disk):
     disk.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=64m,mode=700", "tmpfs", disk]
+    mount = ["mount", "-t", "tmpfs", "-o", "size=64m,nr_inodes=2000,mode=700", "tmpfs", disk]
     if subprocess.run(mount, check=False).returncode:
         pytest.skip("cannot mount a file system")
-    with contextlib.ExitStack() as stack:
-        stack.callback(subprocess.run, ["umount", "--lazy", disk], check=True)
+    try:
+        yield disk
+    finally:
+        subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+def test_full_disk_stops_no_start(member, tmp_path):
+    with small_disk(tmp_path / "w1") as disk:
         worker = add_worker(member)
         job = Job(member, worker)
         member.kill()
@@ -305,6 +312,39 @@ def test_full_disk_stops_no_start(member, tmp_path):
         started = job.more(3)
         member.start()
         job.check(started)
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize(
+    "fill",
+    ["cat /dev/zero >> filler", "while touch filler$((i += 1)); do :; done"],
+    ids=["bytes", "inodes"],
+)
+def test_job_starts_while_a_program_takes_all_free_space(member, tmp_path, fill, is_cut_off):
+    with small_disk(tmp_path / "w1") as disk:
+        worker = add_worker(member)
+        is_filling = tmp_path / "filling"
+        refill = f"cd {disk}; i=$RANDOM$RANDOM; {{ {fill}; }} 2>/dev/null; true"
+        job = Job(member, worker, f"[ -e {is_filling} ] || exit 0\n{refill}", overlap="skip")
+        if is_cut_off:
+            member.kill()
+        is_filling.touch()
+        job.more(2)
+        started = job.more(4)
+        is_filling.unlink()
+        job.more(2)
+        for filler in disk.glob("filler*"):
+            filler.unlink()
+        if is_cut_off:
+            worker.kill()
+            worker.start()
+            member.start()
+        job.check(started)
+        member.post("/api/v1/jobs/w1/pause")
+        (_, spare) = RunDirectories(worker.data_dir / "runs").roots()
+        wait_for(lambda: not any(spare.iterdir()), what="the cleanup")
+        assert worker.stop() == 0
+        assert not spare.exists()
 
 
 def test_container_job_runs_without_the_cluster(member, tmp_path):

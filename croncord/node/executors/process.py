@@ -2,7 +2,6 @@
 
 import contextlib
 from functools import partial
-from pathlib import Path
 
 from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
@@ -17,9 +16,8 @@ from croncord.protocol.ports import LaunchRequest
 
 class ProcessExecutor:
     def __init__(
-        self, runs: Path, home: JobHome, groups: CgroupRoot, launcher: Launcher, pace: FifoThrottle
+        self, home: JobHome, groups: CgroupRoot, launcher: Launcher, pace: FifoThrottle
     ) -> None:
-        self._runs = runs
         self._home = home
         self._groups = groups
         self._launcher = launcher
@@ -32,7 +30,8 @@ class ProcessExecutor:
         return await self._pace.to_thread(partial(self._launch, request, now_ms, supervision))
 
     def _launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
-        draft = launch_spec.draw_up(self._runs, request, now_ms, self._home, self._groups)
+        runs = supervision.directory.parent
+        draft = launch_spec.draw_up(runs, request, now_ms, self._home, self._groups)
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)
         with self._launcher.ask_ahead(draft.directory, cgroup, plan) as early:

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from croncord.node.process.launch_spec import directory_name, key_of, new_files_directory
+from croncord.node.process.run_directories import RunDirectories
 from croncord.node.process.supervision import Conclusion, Spool
 from croncord.node.shim import rundir
 from croncord.protocol.log_frames import encode_gap, gap_bytes
@@ -34,6 +35,7 @@ class EndedAttempts:
 
     def __init__(self, runs: Path) -> None:
         self._runs = runs
+        self.directories = RunDirectories(runs)
         self.root = runs / "ended"
         self.unsaved: dict[LogKey, Conclusion] = {}
         """Those that the disk has rejected. Their run directories stay."""
@@ -50,7 +52,7 @@ class EndedAttempts:
             yield from filter(None, (key_of(it.name) for it in entries))
 
     def directory(self, key: LogKey) -> Path:
-        return (self._runs if key in self.unsaved else self.root) / directory_name(key)
+        return self.directories.of(key) if key in self.unsaved else self.root / directory_name(key)
 
     def conclusion(self, key: LogKey) -> Conclusion:
         """Read it. Raises OSError, msgspec.DecodeError."""
@@ -59,7 +61,7 @@ class EndedAttempts:
 
     def add(self, key: LogKey, conclusion: Conclusion) -> None:
         """Unless it is `unsaved` afterwards, its run directory may be removed."""
-        source = self._runs / directory_name(key)
+        source = self.directories.of(key)
         artifacts = (rundir.CONTENTS, rundir.PACKED) if (source / rundir.PACKED).exists() else ()
         draft = None
         try:

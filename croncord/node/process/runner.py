@@ -111,7 +111,7 @@ class ProcessRunner:
         self._users: dict[str, None] = {}
         self._forker = Launcher(python, runs)
         home = JobHome(runs, node_files)
-        self._processes: Executor = ProcessExecutor(runs, home, groups, self._forker, self._pace)
+        self._processes: Executor = ProcessExecutor(home, groups, self._forker, self._pace)
         self._containers: Executor | None = None
         if containers is not None:
             # Nodes without a container runtime do not load this code.
@@ -124,6 +124,7 @@ class ProcessRunner:
         self._awaited: dict[LogKey, asyncio.Future[None]] = {}
         """For the local ones among them: done once `wait` was called."""
         self._ended = EndedAttempts(runs)
+        self._directories = self._ended.directories
         self._changing_ended = asyncio.Lock()
         self._burst = Burst(0.0)
         self._is_host_stopping = False
@@ -200,7 +201,7 @@ class ProcessRunner:
         self._watch = asyncio.create_task(self._keep_awake(), name="shims-awake")
         for key in keys:
             supervision = self._supervision(key)
-            order = supervision.order = read_order(str(self._directory(key)))
+            order = supervision.order = read_order(str(self._directories.of(key)))
             if order.get("is_local"):
                 self._awaited[key] = asyncio.Future()
             self._admit(supervision, self._supervise(supervision), order.get("job_id", ""))
@@ -211,9 +212,12 @@ class ProcessRunner:
 
     async def launch(self, request: LaunchRequest) -> None:
         """Start a script. Returns once it is running or has failed to start (see `wait`)."""
+        await self._launch(request, None)
+
+    async def _launch(self, request: LaunchRequest, directory: Path | None) -> None:
         attempt = self._attempts.get(request.key)
         if attempt is None:
-            supervision, launched = self._supervision(request.key), asyncio.Event()
+            supervision, launched = self._supervision(request.key, directory), asyncio.Event()
             self._note_user(request.user)
             lifecycle = self._run(request, supervision, launched)
             attempt = self._admit(supervision, lifecycle, request.job_id, launched)
@@ -222,8 +226,12 @@ class ProcessRunner:
     async def launch_local(self, request: LaunchRequest) -> None:
         if request.key not in self._attempts and request.key not in self._ended:
             self._awaited[request.key] = asyncio.Future()
-            self._ended.keep_room()
-            await self.launch(msgspec.structs.replace(request, is_local=True))
+            directory = None
+            if not request.container.image:  # its runtime needs the disk anyway
+                directory = self._directories.instead_of_full_disk(request.key)
+            if directory is None:
+                self._ended.keep_room()
+            await self._launch(msgspec.structs.replace(request, is_local=True), directory)
 
     async def rename(self, key: LogKey, new: LogKey) -> None:
         await self._put_aside([key])
@@ -346,6 +354,7 @@ class ProcessRunner:
         self._awaited.clear()
         await self._processes.stop()
         await asyncio.to_thread(self._groups.close)
+        self._directories.close()
 
     def _admit(
         self,
@@ -382,9 +391,8 @@ class ProcessRunner:
             )
             result = plain_result("start_failed", str(reason), now_ms)
             try:
-                await asyncio.to_thread(
-                    launch_spec.write_end, self._runs, request.key, result, now_ms
-                )
+                runs = supervision.directory.parent
+                await asyncio.to_thread(launch_spec.write_end, runs, request.key, result, now_ms)
             except OSError:  # report the result even if the disk is full
                 end = process_end(request.key, result)
                 return await self._keep(supervision, Conclusion(end)) if request.is_local else end
@@ -450,9 +458,12 @@ class ProcessRunner:
     def _recover_attempts(self) -> list[LogKey]:
         """Return the attempts from before a restart, and remove those that never started."""
         self._runs.mkdir(mode=0o711, parents=True, exist_ok=True)
-        launch_spec.remove_drafts(self._runs)
+        found: set[Path] = set()
+        for root in self._directories.roots():
+            launch_spec.remove_drafts(root)
+            found.update(root.iterdir())
         keys = []
-        for directory in sorted(set(self._runs.iterdir()) - {self._ended.root}):
+        for directory in sorted(found - {self._ended.root}):
             key = launch_spec.key_of(directory.name)
             if key is None:
                 log.warning("ignoring %s: not a run directory", directory)
@@ -473,7 +484,7 @@ class ProcessRunner:
             self._ended.remove(key)
 
     def _clean_up(self, key: LogKey) -> None:
-        launch_spec.remove_directory(self._directory(key))
+        launch_spec.remove_directory(self._directories.of(key))
         self._groups.let_go(launch_spec.directory_name(key))
 
     def _known(self, key: LogKey) -> _Attempt:
@@ -485,14 +496,11 @@ class ProcessRunner:
     def _supervision(self, key: LogKey, directory: Path | None = None) -> Supervision:
         return Supervision(
             key,
-            directory or self._directory(key),
+            directory or self._directories.of(key),
             self._logs,
             self._groups.memory,
             lambda: self._is_host_stopping,
         )
-
-    def _directory(self, key: LogKey) -> Path:
-        return self._runs / launch_spec.directory_name(key)
 
 
 def _restore_limits(directory: Path) -> None:

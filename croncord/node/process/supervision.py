@@ -157,7 +157,7 @@ class Supervision:
         self.key = key
         self._memory = memory
         self._is_host_stopping = is_host_stopping
-        self._directory = directory
+        self.directory = directory
         self._logs = logs
         self._spool: Spool | None = None
         self._messages = MessageReader()
@@ -179,16 +179,14 @@ class Supervision:
     def open_spool(self) -> Spool:
         """Open the spool if needed. Call this before the script starts, since it may delete it."""
         if self._spool is None:
-            self._spool = Spool(self._directory)
+            self._spool = Spool(self.directory)
         return self._spool
 
     def note_shutdown(self) -> None:
         """Record that a kill is due to a shutdown, also for the node's next start."""
         self._terminated_for = _HOST_STOPPED_DETAIL if self._is_host_stopping() else _STOPPED_DETAIL
         try:
-            rundir.write_json(
-                str(self._directory), rundir.STOPPED, {"detail": self._terminated_for}
-            )
+            rundir.write_json(str(self.directory), rundir.STOPPED, {"detail": self._terminated_for})
         except OSError as error:
             log.warning("cannot record why run %s is terminated: %s", self.key.run_id, error)
 
@@ -198,7 +196,7 @@ class Supervision:
         Raises OSError. The caller must always call `close` afterwards.
         """
         spool = self.open_spool()
-        self.order = self.order or read_order(str(self._directory))
+        self.order = self.order or read_order(str(self.directory))
         note = await self._store(spool)
         return await self._end(spool, self._logs, note, is_log_read=not note)
 
@@ -212,7 +210,7 @@ class Supervision:
     async def conclude(self) -> Conclusion:
         """Do the part of `supervise` that needs no log store, after the shim has exited."""
         spool = self.open_spool()
-        self.order = self.order or read_order(str(self._directory))
+        self.order = self.order or read_order(str(self.directory))
         await self._replay(spool, sys.maxsize)
         result = await self._ensure_result(spool, None)
         end = await self._end(spool, None, "", is_log_read=True)
@@ -228,10 +226,10 @@ class Supervision:
                 note = await self._store(self.open_spool())
         except OSError as error:
             note = f"could not store the run's logs: {error.strerror}"
-        if (self._directory / rundir.DROPPED).exists():
+        if (self.directory / rundir.DROPPED).exists():
             files, left_out = RunFiles(left_out=files.count + files.left_out), _DROPPED_DETAIL
-        elif (self._directory / rundir.PACKED).exists():
-            files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
+        elif (self.directory / rundir.PACKED).exists():
+            files, left_out = await keep_files(self._logs, self.key, self.directory, self.order)
         notes = (end.detail, note, "" if left_out in end.detail else left_out)
         detail = "; ".join(filter(None, notes))
         return msgspec.structs.replace(end, key=self.key, log=self._log, files=files, detail=detail)
@@ -254,7 +252,7 @@ class Supervision:
     ) -> ProcessEnd:
         text = spool.result or self._written_result() or await self._ensure_result(spool, None)
         result = self._with_cause(json.loads(text))
-        files, left_out = await keep_files(logs, self.key, self._directory, self.order)
+        files, left_out = await keep_files(logs, self.key, self.directory, self.order)
         messages, unmasked = await self._final_messages(spool, result, is_log_read=is_log_read)
         if cause := result.get("log_gap"):
             rejected = messages.rejected_outputs | {UNNAMED: cause}
@@ -286,9 +284,9 @@ class Supervision:
         if self.shim.forced_at is not None and result["outcome"] == "exited":
             # The shim kept running while the daemon killed the script.
             result |= {"outcome": "killed", "signalled_ms": milliseconds(self.shim.forced_at)}
-        if (stopped := rundir.read_json(str(self._directory), rundir.STOPPED)) is not None:
+        if (stopped := rundir.read_json(str(self.directory), rundir.STOPPED)) is not None:
             self._terminated_for = str(stopped.get("detail", _STOPPED_DETAIL))  # empty in 0.5.0
-        meta = self.shim.meta or rundir.read_json(str(self._directory), rundir.META) or {}
+        meta = self.shim.meta or rundir.read_json(str(self.directory), rundir.META) or {}
         has_rebooted = meta.get("boot", boot_id()) != boot_id()
         result = with_shutdown(
             result,
@@ -308,7 +306,7 @@ class Supervision:
             self._messages, self._log_end = MessageReader(), LogEnd()
             await self._replay(spool, sys.maxsize)
         messages = self._messages.end()
-        if record := rundir.read_json(str(self._directory), rundir.OUTPUTS):
+        if record := rundir.read_json(str(self.directory), rundir.OUTPUTS):
             recorded = {"outputs": record["outputs"], "rejected_outputs": record["rejected"]}
             if "items" in record:
                 recorded |= {"items": tuple(record["items"]), "items_error": record["items_error"]}
@@ -338,7 +336,7 @@ class Supervision:
                 if not following.done() and self.shim.process() is None:
                     await self._ensure_result(spool, None)
                     with suppress(CronCordError, OSError):  # `keep_files` retries and reports it
-                        await pack_files(self._directory, self.order)
+                        await pack_files(self.directory, self.order)
                     break
             await following
         finally:
@@ -426,17 +424,15 @@ class Supervision:
 
     async def _end_orphan(self) -> bytes:
         shim = self.shim
-        found = await orphaned_attempt.conclude(
-            self._directory, self.key, shim.meta, shim.forced_at
-        )
+        found = await orphaned_attempt.conclude(self.directory, self.key, shim.meta, shim.forced_at)
         try:
-            rundir.write_json(str(self._directory), rundir.RESULT, found)
+            rundir.write_json(str(self.directory), rundir.RESULT, found)
         except OSError as error:  # the disk is full, or the run directory was deleted
             log.warning("cannot write the result file of run %s: %s", self.key.run_id, error)
         return json.dumps(found).encode()
 
     def _written_result(self) -> bytes | None:
-        found = rundir.read_json(str(self._directory), rundir.RESULT)
+        found = rundir.read_json(str(self.directory), rundir.RESULT)
         return self._result if found is None else json.dumps(found).encode()
 
 

@@ -8,6 +8,7 @@ from typing import Final
 ROOM_BYTES: Final = 2 * 1024 * 1024
 """A directory with less free space counts as full. This is twice the maximum script size."""
 
+_ROOM_FILES: Final = 32
 _VARIABLES: Final = ("TMPDIR", "TEMP", "TMP")
 _STANDARD: Final = ("/tmp", "/var/tmp")  # noqa: S108  used only through `tempfile`
 SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108  likewise
@@ -17,16 +18,16 @@ def usable_temp_dirs(*last_resorts: str) -> Iterator[Path]:
     """Yield the writable temporary directories that are not full, best first. Blocking."""
     named = (os.environ.get(variable, "") for variable in _VARIABLES)
     for name in dict.fromkeys((*named, *_STANDARD, *last_resorts)):
-        if name and _is_usable(name):
+        if name and is_usable(name):
             yield Path(name).resolve()
 
 
-def _is_usable(directory: str) -> bool:
+def is_usable(directory: str) -> bool:
     try:
         room = os.statvfs(directory)
     except OSError:  # missing, or not accessible to this user
         return False
     # A file system without a limit reports a total of 0.
     has_space = not room.f_blocks or room.f_bavail * room.f_frsize >= ROOM_BYTES
-    has_inodes = not room.f_files or room.f_favail > 0
+    has_inodes = not room.f_files or room.f_favail >= _ROOM_FILES
     return has_space and has_inodes and os.access(f"{directory}/.", os.W_OK)
