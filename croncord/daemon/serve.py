@@ -29,7 +29,7 @@ from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocke
 from croncord.node.host.daemon_process import raise_open_files
 from croncord.node.host.systemd import START_WAIT_SECONDS, MountWait
 from croncord.state.tables.digest_check import check_digest_encoding
-from croncord.storage.heap import use_one_arena
+from croncord.storage.heap import configure_heap
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """GC threshold. The default of 700 repeatedly scans the short-lived objects of a burst of runs."""
@@ -147,7 +147,7 @@ def _run_node(args: argparse.Namespace) -> int:
         return _report_fatal(error)
     configure_log(settings.log_level, settings.log_format)
     raise_open_files()
-    use_one_arena()
+    configure_heap()
     print_flushed = partial(print, flush=True)  # even if stdout is a file or the journal
     node_dir = DataDir(settings.data_dir)
     environment = dict(os.environ)
