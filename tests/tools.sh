@@ -40,7 +40,8 @@ needs() {
       debian btrfs-progs rpm
       program go golang-go
       check "a free loop device" losetup --find ;;
-    seeds | soaks) ;;
+    seeds) ;;
+    soaks) debian postgresql restic rsync logrotate python3-django python3-psycopg2 ;;
     rollout)
       debian systemd-container openssh-client
       needs chromium ;;

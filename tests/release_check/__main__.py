@@ -113,6 +113,8 @@ STEPS = [
     *parts("future/gate", 3, FUTURE),
     Step("seeds/fresh", FRESH_SEEDS),
     Step("soaks/ledger", f"{SOAK}.ledger_soak --minutes 5"),
+    Step("soaks/build", f"{PYTHON} -m tests.testbed.builds wheel"),
+    Step("soaks/year", f"{SOAK}.year"),
     Step("slow/linearizability", f"CRONCORD_TEST_ROUNDS=1 {PYTEST} -m slow tests/linearizability"),
     Step("slow/packages", f"{PYTEST} -m slow tests/packages"),
     Step("slow/upgrades", f"{PYTEST} -m slow tests/cluster/test_rolling_upgrade.py"),

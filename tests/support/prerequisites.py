@@ -16,6 +16,7 @@ _DEBIAN_PACKAGES = {
     "busybox": "busybox-static",
     "cc": "gcc libc6-dev",
     "chromium": "chromium fonts-dejavu-core",
+    "django-admin": "python3-django python3-psycopg2",
     "docker": "docker.io",
     "go": "golang-go",
     "htpasswd": "apache2-utils",

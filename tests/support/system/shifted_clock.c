@@ -3,13 +3,17 @@
  * Monotonic clocks, durations and file times do not change. The shift is compiled in, so that it applies
  * to programs with an empty environment. A program that starts with UNSHIFTED_CLOCK set has the real time.
  *
+ * With -DSHIFT_FILE instead, all clocks are ahead by the nanoseconds in that file, which tests/soak/year increases.
+ *
  * With -DSTATIC, this file is a part of a statically linked program, and shifts only readings of the clock.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <pthread.h>
 #include <semaphore.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/timerfd.h>
@@ -18,15 +22,38 @@
 
 static int ask_kernel(clockid_t clock, struct timespec *now) { return syscall(SYS_clock_gettime, clock, now); }
 
-static time_t shift = SHIFT_SECONDS;
+#define SECOND 1000000000LL
+static const long long no_shift = 0;
+#ifdef SHIFT_FILE
+#define SHIFTS_MONOTONIC 1
+static const volatile long long *shift = &no_shift;
+#else
+#define SHIFTS_MONOTONIC 0
+static const volatile long long *shift = &(const long long){SHIFT_SECONDS * SECOND};
+#endif
 /* Memory allocators read the clock before `set_up` has run, when it is not safe to call dlsym. */
 static int (*read_clock)(clockid_t, struct timespec *) = ask_kernel;
 
 __attribute__((constructor)) static void set_up(void) {
-    if (getenv("UNSHIFTED_CLOCK")) shift = 0;
+#ifdef SHIFT_FILE
+    int file = open(SHIFT_FILE, O_RDONLY);
+    shift = mmap(NULL, sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
+    if (shift == MAP_FAILED) abort();
+    close(file);
+#endif
+    if (getenv("UNSHIFTED_CLOCK")) shift = &no_shift;
 #ifndef STATIC
     read_clock = dlsym(RTLD_NEXT, "clock_gettime");
 #endif
+}
+
+/* Leaves a time alone that would overflow, such as the deadline of an endless wait. */
+static struct timespec *add(struct timespec *time, long long nanoseconds) {
+    long long fraction = time->tv_nsec + nanoseconds % SECOND + SECOND;
+    time_t seconds;
+    if (!__builtin_add_overflow(time->tv_sec, nanoseconds / SECOND + fraction / SECOND - 1, &seconds))
+        *time = (struct timespec){seconds, fraction % SECOND};
+    return time;
 }
 
 /* Readings */
@@ -35,7 +62,8 @@ static int read_shifted(clockid_t clock, struct timespec *now) {
     int failed = read_clock(clock, now);
     int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE || clock == CLOCK_REALTIME_ALARM ||
                   clock == CLOCK_TAI;
-    if (!failed && is_wall) now->tv_sec += shift;
+    int is_monotonic = clock == CLOCK_MONOTONIC || clock == CLOCK_BOOTTIME;
+    if (!failed && (is_wall || (is_monotonic && SHIFTS_MONOTONIC))) add(now, *shift);
     return failed;
 }
 
@@ -74,9 +102,8 @@ int __gettimeofday(struct timeval *, void *) __attribute__((alias("read_time_of_
 #define FIRST_WALL_SECOND 1000000000
 
 static struct timespec *unshift(struct timespec *deadline) {
-    time_t real;
-    if (deadline->tv_sec >= FIRST_WALL_SECOND && !__builtin_sub_overflow(deadline->tv_sec, shift, &real))
-        deadline->tv_sec = real;
+    if (!SHIFTS_MONOTONIC) return deadline->tv_sec >= FIRST_WALL_SECOND ? add(deadline, -*shift) : deadline;
+    if (add(deadline, -*shift)->tv_sec < 0) deadline->tv_sec = 0; /* the shift has grown past the deadline */
     return deadline;
 }
 
