@@ -11,7 +11,9 @@ from tests.support.nodes.fleet import FleetNode
 
 WINDOW_DAYS = 60
 _LIMITS = {
-    "memory_kib": (180, 3072),  # the node remembers its last 65,536 commands, here seven years
+    # Bounded caches and the Raft log in memory gain 3 MiB more until they are full. Only the IDs
+    # of the last 65,536 commands would grow for years.
+    "memory_kib": (180, 5120),
     "descriptors": (180, 2),
     "threads": (180, 2),  # pools grow on demand
     "data_kib": (180, 512),  # daily totals are kept for 400 days, and monthly jobs' runs for months

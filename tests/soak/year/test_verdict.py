@@ -106,7 +106,7 @@ def test_planted_difference_is_found(seen, plant, words):
 @pytest.mark.parametrize(
     ("name", "per_day"),
     [
-        ("memory_kib", 30),
+        ("memory_kib", 50),
         ("descriptors", 0.03),
         ("threads", 0.03),
         ("data_kib", 5),
