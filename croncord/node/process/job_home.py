@@ -3,6 +3,7 @@
 The user's files stay reachable from both directories; `croncord/node/DESIGN.md` explains how.
 """
 
+import errno
 import logging
 import os
 import sys
@@ -99,7 +100,13 @@ class JobHome:
             record.linked = []
         for name in _SHARED - self._node_names:
             _create_directory(self._data_dir / name, owner)
-        self._link_user_files(record, owner)
+        try:
+            self._link_user_files(record, owner)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or record.to_move != []:
+                raise
+            # This script may be the one that frees the disk. A later start completes the links.
+            log.warning("cannot link the new files of %s yet: %s", self._data_dir, error.strerror)
         if record.to_move is None and not self._is_old_home_in_use():
             record.to_move = [name for name in record.linked if self._should_move(name, owner)]
             self._store(record)

@@ -13,6 +13,7 @@ import pytest
 import croncord
 from croncord.config.data_files import is_node_file
 from croncord.node.process.job_home import JobHome
+from croncord.node.shim import rundir
 from croncord.node.shim.rundir import ORDER
 
 SHARED = [".config", ".docker", ".local", ".ssh"]
@@ -128,6 +129,18 @@ def test_an_interrupted_move_is_completed(data, monkeypatch, step):
         with pytest.raises(SystemExit):
             prepare(data)
     assert job(data, "find a b -type f; cat ../a ../b") == ["a", "b", "1", "2"]
+
+
+@pytest.mark.parametrize(("owner", "write"), [(Path, "symlink_to"), (rundir, "write_json")])
+def test_a_full_disk_only_postpones_the_link_to_a_new_file(data, monkeypatch, owner, write):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    job(data, "echo 1 >old; echo 2 >../new")
+    with monkeypatch.context() as patch:
+        patch.setattr(owner, write, refuse)
+        assert job(data, "cat old") == ["1"]
+    assert job(data, "cat new") == ["2"]
 
 
 def test_a_mount_point_stays_reachable_through_a_link(data, monkeypatch, caplog):
