@@ -282,12 +282,16 @@ def cgroup_path(request: LaunchRequest, order: Order) -> str:
     return places[MEMBERS] if places and not _roles(request) else ""
 
 
-def write_end(runs: Path, key: LogKey, result: Mapping[str, Any], prepared_ms: int) -> Path:
+def write_end(
+    runs: Path, request: LaunchRequest, result: Mapping[str, Any], prepared_ms: int
+) -> None:
     """Write the directory of an attempt that ended without a shim. Blocks. Raises OSError."""
+    key = request.key
     directory = runs / directory_name(key)
     if not directory.exists():
         draft = Path(_fresh(runs, key))
         order = {"run_id": key.run_id, "attempt": key.attempt, "prepared_ms": prepared_ms}
+        order |= {"job_id": request.job_id, "is_local": request.is_local}
         _write(draft / rundir.ORDER, json.dumps(order).encode(), 0o600)
         rundir.take(str(draft), {})
         draft.rename(directory)
@@ -296,7 +300,6 @@ def write_end(runs: Path, key: LogKey, result: Mapping[str, Any], prepared_ms: i
     text = json.dumps(result).encode()
     _write(directory / rundir.SPOOL, encode_frame(END, text, 0), 0o600)
     _write(directory / rundir.RESULT, text, 0o600)
-    return directory
 
 
 def new_files_directory(runs: Path, key: LogKey, name: str) -> Path:

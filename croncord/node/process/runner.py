@@ -392,7 +392,7 @@ class ProcessRunner:
             result = plain_result("start_failed", str(reason), now_ms)
             try:
                 runs = supervision.directory.parent
-                await asyncio.to_thread(launch_spec.write_end, runs, request.key, result, now_ms)
+                await asyncio.to_thread(launch_spec.write_end, runs, request, result, now_ms)
             except OSError:  # report the result even if the disk is full
                 end = process_end(request.key, result)
                 return await self._keep(supervision, Conclusion(end)) if request.is_local else end

@@ -92,16 +92,21 @@ async def test_terminated_attempt_keeps_its_cause_under_a_new_key(bench):
     assert (end.key, end.outcome) == (new, "node_stopped")
 
 
-async def test_start_failure_is_kept(bench):
+def refuse(*_):
+    raise OSError(errno.ENOSPC, "No space left on device")
+
+
+@pytest.mark.parametrize("is_disk_full", [False, True])
+async def test_start_failure_is_kept(bench, monkeypatch, is_disk_full):
+    if is_disk_full:
+        monkeypatch.setattr(ended_attempts, "write_private", refuse)
     key = await run(bench, "true", user="no-such-user")
-    await restart(bench)
+    assert await restart(bench) == []
+    assert set(bench.runner.local_attempts()) == {key}
     assert "does not exist" in (await bench.runner.wait(key)).detail
 
 
 async def test_results_stay_in_memory_if_the_disk_is_full(bench, monkeypatch):
-    def refuse(*_):
-        raise OSError(errno.ENOSPC, "No space left on device")
-
     monkeypatch.setattr(ended_attempts, "write_private", refuse)
     ran = await run(bench, "echo hello")
     monkeypatch.setattr(launch_spec, "_fresh", refuse)
