@@ -1,13 +1,11 @@
 """Autonomous jobs on real nodes: each start happens once, and its result and log arrive."""
 
-import contextlib
 import errno
 import json
 import os
 import shutil
 import signal
 import socket
-import subprocess
 
 import pytest
 
@@ -15,6 +13,7 @@ from croncord.node.process.run_directories import RunDirectories
 from tests.support.certificates import expired, write_files
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet, wipe
+from tests.support.system import small_disk
 from tests.support.system.container_runtimes import IMAGE, PROGRAM, private_runtime
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
@@ -287,20 +286,8 @@ def test_job_continues_through_role_changes(member, worker):
         job.check()
 
 
-@contextlib.contextmanager
-def small_disk(disk):
-    disk.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=64m,nr_inodes=2000,mode=700", "tmpfs", disk]
-    if subprocess.run(mount, check=False).returncode:
-        pytest.skip("cannot mount a file system")
-    try:
-        yield disk
-    finally:
-        subprocess.run(["umount", "--lazy", disk], check=True)
-
-
 def test_full_disk_stops_no_start(member, tmp_path):
-    with small_disk(tmp_path / "w1") as disk:
+    with small_disk.mounted(tmp_path / "w1") as disk:
         worker = add_worker(member)
         job = Job(member, worker)
         member.kill()
@@ -321,7 +308,7 @@ def test_full_disk_stops_no_start(member, tmp_path):
     ids=["bytes", "inodes"],
 )
 def test_job_starts_while_a_program_takes_all_free_space(member, tmp_path, fill, is_cut_off):
-    with small_disk(tmp_path / "w1") as disk:
+    with small_disk.mounted(tmp_path / "w1") as disk:
         worker = add_worker(member)
         is_filling = tmp_path / "filling"
         refill = f"cd {disk}; i=$RANDOM$RANDOM; {{ {fill}; }} 2>/dev/null; true"

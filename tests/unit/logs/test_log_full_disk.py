@@ -12,6 +12,7 @@ from croncord.logs.output.keys import day_of, pack
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.log_frames import decode_frames, gap_bytes
 from tests.support.log_samples import NOMINAL, a_key, end, framed, out, store_at, write
+from tests.support.system.small_disk import fill, mounted
 from tests.unit.logs.refusing_disk import written_or_refused
 
 KEY, OLD = a_key(), a_key("old")
@@ -22,28 +23,13 @@ def small_disk(tmp_path, monkeypatch):
     """A file system of 12 MiB, all of it for output."""
     monkeypatch.setattr("croncord.logs.output.disk_budget.FREE_BYTES", 0)
     monkeypatch.setattr("croncord.logs.output.disk_budget.FRACTION", 2.0)
-    path = tmp_path / "disk"
-    path.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", "size=12m", "tmpfs", str(path)]
-    if os.geteuid() or subprocess.run(command, check=False, capture_output=True).returncode:
-        pytest.skip("needs root and permission to mount")
-    yield path
-    subprocess.run(["umount", "-l", str(path)], check=True)
+    with mounted(tmp_path / "disk", "size=12m") as path:
+        yield path
 
 
 def noise(seed, count):
     chance = random.Random(seed)
     return [out(chance.randbytes(50_000), n) for n in range(count)]
-
-
-def fill(path):
-    """Take all the room that is left."""
-    try:
-        ballast = os.open(path / "ballast", os.O_WRONLY | os.O_CREAT)
-        while os.write(ballast, b"x" * 4096):
-            pass
-    except OSError:
-        os.close(ballast)
 
 
 async def full_store(path):

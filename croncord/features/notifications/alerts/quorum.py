@@ -7,6 +7,7 @@ because an outage often ends with a restart.
 
 import asyncio
 import logging
+import os
 from collections import deque
 from contextlib import suppress
 from pathlib import Path
@@ -20,7 +21,7 @@ from croncord.domain.runs.record import run_id
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.features.notifications.notifier import Send
 from croncord.state.port import Replica
-from croncord.storage.disk_reserve import free_bytes
+from croncord.storage.disk_reserve import free_bytes, overwrite_in_place
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +30,7 @@ SILENT_SECONDS = 20.0
 LOOK_SECONDS = 1.0
 _WAITING_MAX = 100
 _FULL_BYTES = 1024 * 1024
+_FILE_BYTES = 4096
 
 
 class QuorumAlarm:
@@ -57,6 +59,8 @@ class QuorumAlarm:
         if self._file.exists():
             self._unresolved = set(self._file.read_text(errors="replace").split())
             self._from_earlier = self._unresolved - self._waiting.keys()
+        with suppress(OSError):  # `_remember` tries again, and reports it
+            self._store()
         async with asyncio.TaskGroup() as tasks:
             for name in self._waiting:  # left over from before a restart
                 tasks.create_task(self._send_queue(name))
@@ -120,9 +124,16 @@ class QuorumAlarm:
         else:
             self._unresolved.discard(sent.channel)
         try:
-            self._file.write_text("\n".join(sorted(self._unresolved)))
-        except OSError as error:  # a full disk can be why there is no quorum
+            self._store()
+        except OSError as error:
             log.warning("could not record the quorum notification: %s", error)
+
+    def _store(self) -> None:
+        """Overwrite a padded file in place, because a full disk can be why there is no quorum."""
+        with os.fdopen(os.open(self._file, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+            overwrite_in_place(file.fileno())
+            file.write("\n".join(sorted(self._unresolved)).encode().ljust(_FILE_BYTES))
+            file.truncate()
 
     async def _deliver(self, delivery: Delivery) -> None:
         """Retry with a growing delay until the channel accepts the notification or is deleted."""

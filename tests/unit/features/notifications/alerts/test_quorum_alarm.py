@@ -14,6 +14,7 @@ from croncord.features.notifications.cluster_heartbeat import Heartbeat
 from croncord.service.supervisor import Supervisor
 from croncord.state.notifications.channels import SetNotifySettings
 from tests.support.state.notifier_cluster import DOWN, Seat, Sink, open_harness
+from tests.support.system import small_disk
 
 
 @asynccontextmanager
@@ -64,6 +65,17 @@ async def test_the_end_is_sent_once_after_a_restart(harness, tmp_path):
             seat.has_quorum = has_quorum
             await harness.passes(30, step=5)
             assert sink.kinds() == kinds
+
+
+@pytest.mark.heavy
+async def test_the_end_is_sent_after_a_restart_with_a_full_disk(harness, tmp_path):
+    with small_disk.mounted(tmp_path / "disk", "size=1m") as disk:
+        for has_quorum, kinds in ((False, ["no_quorum"]), (True, ["quorum"]), (True, [])):
+            async with watched(harness, disk) as (seat, sink):
+                small_disk.fill(disk)
+                seat.has_quorum = has_quorum
+                await harness.passes(30, step=5)
+                assert sink.kinds() == kinds
 
 
 async def test_an_election_is_no_loss(harness, tmp_path):
