@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import pairwise
 
 from croncord.domain.model import Target, timing
 from croncord.domain.runs.lifecycle import Trigger
@@ -11,6 +12,7 @@ from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.schedule import compile_all
 from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.command import LeaderCommand
 from croncord.state.runs.scheduling import DecideTicks
 from tests.simulation.cluster_commit_log import Timing
 from tests.simulation.cluster_descriptions import seconds
@@ -46,6 +48,20 @@ def _ticks_after(timing: Timing, instant: datetime) -> Iterator[datetime]:
         spec.schedule, spec.timezone, spec.dst, anchor=timing.anchor, hash_key=timing.job_id
     )
     return schedule.iterate(instant)
+
+
+def jumped_over_again(scenario, timing: Timing) -> set[datetime]:
+    """Return the recurring ticks that a step forward skipped, if it undid the step back."""
+    back, applied = timing.set_back, scenario.world.account.applied
+    if back is None:
+        return set()
+    led = (it for it in applied if isinstance(it.command, LeaderCommand))
+    for before, after in pairwise(it for it in led if it.time >= timing.since):
+        since, until = before.command.at, after.command.at
+        step_seconds = (until - since).total_seconds() - (after.time - before.time)
+        if step_seconds > 5 and since < back.until <= until:
+            return {it for it in due_ticks(timing, back.until) if it > since}
+    return set()
 
 
 @dataclass(frozen=True)

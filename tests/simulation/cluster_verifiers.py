@@ -36,6 +36,7 @@ from tests.simulation.cluster_queries import (
     is_in_force,
     is_limited,
     jumped,
+    jumped_over_again,
     key,
     left_out,
     matching,
@@ -111,11 +112,14 @@ def every_tick_has_one_row(scenario) -> Found:
     for timing in scenario.world.account.timings:
         closes, back = timing.closes or end, timing.set_back
         due_until = min(timing.closes or end, end - timedelta(seconds=QUIET_SECONDS))
+        skipped_again = jumped_over_again(scenario, timing)
         for tick in due_ticks(timing, closes + ahead):
             allowed.add((timing.job_id, tick))
             had = any(is_named(run, back) for run in rows.get((timing.job_id, tick), ()))
             # Times beyond the retention limit get no record (reference/guarantees.md).
             had |= any(gap.job_id == timing.job_id and gap.due <= tick < gap.first for gap in gaps)
+            # Its record from before the step back stands (reference/schedule-details.md).
+            had |= tick in skipped_again and (timing.job_id, tick) in rows
             # A time that ran before the clock was set back is done (reference/guarantees.md).
             if tick <= due_until and not had and not (back and tick in back.done):
                 yield "unexplained", f"{timing.job_id} {timing.spec.schedule} has no row for {tick}"
