@@ -121,6 +121,7 @@ def build_execution(
         instance_seconds=instance_timer(settings.data_dir),
         off_periods=probe.boots.off_periods,
         obstacle=obstacle,
+        is_refused=lambda: duplicate.is_set,
         note_unrecorded=probe.note_unrecorded,
         release_cause=release_cause,
     )

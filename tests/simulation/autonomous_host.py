@@ -71,6 +71,7 @@ class Host(Machine):
             instance_seconds=lambda: self._world.time - self.booted_at,
             off_periods=lambda: self.off_periods,
             obstacle=lambda: "it is a duplicate" if self.is_refused else "",
+            is_refused=lambda: self.is_refused,
             note_unrecorded=lambda: self.unrecorded.append(self._world.time),
             release_cause=self._release_cause,
         )

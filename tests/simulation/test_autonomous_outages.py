@@ -259,6 +259,23 @@ async def test_older_disk_does_not_repeat_reported_runs(s):
     assert s.starts() == [30, 60, 90]
 
 
+@case(schedule=every(60))
+async def test_older_disk_does_not_repeat_a_recent_run_after_a_brief_refusal(s):
+    await s.at(55)
+    copy = s.w1.machine.store.load()
+    await s.at(63)
+    s.w1.cut_off()
+    s.w1.machine.replace_store(copy)
+    s.w1.machine.is_refused = True
+    s.w1.restart()
+    await s.at(71)
+    s.w1.machine.is_refused = False
+    await s.at(72.5)  # the node has not caught up yet
+    s.w1.reconnect()
+    await s.at(125)
+    assert s.starts() == [60, 120]
+
+
 @case()
 async def test_refused_clone_starts_nothing(s):
     clone = s.w1.clone()

@@ -59,7 +59,7 @@ class LocalJobs:
         self._is_current = is_current
         self._take_over = take_over
         self._journal = Journal(host.store)
-        self._started_at = clock.monotonic()
+        self._started_at = self._tries_since = clock.monotonic()
         self._seen: object = None
         self._released: set[LogKey] = set()
         """Attempts without an entry that the agent has not taken over."""
@@ -324,7 +324,9 @@ class LocalJobs:
         return seconds
 
     def _has_tried_cluster(self) -> bool:
-        if self._clock.monotonic() - self._started_at >= FIRST_CONTACT_SECONDS:
+        if self._host.is_refused():  # once accepted, it must learn what it has already reported
+            self._tries_since = self._clock.monotonic()
+        if self._clock.monotonic() - self._tries_since >= FIRST_CONTACT_SECONDS:
             return True
         return self._is_current() and not self._is_outdated()
 

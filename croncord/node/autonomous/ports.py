@@ -56,6 +56,8 @@ class LocalHost(NamedTuple):
     """Empty until they are known."""
     obstacle: Callable[[], str] = str
     """Why nothing may start now, for example because the cluster refuses this copy of a node."""
+    is_refused: Callable[[], bool] = bool
+    """Whether the cluster refuses this copy. That also happens briefly after a reboot."""
     release_cause: Callable[[Run], str] = lambda _: ""
     """Why the host's own scheduler runs this time of an adopted job."""
     note_unrecorded: Callable[[], None] = lambda: None
