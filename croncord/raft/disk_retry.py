@@ -21,11 +21,19 @@ _log = logging.getLogger(__name__)
 class DiskRetryPolicy:
     """Decides whether to retry a failed write. Called on the journal's thread."""
 
-    def __init__(self, make_room: Callable[[], bool] = lambda: False) -> None:
-        """`make_room` releases the emergency disk reserve and returns whether there was any."""
+    def __init__(
+        self,
+        make_room: Callable[[], bool] = lambda: False,
+        on_change: Callable[[], object] = lambda: None,
+    ) -> None:
+        """`make_room` releases the emergency disk reserve and returns whether there was any.
+
+        `on_change` is called after `refusal` has been set or cleared.
+        """
         self.refusal: StoreError | None = None
         """The current write error, or None. Any thread may read it."""
         self._make_room = make_room
+        self._on_change = on_change
         self._retries_forever = False
         self._stopped = threading.Event()
         self._tries = 0
@@ -51,13 +59,15 @@ class DiskRetryPolicy:
             return True
         if not self._retries_forever and self._tries >= TRIES_AT_START:
             return False
-        if self.refusal is None:
+        before, self.refusal = self.refusal, refusal
+        if before is None:
             _log.error("%s. %s Retrying.", refusal.message, refusal.hint)
-        self.refusal = refusal
+            self._on_change()
         return not self._stopped.wait(RETRY_SECONDS)
 
     def succeeded(self) -> None:
         """Record a successful write."""
-        if self.refusal is not None:
+        before, self.refusal, self._tries = self.refusal, None, 0
+        if before is not None:
             _log.warning("writes to the Raft journal are succeeding again")
-        self.refusal, self._tries = None, 0
+            self._on_change()

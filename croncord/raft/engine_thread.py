@@ -102,7 +102,7 @@ class EngineThread:
             name=name, listen=listen, secret=secret, accepted=accepted, tls=tls, instance=instance
         )
         self._transport.advertised = advertise
-        self._patience = DiskRetryPolicy(make_room)
+        self._patience = DiskRetryPolicy(make_room, self._announce_status)
         self._transport.hints = self._members.copy()
         self._handed: deque[LoopItem] = deque()
         self._posted: deque[Callable[[Engine], object]] = deque()
@@ -545,4 +545,7 @@ class EngineThread:
             self._quiet_index = engine.applied_index
             self._wake_loop()
         if _watched(before) != _watched(known):
-            self._loop.call_soon_threadsafe(self._notify)
+            self._announce_status()
+
+    def _announce_status(self) -> None:
+        self._loop.call_soon_threadsafe(self._notify)

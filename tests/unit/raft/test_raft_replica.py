@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import os
 import shutil
 import socket
@@ -12,6 +13,7 @@ from unittest import mock
 import pytest
 
 from croncord.errors import ConfigError, NoLeader, NotReady, OutcomeUnknown, StoreError
+from croncord.raft.journal import LmdbJournal
 from croncord.raft.membership import stand_alone, voters_of
 from croncord.raft.replica import RaftReplica
 from tests.support.backend.solo_replica import SoloReplica
@@ -111,6 +113,25 @@ async def test_status_changes_are_told(group):
     assert leader.status().role != "leader"
     await eventually(lambda: told and told[-1] not in (None, leader.status().name))
     stop()
+
+
+async def test_listeners_learn_that_a_leader_can_write_again(tmp_path, monkeypatch):
+    """The idle journal's own write fails, so no applied command wakes the scheduler afterwards."""
+    group, roles = Group(tmp_path, names=("ada",)), []
+    only = await group.start("ada")
+    try:
+        await only.propose(put("first"), timeout_seconds=HANG_SECONDS)
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                LmdbJournal, "_write_all", mock.Mock(side_effect=OSError(errno.ENOSPC, ""))
+            )
+            with contextlib.suppress(NoLeader, OutcomeUnknown):  # the journal may be idle already
+                await only.propose(put("second"))
+            await eventually(lambda: only.status().role == "follower", "the failed write")
+            only.on_status_change(lambda status: roles.append(status.role))
+        await eventually(lambda: "leader" in roles, "the announcement")
+    finally:
+        await only.stop()
 
 
 async def test_a_leader_whose_disk_takes_a_second_goes_on_leading(group, monkeypatch):
