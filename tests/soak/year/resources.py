@@ -11,8 +11,8 @@ from tests.support.nodes.fleet import FleetNode
 
 WINDOW_DAYS = 60
 _LIMITS = {
-    # Bounded caches and the Raft log in memory gain 3 MiB more until they are full. Only the IDs
-    # of the last 65,536 commands would grow for years.
+    # Bounded caches, the Raft log and the IDs of the last 65,536 commands explain 3 MiB. A second
+    # year adds about 6 MiB, mostly in steps of 2 MiB whose cause is unknown.
     "memory_kib": (180, 5120),
     "descriptors": (180, 2),
     "threads": (180, 2),  # pools grow on demand
