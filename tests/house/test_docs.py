@@ -21,6 +21,7 @@ PAGES = [
     *sorted(DOCS.rglob("*.md")),
     ROOT / "deploy" / "ansible" / "README.md",
 ]
+DESIGNS = sorted((ROOT / "croncord").rglob("DESIGN.md"))
 MANUAL = [it for it in PAGES if it.is_relative_to(DOCS) and it.parent.name != "internals"]
 GUIDES = [it for it in MANUAL if it.parent != DOCS and "reference" not in it.parts[-3:-1]]
 LINK = re.compile(r"\[([^\]\n]*)\]\(([^)\s]+)\)")
@@ -55,7 +56,7 @@ def exists(page, anchor):
     return page.exists() and (not anchor or anchor in anchors(page))
 
 
-@pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md"], ids=name_of)
+@pytest.mark.parametrize("page", [*PAGES, *DESIGNS, ROOT / "CHANGELOG.md"], ids=name_of)
 def test_every_link_leads_somewhere(page):
     broken = []
     for _, target in LINK.findall(page.read_text()):
@@ -102,6 +103,12 @@ def test_a_guide_is_short_begins_with_an_example_and_has_no_history(page):
         assert re.findall(r"feature level|\btest_\w+|<a id", text) == []
 
 
+@pytest.mark.parametrize("page", DESIGNS, ids=name_of)
+def test_a_design_page_is_short(page):
+    words = len(page.read_text().split())
+    assert words <= 2500, "move details to a docstring or to docs/internals"
+
+
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.split("|")[1].strip()[:60])
 def test_what_happens_is_proven_by_a_test(row):
     assert any(name.startswith("test_") for name, _ in LINK.findall(row))
@@ -129,7 +136,7 @@ def test_tests_and_sources_that_are_named_exist(page):
 
 @pytest.mark.parametrize(
     "page",
-    [DOCS / "internals/architecture.md", *sorted((ROOT / "croncord").rglob("DESIGN.md"))],
+    [DOCS / "internals/architecture.md", DOCS / "internals/formats.md", *DESIGNS],
     ids=name_of,
 )
 def test_modules_that_are_named_exist(page):
