@@ -45,8 +45,8 @@ class Health(msgspec.Struct, frozen=True):
         return any(it.verdict == "bad" and it.check in _WORK_CHECKS for it in self.checks)
 
 
-def named(names: Sequence[str], total: int = 0) -> str:
+def named(names: Sequence[str], total: int = 0, *, shown: int = NAMES_SHOWN) -> str:
     """Return the names, or the first few and how many more there are, of `total` if given."""
     total = max(total, len(names))
-    more = f" and {total - NAMES_SHOWN} more" if total > NAMES_SHOWN else ""
-    return ", ".join(names[:NAMES_SHOWN]) + more
+    more = f" and {total - shown} more" if total > shown else ""
+    return ", ".join(names[:shown]) + more

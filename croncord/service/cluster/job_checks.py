@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.health import HealthCheck, named
+from croncord.domain.health import NAMES_SHOWN, HealthCheck, named
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason
 from croncord.operations import ReadInput
@@ -16,12 +16,15 @@ from croncord.scheduler.obstacles import obstacle_for
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
+from croncord.service.jobs.script_check import false_success_causes
 from croncord.service.lookup import seen_jobs
 from croncord.service.problems.summary import counts_by_kind
 from croncord.service.state_client import StateClient
 from croncord.state.adoptions.table import is_left_to_host
 
 _CAUSES_SHOWN: Final = 20
+_SCRIPTS_SHOWN: Final = 100
+"""Each script needs its own repair, and no other command lists them."""
 _CONTAINER_RUN: Final = re.compile(
     r"^[^#\n]*?(?<![\w.-])(?:docker|podman)[ \t]+(?:container[ \t]+)?run\s", re.MULTILINE
 )
@@ -32,6 +35,7 @@ class _Cause(NamedTuple):
     text: str
     advice: str = ""
     """Empty to suggest `job why`."""
+    jobs_shown: int = NAMES_SHOWN
 
 
 _OWN_CONTAINER: Final = _Cause(
@@ -43,7 +47,7 @@ _OWN_CONTAINER: Final = _Cause(
 
 
 class JobChecksService:
-    """Finds problems with the nodes, users, rollouts, containers and adopted entries of jobs."""
+    """Finds problems with the nodes, users, rollouts, scripts and adopted entries of jobs."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -90,6 +94,8 @@ def _causes(
         yield _Cause("job targets", f"does not run on every node, because {missing}", advice)
     if not spec.container.image and _starts_container(spec.script):
         yield _OWN_CONTAINER
+    for text, advice in false_success_causes(spec):
+        yield _Cause("scripts", text, advice, _SCRIPTS_SHOWN)
 
 
 def _starts_container(script: str) -> bool:
@@ -99,4 +105,5 @@ def _starts_container(script: str) -> bool:
 
 def _warning(cause: _Cause, jobs: list[str]) -> HealthCheck:
     advice = cause.advice or f"croncord job why {shlex.quote(jobs[0])}"
-    return HealthCheck(cause.check, "warning", f"{named(jobs)}: {cause.text}", advice)
+    names = named(jobs, shown=cause.jobs_shown)
+    return HealthCheck(cause.check, "warning", f"{names}: {cause.text}", advice)

@@ -50,6 +50,9 @@ _PIPE_ADVICE: Final[dict[Language, str]] = {
     # Debian 12's sh exits at `set -o pipefail`, and an image may have no bash.
     "sh": "Write its output to a file first, or use `#!/bin/bash` and `set -o pipefail`",
 }
+_URL_CALL_OF_0_5: Final = "status=$(curl --disable --silent --show-error --globoff --compressed"
+"""That release replaced variables only in headers."""
+_QUOTED_URL_OR_BODY: Final = re.compile(r"^(?:url|body)=(?:\$?'[^']*'|\\')+", re.MULTILINE)
 _STRAY_RETURN: Final = "a carriage return (CR) does not end this line. If it should, save the script with LF line endings"
 _EXPANDED_BY_SHELLS: Final = ("BASH_ENV", "ENV", "PS1", "PS4")
 
@@ -76,10 +79,9 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
         line_ends = "crlf" if crlf else "lf"
     script = as_it_runs(text)
     first = script.partition("\n")[0]
-    interpreter = "/bin/sh" if in_container else "/bin/bash"
+    interpreter = _interpreter(script, in_container=in_container)
     findings = [(1, _STRAY_RETURN)] if "\r" in first.rstrip("\r") else []
     if has_shebang := first.startswith("#!"):
-        interpreter = first[2:].strip(" \t")
         findings += [(1, it) for it in _shebang_findings(interpreter)]
     language = _language(interpreter)
     # In a script for the wrong interpreter, syntax errors would hide the cause.
@@ -102,14 +104,47 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     elif not has_shebang and (other := other_language(script, interpreter, lines=1)):
         findings.append(other)
         language = None
-    if language in _PIPE_ADVICE and (hidden := _hidden_failure(script, _PIPE_ADVICE[language])):
-        findings.append(hidden)
+    if language in _PIPE_ADVICE and (hidden := _hidden_failure(script)):
+        line, cause = hidden
+        findings.append((line, f"{cause}. {_PIPE_ADVICE[language]}"))
     if in_container and language:
         # The image's sh may be bash, and its Python may have any version.
         language = None if language == "python" else "bash"
     lines = script.count("\n") + (not script.endswith("\n") and script != "")
     notes = [*_normalization_notes(text, line_ends)]
     return ScriptFacts(interpreter, language, lines, line_ends, notes, findings)
+
+
+def false_success_causes(spec: JobSpec) -> Iterator[tuple[str, str]]:
+    """Yield each cause, with its remedy, for which a stored script can succeed without its work."""
+    script = spec.script
+    if has_cr_line_ends(script):
+        yield (
+            "the script has classic Mac line endings (CR), so it runs as one line",
+            "Upload the script again, which converts them: croncord job edit NAME --script FILE",
+        )
+    if _sends_variable_name(spec):
+        yield (
+            "the script sends the text `${NAME}` in its URL or body, not the variable's value",
+            "Write the script again with Call a URL in the job form.",
+        )
+    language = _language(_interpreter(script, in_container=bool(spec.container.image)))
+    if language in _PIPE_ADVICE and (hidden := _hidden_failure(script)):
+        yield hidden[1], f"{_PIPE_ADVICE[language]}."
+
+
+def _sends_variable_name(spec: JobSpec) -> bool:
+    request, is_old_call, _ = spec.script.partition(_URL_CALL_OF_0_5)
+    if not is_old_call:
+        return False
+    literals = " ".join(_QUOTED_URL_OR_BODY.findall(request))
+    return any(f"${{{it}}}" in literals for it in _defined_variables(spec))
+
+
+def _interpreter(script: str, *, in_container: bool) -> str:
+    if script.startswith("#!"):
+        return script.partition("\n")[0][2:].strip(" \t")
+    return "/bin/sh" if in_container else "/bin/bash"
 
 
 def as_it_runs(text: str) -> str:
@@ -164,7 +199,9 @@ def _later_shebang(script: str) -> tuple[int, str] | None:
     return found
 
 
-def _hidden_failure(script: str, advice: str) -> Finding | None:
+def _hidden_failure(script: str) -> Finding | None:
+    if "|" not in script:  # `doctor` reads every script
+        return None
     open_pipe = ""
     for number, line in leading_lines(script):
         code = open_pipe + without_comment(line).removesuffix("\\").strip()
@@ -172,7 +209,7 @@ def _hidden_failure(script: str, advice: str) -> Finding | None:
         if found := _PIPE_INTO_ARCHIVER.search(without_literals(code).rstrip()):
             message = (
                 f"if the command before `| {found[1]}` fails, the run still succeeds, with "
-                f"incomplete data. {advice}"
+                "incomplete data"
             )
             return None if _checks_pipes(script) else (number, message)
     return None
@@ -219,7 +256,7 @@ def _shebang_findings(interpreter: str) -> list[str]:
 
 def variable_warnings(spec: JobSpec) -> Iterator[str]:
     """Warn of variables that refer to others. A value can be a password, so none is quoted."""
-    defined = {*spec.environment, *spec.secrets, *(it.name for it in spec.parameters)}
+    defined = _defined_variables(spec)
     for name, value in spec.environment.items():
         if name in _EXPANDED_BY_SHELLS or not (reference := _reference_in(value, defined)):
             continue
@@ -230,6 +267,10 @@ def variable_warnings(spec: JobSpec) -> Iterator[str]:
             f"{ABOUT_VARIABLE}{name} contains {reference}, which is not expanded: the script gets "
             f"that text as it is. {step}, or set {name} in the script."
         )
+
+
+def _defined_variables(spec: JobSpec) -> set[str]:
+    return {*spec.environment, *spec.secrets, *(it.name for it in spec.parameters)}
 
 
 def _reference_in(value: str, defined: set[str]) -> str:

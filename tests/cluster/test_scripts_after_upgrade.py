@@ -1,0 +1,68 @@
+"""`doctor` names the scripts of 0.5.0 that succeed without their work, and its advice repairs them."""
+
+import json
+
+import pytest
+
+from croncord.web.pages.jobs.url_template import script_from
+from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
+from tests.support.releases import releases
+
+pytestmark = pytest.mark.cluster
+
+URL = "http://127.0.0.1:1/"
+CALLS = {
+    "url": {"call.url": URL + "?key=${KEY}"},
+    "body": {"call.url": URL, "call.method": "POST", "call.body": "it's\n${KEY}"},
+    "header": {"call.url": URL, "call.headers": "X-Key: ${KEY}"},
+    "not-a-variable": {"call.url": URL + "?template=${OTHER}"},
+}
+WRITE_CALLS = f"""
+import json
+from croncord.web.pages.jobs.url_template import script_from
+print(json.dumps({{name: script_from(it) for name, it in {CALLS!r}.items()}}))
+"""
+SCRIPTS = {
+    "mac": "# report\recho done\r",
+    "dump": "false | gzip >/dev/null",
+    "checked": "set -o pipefail; false | gzip >/dev/null",
+    "python": "#!/usr/bin/python3\nflags = other | gzip\n",
+}
+
+
+def test_doctor_names_falsely_successful_scripts_until_they_are_repaired(tmp_path):
+    fleet, file = Fleet(tmp_path, 1), tmp_path / "script.py"
+    (node,) = fleet.nodes
+    node.release = next(it for it in releases() if it.level == 5)
+    file.write_text(WRITE_CALLS)
+    scripts = SCRIPTS | json.loads(node.release.python(file))
+
+    def croncord(*words):
+        return run_cli("--url", node.url, "--token", TOKEN, *words)
+
+    def named():
+        checks = [
+            it for it in json.loads(croncord("doctor", "--json").stdout) if it["check"] == "scripts"
+        ]
+        assert all(it["verdict"] == "warning" for it in checks)
+        return {name for it in checks for name in it["message"].partition(":")[0].split(", ")}
+
+    def results():
+        runs = [croncord("job", "run", it, "--follow") for it in ("mac", "dump")]
+        return [(it.returncode, it.stdout) for it in runs]
+
+    with fleet:
+        for name, script in scripts.items():
+            node.post("/api/v1/jobs", {"name": name, "script": script, "environment": {"KEY": "1"}})
+        node.stop()
+        node.release = None
+        fleet.start_cluster()
+        assert results() == [(0, ""), (0, "")]
+        assert named() == {"mac", "dump", "url", "body"}
+
+        repairs = {it: script_from(CALLS[it]) for it in ("url", "body")}
+        for name, script in {"mac": SCRIPTS["mac"], "dump": SCRIPTS["checked"], **repairs}.items():
+            file.write_bytes(script.encode())
+            assert croncord("job", "edit", name, "--script", file).returncode == 0
+        assert named() == set()
+        assert results() == [(0, "done\n"), (1, "")]
