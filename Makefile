@@ -241,10 +241,12 @@ lock: $(VENV)/bin/python  ## upgrade the libraries in constraints.txt; for one l
 	  $(if $(ONLY),$(addprefix --upgrade-package ,$(ONLY)),--upgrade) \
 	  --custom-compile-command 'make lock' --output-file constraints.txt
 
+# Without python3-venv, `venv` fails only after it has created this target, so check first.
 $(VENV)/bin/python:
-	@$(PYTHON) -m venv $(VENV) || { \
-	  if [ "$$(id -u)" = 0 ]; then apt-get update -q && apt-get install -y -q python3-venv && $(PYTHON) -m venv $(VENV); \
+	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { \
+	  if [ "$$(id -u)" = 0 ]; then apt-get update -q && apt-get install -y -q python3-venv; \
 	  else echo "Needs the venv module: sudo apt-get install python3-venv" >&2; exit 1; fi; }
+	@$(PYTHON) -m venv $(VENV)
 
 # The editable install reports the version of the commit that was checked out when make last ran.
 version-stamp: | $(VENV)/bin/python
