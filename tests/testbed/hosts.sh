@@ -26,6 +26,8 @@ KEY=$LAB/id_ed25519
 SSH_OPTIONS=(-F /dev/null -o IdentitiesOnly=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null)
 IN_NETWORK=(nsenter "--net=/run/netns/$NAME" --)
 unset {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY
+# Ansible reuses SSH connections by IP address, and every set of hosts has the same addresses.
+export ANSIBLE_SSH_CONTROL_PATH_DIR=/run/$NAME
 
 address() { echo "$SUBNET.$((10 + ${1#node}))"; }
 names() { local path; for path in "$LAB"/hosts/node*; do echo "${path##*/}"; done | sort -V; }
@@ -182,6 +184,7 @@ down() {
   # An interrupted tests/hosts/losing_disks.sh leaves its disks mounted here.
   while mountpoint -q "$LAB/hosts"; do umount --lazy "$LAB/hosts"; done
   [ ! -e "/run/netns/$NAME" ] || ip netns delete "$NAME"
+  rm -rf "$ANSIBLE_SSH_CONTROL_PATH_DIR"
   # Renamed first, so that an interruption leaves no half-deleted host.
   rm -rf --one-file-system "$LAB.deleted"
   [ ! -d "$LAB" ] || mv -T "$LAB" "$LAB.deleted"
