@@ -38,6 +38,21 @@ def test_a_public_module_has_every_name_of_a_release(release, name):
     assert set(defined) - set(dir(importlib.import_module(f"croncord.{name}"))) == set()
 
 
+@pytest.mark.parametrize(
+    "release", [it for it in releases() if it.level >= 5], ids=lambda release: release.name
+)
+def test_the_operations_of_a_release_can_be_imported_from_the_same_modules(release):
+    patterns = ("croncord/operations/[a-z]*.py", "croncord/features/*/operations.py")
+    files = [file for it in patterns for file in release.source.glob(it)]
+    assert files
+    for file in files:
+        module = ".".join(file.relative_to(release.source).with_suffix("").parts)
+        defined = re.findall(
+            r"^(?:class |(?=\w+ = Operation))([A-Z]\w*)", file.read_text(), re.MULTILINE
+        )
+        assert set(defined) - set(dir(importlib.import_module(module))) == set(), module
+
+
 def _without(*path):
     """Return a change that takes away what is at a path."""
 
