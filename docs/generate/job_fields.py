@@ -162,7 +162,7 @@ def _values(name: str, kind: inspect.Type) -> str:
             share = ", or a percentage" if isinstance(second, inspect.StrType) else ""
             return _values(name, first) + share
         case inspect.LiteralType(values=values):
-            return codes(map(str, values))
+            return codes(str(it) for it in values if it != "")
         case inspect.IntType() | inspect.FloatType():
             return f"{_number(name, kind.ge)} to {_number(name, kind.le)}"
         case inspect.StrType() | inspect.VarTupleType():

@@ -34,5 +34,5 @@ def _without_backup(members: list[NodeView]) -> list[HealthCheck]:
     if not uptimes:
         return [HealthCheck(_CHECK, "ok", "automatic backups are turned off")]
     if max(uptimes) < _FIRST_BACKUP_SECONDS:
-        return [HealthCheck(_CHECK, "ok", "no automatic backup yet; the members have just started")]
+        return [HealthCheck(_CHECK, "ok", "not known yet; the members have just started")]
     return [HealthCheck(_CHECK, "warning", "no member reports an automatic backup", _ADVICE)]
