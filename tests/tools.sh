@@ -31,7 +31,7 @@ needs() {
       needs podman
       conda python 'python>=3.14'
       needs helm ;;
-    full | future)
+    full | future | previous)
       needs gate
       debian firefox-esr webkit2gtk-driver xvfb prometheus-alertmanager
       conda node nodejs=22.22 ;;

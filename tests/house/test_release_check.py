@@ -1,5 +1,6 @@
 """The release check's runner, as a real process with small steps, and its list of steps."""
 
+import ast
 import os
 import re
 import signal
@@ -11,8 +12,10 @@ import pytest
 import yaml
 
 from tests import ROOT
+from tests.previous_release.__main__ import edited_tests, plan_of
 from tests.release_check.__main__ import STEPS
 from tests.support.nodes.fleet import wait_for
+from tests.support.releases import releases
 
 pytestmark = pytest.mark.heavy
 
@@ -169,6 +172,14 @@ def test_steps_have_distinct_names_and_name_paths_that_exist():
     assert len({it.name for it in STEPS}) == len(STEPS)
     paths = {path for it in STEPS for path in re.findall(r"tests/[\w/.]+", it.command)}
     assert [it for it in paths if not (ROOT / it).exists()] == []
+
+
+def test_differences_from_the_latest_release_apply_to_its_tests():
+    release = releases()[-1]
+    plan = plan_of(release)
+    assert all((release.source / it).exists() for it in plan.paths("nodes"))
+    for path, text in edited_tests(release.source, plan, "nodes").items():
+        assert ast.dump(ast.parse(text)) != ast.dump(ast.parse(path.read_text()))
 
 
 def test_weekly_workflow_runs_every_group():

@@ -6,12 +6,14 @@ import sys
 from dataclasses import replace
 
 from tests import ROOT
+from tests.previous_release.__main__ import SUITES
 from tests.release_check.runner import Step, main
 
 PYTHON = shlex.quote(sys.executable)
 PYTEST = f"tests/with_cgroup.sh {PYTHON} -m pytest"
 CORES = len(os.sched_getaffinity(0))
-BY_FILE = f"{PYTEST} -n {CORES * 3 // 2} --dist loadfile --no-loadscope-reorder"
+IN_PARALLEL = f"-n {CORES * 3 // 2} --dist loadfile --no-loadscope-reorder"
+BY_FILE = f"{PYTEST} {IN_PARALLEL}"
 BY_TEST = f"{PYTEST} -n {CORES} --dist worksteal"
 ALONE = ("tests/cluster/test_thousand_at_once.py", "tests/guard")
 
@@ -104,6 +106,7 @@ SLOW = f"{BY_TEST} -m slow"
 FRESH_SEEDS = f"{SLOW} tests/simulation -k fresh_seeds"
 MANY_SEEDS = f"{SLOW} -k thousands_of_seeds tests/simulation"
 OTHER_SEEDS = f"{SLOW} tests/simulation -k 'not (fresh_seeds or thousands_of_seeds)'"
+PREVIOUS = f"tests/with_cgroup.sh {PYTHON} -m tests.previous_release"
 SOAK = f"{PYTHON} -m tests.soak"
 
 STEPS = [
@@ -118,6 +121,7 @@ STEPS = [
     Step("slow/linearizability", f"CRONCORD_TEST_ROUNDS=1 {PYTEST} -m slow tests/linearizability"),
     Step("slow/packages", f"{PYTEST} -m slow tests/packages"),
     Step("slow/upgrades", f"{PYTEST} -m slow tests/cluster/test_rolling_upgrade.py"),
+    *(Step(f"previous/{it}", f"{PREVIOUS} {it} {IN_PARALLEL}") for it in SUITES),
     *guest_steps(),
     Step("rollout/build", f"{PYTHON} -m tests.testbed.builds ansible package old_package"),
     *files_of("rollout", {"rollout", "adoption", "role-restore"}),

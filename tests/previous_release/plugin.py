@@ -1,0 +1,55 @@
+"""A pytest plugin that is copied into the release's tree, so its imports are the release's."""
+
+import os
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from croncord.domain.feature_level import LEVEL
+from tests.support.nodes.fleet import Fleet, FleetNode
+from tests.support.releases import Release
+
+FOLDERS = ("tests/cluster/", "tests/unit/client/")
+FIXTURES = {"api", "node"}
+"""Unit tests reach the API and the CLI through these."""
+NODE_SOURCE = os.environ["CRONCORD_TEST_NODE_SOURCE"]
+NODE_LEVEL, CLIENT_LEVEL = map(int, os.environ["CRONCORD_TEST_LEVELS"].split())
+
+
+class Checkout(Release):
+    source = Path(NODE_SOURCE)
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "full: added by selection.py, and not used here")
+    if not NODE_SOURCE:
+        return
+    start, checkout = FleetNode.start, Checkout("", "", NODE_LEVEL)
+
+    def start_from_checkout(node, **options):
+        with patch.object(node, "release", node.release or checkout):
+            start(node, **options)
+
+    FleetNode.start = start_from_checkout
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    reference = "".join(it.read_text() for it in Path("docs/reference/api").glob("*.md"))
+    assert "`GET /api/v1/jobs/{job}`" in reference
+
+    def is_selected(item):
+        # Some tests repeat for each of today's endpoints, but have no request for a new one.
+        endpoint = item.callspec.params.get("endpoint") if hasattr(item, "callspec") else None
+        if endpoint and f"`{endpoint.method} {endpoint.path}`" not in reference:
+            return False
+        return item.nodeid.startswith(FOLDERS) or FIXTURES & set(item.fixturenames)
+
+    items[:] = filter(is_selected, items)
+
+
+def test_nodes_and_clients_have_the_intended_versions(tmp_path):
+    with Fleet(tmp_path, 1) as fleet:
+        assert fleet.nodes[0].get("/api/v1/cluster")["level"]["agreed"] == NODE_LEVEL
+    assert LEVEL == CLIENT_LEVEL
