@@ -4,6 +4,7 @@ from datetime import datetime, timedelta
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs import start_window
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.deferral import Skip, is_scheduled, overlap_with
@@ -21,7 +22,7 @@ from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import HostCatchUps, Lateness, waits_for_its_turn, was_caught_up
 from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
 from croncord.scheduler.obstacles import Obstacle
-from croncord.scheduler.placement import Placed, Placer
+from croncord.scheduler.placement import RESTART_GRACE, Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.queue_scan import QueueScan
 from croncord.scheduler.ticks import skip_cause
@@ -43,6 +44,8 @@ from croncord.state.state import ClusterState
 from croncord.state.tables.run_queues import Grouping, is_in_scope
 
 _SHORTEST_WINDOW = timedelta(seconds=start_window.LATE_AFTER_SECONDS)
+_GRACE_SEARCH_SECONDS = 120
+"""After that, plans no longer read the whole queue of a node that is down, which may be long."""
 
 
 class BackfillTurns:
@@ -73,6 +76,13 @@ def _newest_queued(runs: list[Run]) -> str:
     queued = (it for it in runs if it.is_queued and gates_of(it).overlap != "always_queue")
     newest = max(queued, key=lambda it: (it.nominal_time, event_order(it), it.id), default=None)
     return newest.id if newest else ""
+
+
+def _awaits_restart(run: Run, node: Node) -> bool:
+    """Whether this is a scheduled every-node run from the grace period of a node that is down."""
+    is_due_time = run.trigger is Trigger.EVERY_NODE and not is_for_boot_or_join(run)
+    is_in_grace = timedelta() <= run.decided_at - node.changed_at <= RESTART_GRACE
+    return is_due_time and is_in_grace and not run.attempts and not run.group
 
 
 def review_assigned(state: ClusterState, holds: Holds, now: datetime) -> None:
@@ -183,6 +193,7 @@ class PendingRuns:
                 if name in self._facts.pressed:
                     self._relieve(name)
         self._start_queued()
+        self._end_grace_periods()
         self._expire_approvals()
         found: list[Command] = [*self._kills]
         at, term = self._facts.now, self._facts.term
@@ -279,6 +290,19 @@ class PendingRuns:
             if run_id not in self._concluded:
                 self._wake(due_at - self._horizon)
                 break
+
+    def _end_grace_periods(self) -> None:
+        """End the every-node runs that have waited in vain for their node to restart."""
+        queued, runs = self._state.queued_by_target(), list[Run]()
+        for node in map(self._state.nodes.get, self._unreachable & queued.keys()):
+            if node is None or node.up or node.ephemeral_seconds:
+                continue
+            is_searched = self._facts.silent_seconds[node.name] <= _GRACE_SEARCH_SECONDS
+            if is_searched and not self._placer.may_be_restarting(node):
+                runs += (it for it in queued[node.name].values() if _awaits_restart(it, node))
+        for run in self._state.in_order(runs)[: self._limits.queued_batch]:
+            if run.id not in self._concluded:
+                self._miss(run, Reason.NODE_DOWN)
 
     def _count_decisions(self) -> int:
         return len(self._assignments) + len(self._conclusions) + len(self._held) + len(self._begun)

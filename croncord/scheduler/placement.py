@@ -2,6 +2,8 @@
 
 from collections import Counter
 from collections.abc import Container
+from datetime import timedelta
+from typing import Final
 
 import msgspec
 
@@ -13,6 +15,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import choose_node, named_nodes, overlap_scope, spread_loads
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.start_window import LATE_AFTER_SECONDS
 from croncord.scheduler.admission import (
     Admission,
     Blocked,
@@ -24,6 +27,9 @@ from croncord.scheduler.obstacles import Obstacle, obstacle_for, obstacle_of
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.cluster.worker_orders import is_worker, members_of
 from croncord.state.state import ClusterState
+
+RESTART_GRACE: Final = timedelta(seconds=LATE_AFTER_SECONDS)
+"""How long after a node's last report its every-node runs wait for it. They are no misfires yet."""
 
 
 class Placed(msgspec.Struct, frozen=True):
@@ -108,6 +114,14 @@ class Placer:
 
     def is_up(self, node: Node, job: Job) -> bool:
         return not check_availability(node, Requirements(job.spec, ()), self._admission)
+
+    def may_be_restarting(self, node: Node) -> bool:
+        """Whether a node is down, but still within `RESTART_GRACE`."""
+        if node.name not in self._unreachable or node.draining or node.ephemeral_seconds:
+            return False
+        # A new leader counts the silence from its election.
+        is_recent = node.up or abs(self._facts.now - node.changed_at) <= RESTART_GRACE
+        return is_recent and self._facts.silent_seconds[node.name] <= RESTART_GRACE.total_seconds()
 
     def has_only(self, job: Job, target: str, busy: frozenset[str]) -> bool:
         """Whether a run of the job could go to none but these nodes."""

@@ -309,7 +309,7 @@ class _JobTicks:
         nodes = sorted([*nodes, *unable.values()], key=lambda it: it.name)
         for index, node in enumerate(nodes):
             shard = (index, len(nodes))
-            if node.name not in unable and placer.is_up(node, self._job):
+            if node.name not in unable and (placer.is_up(node, self._job) or self._awaits(node)):
                 yield self._launch(tick, Trigger.EVERY_NODE, target=node.name, shard=shard)
             else:
                 yield self._final(
@@ -321,6 +321,14 @@ class _JobTicks:
                     shard=shard,
                     detail=self._obstacle_text(node.name),
                 )
+
+    def _awaits(self, node: Node) -> bool:
+        """Whether the run of a node that is down is queued, so that a restart does not lose it."""
+        state, job = self._state, self._job
+        # These runs would not be in the queue when the grace period ends.
+        if job.spec.wait_for or node.name in state.delegations.of_job(job.id):
+            return False
+        return state.has(Rule.NODE_OUTAGES) and self._placer.may_be_restarting(node)
 
     def _has_stalled(self, node: Node) -> bool:
         """Whether an ephemeral worker has not claimed a run, so that the next would be dropped.
