@@ -19,12 +19,13 @@ async def _outdated(client: Transport) -> list[HealthCheck]:
     except CronCordError:  # no permission, an older release, or a problem that other checks report
         return []
     checks = []
-    if names := found.items:
+    if names := found.items:  # no warning, because an upgrade needs no action
         text = (
-            "jobs that were adopted before the upgrade may lack their host's variables and limits, "
-            f"cron's email and the catch-up of missed times: {', '.join(names[:_NAMES_MAX])}{_more(names)}"
+            "jobs that were adopted before the upgrade run as before: "
+            f"{', '.join(names[:_NAMES_MAX])}{_more(names)}; to give them their host's variables and "
+            "limits, cron's email and the catch-up of missed times, run `croncord discover update --all`"
         )
-        checks.append(HealthCheck("adoptions", "warning", text, "croncord discover update --all"))
+        checks.append(HealthCheck("older adoptions", "ok", text))
     if names := found.not_autonomous:  # no warning, because it may be the user's choice
         text = (
             "some adopted jobs do not start while their node is cut off; to change that, run "
