@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import ends_incident, incident_key, opens_incident
-from croncord.domain.notifications.model import INCIDENT_TOOLS, Delivery, Notice
-from croncord.domain.notifications.routing import channels_of, deadline_in_alert
+from croncord.domain.notifications.model import INCIDENT_TOOLS, Delivery, Notice, Watch
+from croncord.domain.notifications.routing import channels_of, deadline_in_alert, late_since
 from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
@@ -108,6 +108,13 @@ def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
             yield alert_notice(state, adoption, now)
 
 
+def _alerted_since(state: ClusterState, job: Job, watch: Watch, now: datetime) -> datetime:
+    """Return when a job's problem began, which its recovery reports; `now` if that is unknown."""
+    failed = (it.since for it in state.failures.of_job(job.id))
+    # Not before the first failure, or the reporter could take that failure for a new problem.
+    return min(failed, default=late_since(job, watch, now) or now)
+
+
 def start_from_alerts(state: ClusterState, at: datetime) -> None:
     """Take the open alerts as received, just before the cluster reaches `Rule.PROBLEM_REPORTS`."""
     rule, alerts = state.notify_rule, [*standing_alerts(state, at)]
@@ -116,7 +123,8 @@ def start_from_alerts(state: ClusterState, at: datetime) -> None:
         kinds = {*watch.trouble.values(), "late" if watch.is_late else ""}
         if job := state.jobs.get(job_id):
             sent = (it for it in job.spec.notify.on or rule.on if it in kinds)
-            alerts += [Notice(kind=it, at=at, job_id=job.id, job=job.name) for it in sent]
+            since = _alerted_since(state, job, watch, at)
+            alerts += [Notice(kind=it, at=since, job_id=job.id, job=job.name) for it in sent]
     for alert in alerts:
         job = notified_job(state, alert.job_id)
         for name in channels_of(job, rule) if job else rule.channels:

@@ -227,6 +227,25 @@ async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster)
     assert sorted(cluster.events("pager")) == ["node_up"] + ["recovery"] * 5
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_recovery_counts_the_time_before_an_upgrade(cluster, is_late):
+    cluster.state.level = 5
+    job = cluster.job(expect_within_seconds=60 if is_late else None)
+    if not is_late:
+        cluster.fails(job, "")
+    began = cluster.now + timedelta(seconds=60 if is_late else 0)
+    cluster.now += timedelta(days=9)
+    cluster.look()
+    cluster.deliver()
+    for name in cluster.state.nodes:
+        cluster.do(PutNode(at=cluster.now, node=node(name, level=6, version="0.6.0")))
+    assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=6)).value == 6
+    cluster.succeeds(job)
+    await cluster.report()
+    recovery = cluster.received["ops"][-1]
+    assert (recovery.kind, recovery.since) == ("recovery", began)
+
+
 @pytest.mark.parametrize("edit", [{"paused": True}, {"expect_within_seconds": 86400}], ids=repr)
 async def test_a_job_that_is_no_longer_late_ends_its_incident_and_can_be_late_again(cluster, edit):
     for fields in ({}, edit, {}):
