@@ -212,7 +212,9 @@ async def _progress(client: Transport, request: str) -> ops.MoveProgress:
 
 def _superseded(moves: ops.PlannedMoves, progress: ops.MoveProgress) -> list[str]:
     followed = {it.id for it in progress.items}
-    return [it.id for it in moves.items if it.result == "started" and it.id not in followed]
+    jobs = {it.job for it in progress.items if it.job}  # a line that was edited has a new ID
+    started = (it for it in moves.items if it.result == "started")
+    return [it.id for it in started if it.id not in followed and it.job not in jobs]
 
 
 def _print_outcome(

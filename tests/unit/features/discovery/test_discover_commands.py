@@ -69,6 +69,14 @@ def test_each_response_ends_the_conflict_of_a_changed_entry(croncord, hosts, ver
     assert states(croncord) == ["unmanaged", "adopted"]
 
 
+@pytest.mark.parametrize("verb", ["keep", "update", "pause", "release --job"])
+def test_a_response_succeeds_although_the_edited_line_has_a_new_id(croncord, hosts, verb):
+    croncord("discover", "adopt", id_of(croncord, "report"), "--yes")
+    hosts.write("n1", hosts.read("n1").replace("0 4 29", "0 5 29"))
+    status, out, _ = croncord("discover", *verb.split(), "app-report", "--yes")
+    assert (status, "later request" in out) == (0, False), out
+
+
 def test_equal_lines_of_one_node_have_a_row_each(croncord, hosts):
     hosts.write("n1", OWN + OWN)
     rows = croncord("discover", "list", "report")[1].splitlines()[1:]
