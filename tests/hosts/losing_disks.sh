@@ -26,7 +26,9 @@ cut_off() {
   python3 -c 'import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack("I", 2))' "$(disk "$1")"
   retry 60 umount "$(disk "$1")" || fail "cannot unmount the disk of $1."
-  # The file system stays shut down while any mount namespace has it.
+  # The file system stays shut down while any mount namespace has it. Removing the mount point also unmounts it in
+  # private namespaces, such as those of containers that were started on this machine meanwhile.
+  rmdir "$(disk "$1")"
   retry 60 is_detached "$1" || fail "the disk of $1 is still mounted in another mount namespace."
 }
 
