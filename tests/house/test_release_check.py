@@ -178,7 +178,7 @@ def test_differences_from_the_latest_release_apply_to_its_tests():
     release = releases()[-1]
     plan = plan_of(release)
     assert all((release.source / it).exists() for it in plan.paths("nodes"))
-    for path, text in edited_tests(release.source, plan, "nodes").items():
+    for path, text in edited_tests(release.source, plan).items():
         assert ast.dump(ast.parse(text)) != ast.dump(ast.parse(path.read_text()))
 
 

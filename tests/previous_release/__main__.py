@@ -32,7 +32,6 @@ class Difference(msgspec.Struct, forbid_unknown_fields=True):
     file: str
     old: str
     new: str
-    suites: tuple[str, ...] = SUITES
 
 
 class Plan(msgspec.Struct, forbid_unknown_fields=True):
@@ -55,11 +54,9 @@ def plan_of(release: Release) -> Plan:
     return msgspec.toml.decode((HERE / f"{release.name}.toml").read_bytes(), type=Plan)
 
 
-def edited_tests(tree: Path, plan: Plan, suite: str) -> dict[Path, str]:
+def edited_tests(tree: Path, plan: Plan) -> dict[Path, str]:
     texts = {}
     for it in plan.difference:
-        if suite not in it.suites:
-            continue
         path = tree / "tests" / it.file
         text = texts.get(path) or path.read_text()
         if (count := text.count(it.old)) != 1:
@@ -83,7 +80,7 @@ def main() -> int:
             for folder in ("croncord", "tests/support"):  # the test doubles depend on internals
                 shutil.rmtree(tree / folder)
                 shutil.copytree(ROOT / folder, tree / folder)
-        for path, text in edited_tests(tree, plan, suite).items():
+        for path, text in edited_tests(tree, plan).items():
             path.write_text(text)
         shutil.copy(HERE / "plugin.py", tree / "tests/cluster/test_checkout.py")
         shutil.copy(ROOT / "tests/plugins/selection.py", tree)
