@@ -407,10 +407,10 @@ def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_o
         assert datetime.fromisoformat(it["problem_since"]) < cluster.restarts[0].stopped_at
 
 
-def test_doctor_demands_nothing(cluster):
+def test_doctor_passes_and_warns_only_of_the_older_adoptions(cluster):
     cluster.first(f"croncord discover keep {shlex.join(cluster.canaries)} --yes")
     assert cluster.first.json("problem list") == []
     lines = cluster.first("croncord doctor").stdout.splitlines()
-    assert any("adopted before the upgrade" in it for it in lines)
     # The hosts share this machine's disk.
-    assert not [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
+    (warning,) = [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
+    assert "adopted before the upgrade" in warning

@@ -19,13 +19,12 @@ async def _outdated(client: Transport) -> list[HealthCheck]:
     except CronCordError:  # no permission, an older release, or a problem that other checks report
         return []
     checks = []
-    if names := found.items:  # no warning, because an upgrade needs no action
+    if names := found.items:
         text = (
-            "jobs that were adopted before the upgrade run as before: "
-            f"{', '.join(names[:_NAMES_MAX])}{_more(names)}; to give them their host's variables and "
-            "limits, cron's email and the catch-up of missed times, run `croncord discover update --all`"
+            "jobs that were adopted before the upgrade may lack their host's variables and limits, "
+            f"cron's email and the catch-up of missed times: {', '.join(names[:_NAMES_MAX])}{_more(names)}"
         )
-        checks.append(HealthCheck("older adoptions", "ok", text))
+        checks.append(HealthCheck("adoptions", "warning", text, "croncord discover update --all"))
     if names := found.not_autonomous:  # no warning, because it may be the user's choice
         text = (
             "some adopted jobs do not start while their node is cut off; to change that, run "
