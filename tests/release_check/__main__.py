@@ -123,8 +123,10 @@ STEPS = [
     Step("slow/upgrades", f"{PYTEST} -m slow tests/cluster/test_rolling_upgrade.py"),
     *(Step(f"previous/{it}", f"{PREVIOUS} {it} {IN_PARALLEL}") for it in SUITES),
     *guest_steps(),
-    Step("rollout/build", f"{PYTHON} -m tests.testbed.builds ansible package old_package"),
-    *files_of("rollout", {"rollout", "adoption", "role-restore"}),
+    Step(
+        "rollout/build", f"{PYTHON} -m tests.testbed.builds ansible package old_package package_0_5"
+    ),
+    *files_of("rollout", {"rollout", "adoption", "apt-upgrade", "role-restore"}),
     *files_of("hosts"),
     Step("kubernetes/build", f"{PYTHON} -m tests.containers.build_images"),
     *files_of("kubernetes", {"lifecycle", "recovery"}),
