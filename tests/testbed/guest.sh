@@ -73,7 +73,8 @@ create_scratch
 create_disk
 
 accelerators=(-accel tcg)
-[ ! -w /dev/kvm ] || accelerators=(-accel kvm -accel tcg)
+# Some virtual machines offer KVM without hardware support, and Debian's kernel then hangs at boot.
+if [ -w /dev/kvm ] && grep -qwE 'vmx|svm' /proc/cpuinfo; then accelerators=(-accel kvm -accel tcg); fi
 # With random addresses, the emulator translates a program again each time it starts.
 faster='norandmaps mitigations=off tsc=reliable init_on_alloc=0'
 # The cloud kernel has NVMe and ext4 built in, so it needs no initial RAM disk.
