@@ -63,7 +63,12 @@ def copy_build_files(directory):
 def clone_of_working_tree(directory):
     """Create a repository with one commit: the current files of the product, committed or not."""
     copy_build_files(directory)
-    for name in ("croncord", "deploy/packages", "deploy/ansible/roles/croncord/files"):
+    for name in (
+        "croncord",
+        "deploy/packages",
+        "deploy/helm",
+        "deploy/ansible/roles/croncord/files",
+    ):
         shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("__pycache__"))
     commit(directory, "2020-01-02T03:04:05Z")  # in the past, because packages clamp times to it
     return directory
