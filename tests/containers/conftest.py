@@ -71,5 +71,7 @@ def project(engine, tmp_path):
     found.directory.mkdir()
     shutil.copy(CONTAINER_FILES / "compose.yaml", found.directory)
     yield found
+    if IS_DOCKER:  # pytest shows this after a failure
+        print(found.shell("docker compose logs --no-color"))  # noqa: T201
     found.shell("docker compose down --volumes")
     engine.attempt("network", "rm", "croncordtest_default")

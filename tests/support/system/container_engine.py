@@ -181,7 +181,11 @@ class Project:
         for name in NAMES:
             self.node(name).wait_ready()
         first = self.node("n1")
-        wait_until(lambda: len(first.json("node", "list", "--state", "up")) == 3, "three nodes")
+        try:
+            wait_until(lambda: len(first.json("node", "list", "--state", "up")) == 3, "three nodes")
+        except AssertionError as error:
+            error.add_note(first.cli("node", "list"))
+            raise
 
     def run_everywhere(self, job):
         """Return the logs of one run on each node."""
