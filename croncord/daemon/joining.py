@@ -74,7 +74,11 @@ class Joiner:
             while True:
                 for url in self._urls:
                     try:
-                        return self._call.read(await self._post(session, url))
+                        answer = self._call.read(await self._post(session, url))
+                        if answer.members:
+                            return answer
+                        # Up to 0.5.0, a starting node names none. This one would then run alone.
+                        self._warn_once(url, f"{url} is still starting; retrying")
                     except _Refused as refusal:
                         self._raise_unless_retried(refusal)
                         self._warn_once(url, f"{url}: {refusal.message}; retrying. {refusal.hint}")

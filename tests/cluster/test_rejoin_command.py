@@ -4,7 +4,8 @@ import os
 
 import pytest
 
-from tests.support.nodes.fleet import Fleet, run_cli, wait_for
+from tests.support.nodes.fleet import TOKEN, Fleet, run_cli, wait_for
+from tests.support.releases import releases
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
@@ -59,3 +60,49 @@ def test_one_member_rejoins_a_working_cluster(fleet):
     assert offline(fleet["n3"], "rejoin", "n1", "--name", "n3").returncode == 0
     fleet.start_cluster()
     assert fleet["n3"].get("/api/v1/jobs/kept")
+
+
+LATE_REGISTRATION = """
+import asyncio, os
+from croncord.__main__ import main
+from croncord.daemon.bootstrap import NodeRegistration
+
+register = NodeRegistration.run
+
+async def run(self):
+    while not os.path.exists({flag!r}):
+        await asyncio.sleep(0.05)
+    return await register(self)
+
+NodeRegistration.run = run
+raise SystemExit(main())
+"""
+
+
+@pytest.mark.parametrize("old", ["", "n1", "n2"])
+def test_members_form_no_cluster_of_their_own_while_the_restored_one_starts(tmp_path, old):
+    fleet, backup, flag = Fleet(tmp_path), tmp_path / "backup", tmp_path / "may-register"
+    first, *others = fleet.nodes
+    if old:
+        fleet[old].release = next(it for it in releases() if it.level == 5)
+    with fleet:
+        first.post("/api/v1/jobs", {"name": "kept", "script": "true"})
+        run_cli(
+            "--url", first.url, "--token", TOKEN, "cluster", "backup", backup
+        ).check_returncode()
+        for node in fleet.nodes:
+            node.kill()
+        offline(first, "restore", backup, "--replace-data").check_returncode()
+        for node in others:
+            offline(node, "rejoin", "n1").check_returncode()
+            node.log.unlink()
+
+        first.PROGRAM = "-c", LATE_REGISTRATION.format(flag=str(flag))
+        fleet.start_nodes()
+        wait_for(
+            lambda: all("still starting" in it.log.read_text() or it.is_ready() for it in others)
+        )
+        assert not any(it.is_ready() for it in others)
+        flag.touch()
+        fleet.wait_ready()
+        assert all(node.get("/api/v1/jobs/kept") for node in fleet.nodes)

@@ -11,7 +11,15 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import Node, NodeRole
 from croncord.domain.runs.record import milliseconds
-from croncord.errors import ConfigError, Conflict, FieldError, Forbidden, Invalid, Unauthenticated
+from croncord.errors import (
+    ConfigError,
+    Conflict,
+    FieldError,
+    Forbidden,
+    Invalid,
+    NotReady,
+    Unauthenticated,
+)
 from croncord.net.addresses import is_loopback, is_wildcard, split_address
 from croncord.protocol.join import (
     WORKER_TOKEN_ID,
@@ -74,10 +82,13 @@ class AdmissionService:
     async def admit(self, body: bytes) -> bytes:
         """Authenticate and admit a node. Only that node can decrypt the response.
 
-        Raises Unauthenticated, Forbidden, Conflict, Invalid, NoLeader.
+        Raises Unauthenticated, Forbidden, Conflict, Invalid, NoLeader, NotReady.
         """
         invitations = inviting(self._invitations)
         await self._state_client.replica.barrier()
+        # A new or restored node leads before it has registered, so the response would name no member.
+        if all(it.joining for it in self._state_client.state.nodes.values()):
+            raise NotReady("this node is still starting")
         tokens = self._state_client.state.join_tokens
 
         def key_of(token_id: str) -> str | None:
