@@ -140,7 +140,8 @@ def rolling_restart(outage_seconds: float) -> FailureHistory:
             node.boot()
         await asyncio.sleep(20)
 
-    times, nodes = tuple(range(10, 95, 7)), ("n1", "n2", "n3")
+    # The latest times of the story; a job has at most 20.
+    times, nodes = tuple(range(10, 59 + 3 * int(outage_seconds), 7))[-20:], ("n1", "n2", "n3")
     jobs = [
         FailureJob("tidy", times=times),
         FailureJob("after", after="tidy", overlap="queue_all"),
@@ -159,14 +160,14 @@ def test_a_rolling_restart_opens_no_failure():
     assert history.notifications == []
 
 
-def test_a_slow_rolling_restart_leaves_nothing_to_acknowledge():
-    """A node that counts as down misses its own runs. Its next success closes the failure."""
-    history = rolling_restart(outage_seconds=PlannerTimeouts().node_timeout_seconds + 7)
+@pytest.mark.parametrize(("seconds", "missing"), [(12, ["patch"]), (40, ["agent", "patch"])])
+def test_a_slow_rolling_restart_leaves_nothing_to_acknowledge(seconds, missing):
+    """Only runs outside a rollout wait 30 s for their node. Its next success closes a failure."""
+    history = rolling_restart(outage_seconds=seconds)
     listed = [history.runs[it.run_id] for step in history.steps for it in step.listed]
     assert {(it.job, it.state, it.reason) for it in listed} == {
-        ("agent", "missed", "node_down"),
-        ("patch", "missed", "node_down"),
+        (job, "missed", "node_down") for job in missing
     }
     assert history.steps[-1].listed == frozenset()
     last_events = {it.job: it.kind for it in history.notifications}
-    assert last_events == {"agent": "recovery", "patch": "recovery"}
+    assert last_events == dict.fromkeys(missing, "recovery")
