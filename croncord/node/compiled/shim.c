@@ -3,7 +3,7 @@
 It starts the script, writes its log and result and serves the control socket, with the same files and
 messages as the Python shim (`shim/supervisor.py`). For anything beyond reading and waiting (a kill, a
 timeout, a log over the limit, leftover processes, a spawn error), it execs the Python shim. The process
-keeps its children and open files (see `shim/takeover.py`), so killing a process tree is implemented once. */
+keeps its children and open files (see `shim/takeover.py`), so an orderly kill is implemented once. */
 
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -220,11 +220,30 @@ static size_t add_children(pid_t **pids, size_t count, pid_t parent) {
     return count;
 }
 
+/* List this process and its descendants, parents first. The caller frees the list. */
+static size_t list_tree(pid_t **pids) {
+    size_t count = 0;
+    *pids = malloc(sizeof **pids);
+    if (*pids) (*pids)[count++] = getpid();
+    for (size_t i = 0; i < count; i++) count = add_children(pids, count, (*pids)[i]);
+    return count;
+}
+
 static bool had_oom_kill(void) {
     char path[4096], text[256];
     snprintf(path, sizeof path, "%s/memory.events", run.request->cgroup);
     char *kills = *run.request->cgroup && read_text(path, text, sizeof text) ? strstr(text, "oom_kill ") : NULL;
     return kills && atoi(kills + strlen("oom_kill ")) > 0;
+}
+
+/* The Python shim would kill the run too, but takes minutes to start while the run holds all memory. */
+static void end_after_oom_kill(void) {
+    if (!had_oom_kill()) return;
+    pid_t *pids;
+    size_t count = list_tree(&pids);
+    for (size_t i = 1; i < count; i++) kill(pids[i], SIGKILL);
+    free(pids);
+    hand_over();
 }
 
 static bool had_sigterm(void) {
@@ -237,24 +256,23 @@ static void sample_memory(void) {
     double scan_started = now(CLOCK_MONOTONIC);
     snprintf(path, sizeof path, "/proc/self/task/%d/children", getpid());
     if (access(path, R_OK) != 0) hand_over(); /* this kernel does not list children in /proc */
-    if (had_oom_kill() || had_sigterm()) hand_over();
-    size_t count = 1;
-    pid_t *pids = malloc(sizeof *pids);
-    if (pids) pids[0] = getpid();
+    end_after_oom_kill();
+    if (had_sigterm()) hand_over();
+    pid_t *pids;
+    size_t count = list_tree(&pids);
     long long resident = 0;
-    for (size_t i = 0; pids && i < count; i++) {
+    for (size_t i = 1; i < count; i++) {
         long long pages = 0;
         snprintf(path, sizeof path, "/proc/%d/statm", pids[i]);
-        if (i > 0 && read_text(path, text, sizeof text)) sscanf(text, "%*s %lld", &pages);
+        if (read_text(path, text, sizeof text)) sscanf(text, "%*s %lld", &pages);
         resident += pages * sysconf(_SC_PAGESIZE);
-        count = add_children(&pids, count, pids[i]);
     }
     free(pids);
     if (resident > run.peak_bytes) run.peak_bytes = resident;
     double at = now(CLOCK_MONOTONIC), interval = (now(CLOCK_BOOTTIME) - run.started) / 2;
     if (interval < FIRST_SAMPLE_SECONDS) interval = FIRST_SAMPLE_SECONDS;
-    if (interval > SAMPLE_INTERVAL_MAX) interval = SAMPLE_INTERVAL_MAX;
     if (interval < 20 * (at - scan_started)) interval = 20 * (at - scan_started);
+    if (interval > SAMPLE_INTERVAL_MAX) interval = SAMPLE_INTERVAL_MAX; /* a lack of memory makes scans slow */
     run.sample_at = at + interval;
 }
 
@@ -458,7 +476,8 @@ void become_shim(struct request *it) {
         poll_once();
         has_pipes = run.pipes[0] >= 0 || run.pipes[1] >= 0;
     }
-    if (run.has_children || has_pipes || had_oom_kill() || had_sigterm()) hand_over(); /* which reports these */
+    end_after_oom_kill();
+    if (run.has_children || has_pipes || had_sigterm()) hand_over(); /* which reports these */
     write_result();
     _exit(0);
 }

@@ -25,7 +25,7 @@ LONGEST_PAUSE_SECONDS: Final = 10.0
 
 NODE_OUT_OF_MEMORY: Final = "the node ran out of memory"
 
-_COST_FACTOR = 20  # sampling takes at most 5% of the time
+_COST_FACTOR = 20  # sampling normally takes at most 5% of the time
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
@@ -107,8 +107,9 @@ class Gauge:
         now = time.monotonic()
         pause = LIMIT_SAMPLE_SECONDS
         if not self._has_limits:
-            pause = min(max(FIRST_SAMPLE_SECONDS, (now - self._started) / 2), LONGEST_PAUSE_SECONDS)
-        self.next_at = now + max(pause, _COST_FACTOR * (now - begun))
+            pause = max(FIRST_SAMPLE_SECONDS, (now - self._started) / 2)
+        pause = max(pause, _COST_FACTOR * (now - begun))
+        self.next_at = now + min(pause, LONGEST_PAUSE_SECONDS)  # a lack of memory makes scans slow
         return broken
 
     def ask(self) -> str:
