@@ -18,6 +18,7 @@ import msgspec
 
 from croncord.cli import format as fmt
 from croncord.domain.runs.status_style import look
+from croncord.text.files import interruptible
 
 _COLOURS = {"red": "31", "green": "32", "yellow": "33", "blue": "34", "grey": "90", "bold": "1"}
 _PRIORITIES = ("essential", "high", "normal", "low")
@@ -172,6 +173,7 @@ def can_ask() -> bool:
 
 def ask(question: str) -> bool:
     """Ask a yes-or-no question. The default is no."""
-    sys.stderr.write(f"{question} [y/N] ")
-    sys.stderr.flush()
-    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+    with interruptible():
+        sys.stderr.write(f"{question} [y/N] ")
+        sys.stderr.flush()
+        return sys.stdin.readline().strip().lower() in {"y", "yes"}

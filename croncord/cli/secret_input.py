@@ -3,7 +3,22 @@
 import getpass
 import sys
 
-from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
+from croncord.errors import ConfigError
+from croncord.text.files import STANDARD_INPUT, decode_text, interruptible, name_of, read_bytes
+
+
+def read_line(prompt: str) -> str:
+    """Read from a hidden prompt, or else one line of standard input. Raises ConfigError."""
+    with interruptible():
+        if not sys.stdin.isatty():
+            return sys.stdin.readline().rstrip("\r\n")
+        try:
+            return getpass.getpass(prompt)
+        except EOFError:
+            sys.stderr.write("\n")
+            raise ConfigError(
+                "no value was entered", hint="Repeat the command, type the value and press Enter."
+            ) from None
 
 
 def read_value(source: str | None, prompt: str = "Value: ") -> str:
@@ -12,7 +27,7 @@ def read_value(source: str | None, prompt: str = "Value: ") -> str:
     It is never taken from the command line, which other users can read. Raises Invalid.
     """
     if source is None and sys.stdin.isatty():
-        return getpass.getpass(prompt)
+        return read_line(prompt)
     file = source or STANDARD_INPUT
     text = decode_text(read_bytes(file), name_of(file))
     return text.removesuffix("\n").removesuffix("\r")

@@ -1,7 +1,6 @@
 """`croncord user`: manage users who sign in with a password."""
 
 import argparse
-import getpass
 import sys
 from datetime import UTC, datetime
 from functools import partial
@@ -18,6 +17,7 @@ from croncord.cli.auth.permissions import (
 from croncord.cli.calling import add_operation, connected, print_done, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb
+from croncord.cli.secret_input import read_line
 from croncord.client.http import Transport
 from croncord.errors import FieldError, Invalid
 from croncord.operations import auth as ops
@@ -117,10 +117,7 @@ async def edit_user(client: Transport, args: argparse.Namespace) -> None:
 
 async def change_password(client: Transport, args: argparse.Namespace) -> None:
     """Change the user's own password. Without a terminal, read old and new from two lines."""
-    if sys.stdin.isatty():
-        current = getpass.getpass("Current password: ")
-    else:
-        current = sys.stdin.readline().rstrip("\r\n")
+    current = read_line("Current password: ")
     body = {"current_password": current, "password": read_password()}
     await client.call(ops.CHANGE_PASSWORD, ops.UserUpdate(name=args.name, body=body))
     echo(f"Changed the password of {fmt.cell(args.name)} and signed the user out everywhere.")
@@ -131,12 +128,9 @@ def read_password() -> str:
 
     Raises Invalid if the password is empty or the two entries differ.
     """
-    if sys.stdin.isatty():
-        password = getpass.getpass("Password: ")
-        if password != getpass.getpass("Confirm password: "):
-            raise Invalid([FieldError("password", "the passwords do not match")])
-    else:
-        password = sys.stdin.readline().rstrip("\r\n")
+    password = read_line("Password: ")
+    if sys.stdin.isatty() and password != read_line("Confirm password: "):
+        raise Invalid([FieldError("password", "the passwords do not match")])
     if not password:
         raise Invalid([FieldError("password", "is empty")])
     return password
