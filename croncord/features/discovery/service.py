@@ -131,11 +131,16 @@ class DiscoveryService:
             raise Invalid([FieldError("entry", "needs exactly one job")])
         adoptions = _to_update(state) if body.all else _adoptions_of(state, caller, body.jobs)
         wanted: dict[str, list[str]] = {it.node: [] for it in adoptions}
+        unread: dict[str, Reading] = {}
         async for host, item in paced(await self._items(state, adoptions)):
+            if isinstance(host.reading.reply, NoReply):  # a second scan would lack the drafts
+                unread[host.node] = host.reading
             with suppress(Conflict):  # the plan reports it
                 wanted[host.node].append(Changed(host, item).successor(body.entry).id)
-        scans = {node: Scan(drafts=tuple(ids)) for node, ids in wanted.items()}
-        readings = await self._read(state, scans)
+        scans = {
+            node: Scan(drafts=tuple(ids)) for node, ids in wanted.items() if node not in unread
+        }
+        readings = unread | await self._read(state, scans)
         async with self._planning:
             hosts, imported = await self._fleet.combined(readings)
             options = ops.AdoptionRequest(

@@ -4,11 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import LEVEL
-from croncord.errors import Conflict
+from croncord.errors import Conflict, Unreachable
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.host import crontabs, files
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.hosts import Hosts
 from croncord.features.imports.crontab.pam.settings import PamSettings
 from croncord.features.imports.systemd.service_job import starting_fields
 from croncord.operations import ReadInput
@@ -471,3 +472,19 @@ async def test_a_full_disk_does_not_suspend_the_check(host, monkeypatch):
     monkeypatch.setattr("croncord.features.discovery.host.requests.store_retargeted_jobs", fail)
     host.write(HEAD)
     assert GONE in await problem(host)
+
+
+async def test_update_names_a_scan_that_failed_once(host, monkeypatch):
+    host.write((await adopt(host)).replace("A=1", "A=2"))
+    hosts = host.backend.services.get(Hosts)
+    working = hosts._ask_nearby
+
+    async def fail_once(*_, **__):
+        monkeypatch.setattr(hosts, "_ask_nearby", working)
+        raise Unreachable("the host did not finish within 8 s")
+
+    monkeypatch.setattr(hosts, "_ask_nearby", fail_once)
+    item = await update(host)
+    assert item.result == "refused"
+    assert "the host did not finish within 8 s" in item.reason
+    assert (await update(host)).result == "started"
