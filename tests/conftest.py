@@ -22,6 +22,9 @@ if sys.dont_write_bytecode:
     os.environ["PYTHONPYCACHEPREFIX"] = sys.pycache_prefix
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# In a container or unit of systemd, the code under test would take itself for the service.
+os.environ.pop("NOTIFY_SOCKET", None)
+
 # A shell ignores SIGINT in what it starts with `&`, and children inherit that; the tests of
 # Ctrl-C need programs that can be interrupted.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -245,9 +245,10 @@ def _copy_attributes(path: Path, status: os.stat_result, descriptor: int) -> Non
     wanted, present = _attributes(path), _attributes(descriptor)
     for name in present.keys() - wanted.keys():
         os.removexattr(descriptor, name)
-    for name, value in wanted.items():
-        if present.get(name) != value:
-            os.setxattr(descriptor, name, value)
+    # An ACL comes last, because it can remove the write permission that `user.` attributes need.
+    for name in sorted(wanted, key=lambda it: it.startswith("system.")):
+        if present.get(name) != wanted[name]:
+            os.setxattr(descriptor, name, wanted[name])
     os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
 
 

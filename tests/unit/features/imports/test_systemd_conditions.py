@@ -155,8 +155,11 @@ def test_path_that_the_user_cannot_see_fails_the_run(tmp_path, test):
 def test_required_mount_that_is_missing_fails_the_run(tmp_path):
     fstab = tmp_path / "fstab"
     fstab.write_text(f"proc /proc proc defaults\n/dev/sdz {tmp_path} ext4 nofail\n")
+    # An exported function, because only root can choose the file with LIBMOUNT_FSTAB.
+    findmnt = f'() {{ command findmnt ${{1/--fstab/--fstab --tab-file {fstab}}} "${{@:2}}"; }}'
     for path, expected in (("/proc/1", WORKED), ("/absent", WORKED), (tmp_path / "a/b", FAILED)):
-        assert result(job_with(f"RequiresMountsFor={path}"), LIBMOUNT_FSTAB=str(fstab)) == expected
+        job = job_with(f"RequiresMountsFor={path}")
+        assert result(job, **{"BASH_FUNC_findmnt%%": findmnt}) == expected
 
 
 @pytest.mark.parametrize(
