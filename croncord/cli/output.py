@@ -8,9 +8,12 @@ import itertools
 import json
 import os
 import shutil
+import signal
 import sys
 import textwrap
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TextIO, TypeVar
 
@@ -18,7 +21,6 @@ import msgspec
 
 from croncord.cli import format as fmt
 from croncord.domain.runs.status_style import look
-from croncord.text.files import interruptible
 
 _COLOURS = {"red": "31", "green": "32", "yellow": "33", "blue": "34", "grey": "90", "bold": "1"}
 _PRIORITIES = ("essential", "high", "normal", "low")
@@ -169,6 +171,20 @@ def print_fields(facts: Sequence[tuple[str, str]]) -> None:
 def can_ask() -> bool:
     """Whether the session is interactive."""
     return sys.stdin.isatty() and sys.stderr.isatty()
+
+
+@contextmanager
+def interruptible() -> Iterator[None]:
+    """Let Ctrl-C end a blocking read. `asyncio.run` would cancel its task only after the read."""
+    handler = signal.getsignal(signal.SIGINT)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, handler)
 
 
 def ask(question: str) -> bool:

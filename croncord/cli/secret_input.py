@@ -3,8 +3,9 @@
 import getpass
 import sys
 
+from croncord.cli.output import interruptible
 from croncord.errors import ConfigError
-from croncord.text.files import STANDARD_INPUT, decode_text, interruptible, name_of, read_bytes
+from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
 
 
 def read_line(prompt: str) -> str:
@@ -29,5 +30,6 @@ def read_value(source: str | None, prompt: str = "Value: ") -> str:
     if source is None and sys.stdin.isatty():
         return read_line(prompt)
     file = source or STANDARD_INPUT
-    text = decode_text(read_bytes(file), name_of(file))
+    with interruptible():
+        text = decode_text(read_bytes(file), name_of(file))
     return text.removesuffix("\n").removesuffix("\r")

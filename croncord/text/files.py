@@ -6,11 +6,7 @@ have to be guessed, so such a file is rejected with the line number and a hint.
 
 import codecs
 import re
-import signal
 import sys
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -37,26 +33,11 @@ def read_text(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> str:
     return normalize_newlines(decode_text(read_bytes(source, at_most=at_most), name_of(source)))
 
 
-@contextmanager
-def interruptible() -> Iterator[None]:
-    """Let Ctrl-C end a blocking read. `asyncio.run` would cancel its task only after the read."""
-    handler = signal.getsignal(signal.SIGINT)
-    if not callable(handler) or threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGINT, handler)
-
-
 def read_bytes(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> bytes:
     """Read a file, or standard input for `-`. Raises Invalid if unreadable or too large."""
     try:
         if source == STANDARD_INPUT:
-            with interruptible():
-                data = sys.stdin.buffer.read(at_most + 1)
+            data = sys.stdin.buffer.read(at_most + 1)
         else:
             with Path(source).open("rb") as file:
                 data = file.read(at_most + 1)
