@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import hashlib
 import json
+import secrets
 import shutil
 import sys
 import time
@@ -176,6 +177,10 @@ class YearOldCluster:
             install(node.data_dir, ClusterState(), **place, index=_INDEX, term=TERM)
             shutil.copy(snapshot, node.data_dir / "raft" / "snapshot")
         snapshot.unlink()
+        if len(nodes) == 1:  # it gets no secret from the fleet, and with data it creates none
+            secret = nodes[0].data_dir / "cluster.secret"
+            secret.touch(mode=0o600)
+            secret.write_text(secrets.token_urlsafe(32))
 
 
 def queue_behind_lock(node: FleetNode, count: int = 5000) -> None:
