@@ -42,8 +42,9 @@ def releases(lab):
 
 
 def settled(lab, host, name):
-    """Return the runs of a job once none is active."""
+    """Return the runs that a job had before its pause, once none is active."""
     found = lab.get(host, f"/api/v1/runs?job={name}&limit=500")["items"]
+    found = [it for it in found if it["reason"] != "paused"]
     return None if any(map(is_active, found)) else found
 
 
