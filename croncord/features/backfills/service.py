@@ -23,6 +23,7 @@ from croncord.features.backfills.operations import BackfillView
 from croncord.features.backfills.results import BackfillResults
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import tags_of
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
@@ -132,9 +133,21 @@ class BackfillService:
                 job_id=job.id,
                 backfill_id=request.backfill,
                 kill=request.kill,
+                spared_jobs=self._spared_jobs(caller, job, request),
             )
         )
         return await self._view(job, request.backfill)
+
+    def _spared_jobs(
+        self, caller: Caller, job: Job, request: ops.BackfillCancel
+    ) -> tuple[str, ...]:
+        """Return the IDs of the backfill's steps whose runs the caller could not kill directly."""
+        if not request.kill:
+            return ()
+        state = self._state_client.state
+        # A queued run that has a node can start before the command is applied.
+        job_ids = {it.job_id for it in runs_of_backfill(state, job.id, request.backfill) if it.node}
+        return tuple(sorted(it for it in job_ids if not caller.may_job("run", tags_of(state, it))))
 
     def _timetable(self, job: Job) -> Timetable:
         return Timetable(job, self._state_client.state.calendars).without_moves()

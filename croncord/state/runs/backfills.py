@@ -126,13 +126,16 @@ class CancelBackfill(Command[int], frozen=True, kw_only=True, tag="CancelBackfil
     job_id: str
     backfill_id: str
     kill: bool = False
+    spared_jobs: Annotated[tuple[str, ...], since(7)] = ()
+    """IDs of the downstream jobs whose running runs continue despite `kill`."""
 
     def apply(self, state: ClusterState) -> Outcome[int]:
         """Kill the backfill's queued runs, and running ones with `kill`; the value is the count."""
         rows: list[Run] = []
         ended = 0
         for run in runs_of_backfill(state, self.job_id, self.backfill_id):
-            if run.state is RunState.PENDING or self.kill:
+            may_kill = self.kill and run.job_id not in self.spared_jobs
+            if run.state is RunState.PENDING or may_kill:
                 outcome = RequestKill(at=self.at, by=self.by, run_id=run.id).apply(state)
                 rows += outcome.rows
                 ended += 1
