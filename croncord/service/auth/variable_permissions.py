@@ -4,7 +4,7 @@ A variable can be code (`BASH_ENV`, `LD_PRELOAD`) or send a secret elsewhere (`D
 could not save the job's script therefore sets only the inputs that the job offers.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
 from croncord.domain.model import Job, JobSpec, Origin, join_names
@@ -62,6 +62,51 @@ def require_variables(
             f"{job.name!r}",
             hint="Ask an editor of the job to declare these variables as parameters.",
         )
+
+
+def require_inheritable(
+    state: ClusterState, caller: Caller, job: Job, values: Iterable[tuple[str, object]]
+) -> None:
+    """Raise Forbidden for values of a run that would be code in a later step of its workflow.
+
+    Steps inherit values by name, also across teams and through steps that do not declare them.
+    Call `require_variables` first.
+    """
+    code = [(name, value) for name, value in values if can_run_code(name)]
+    if not code:
+        return
+    for step in _later_steps(state, job):
+        if _has_same_editors(step.spec, job.spec) or _may_set_all(state, caller, step.spec):
+            continue
+        defaults = {it.name: it.default_value for it in filter(accepts_code, step.spec.parameters)}
+        if denied := {name for name, it in code if name in defaults and it != defaults[name]}:
+            # The step may be hidden from the caller, so the message does not name it.
+            raise Forbidden(
+                f"cannot set {join_names(denied)}: a later step of the workflow inherits the "
+                f"value, such a variable can run other code, and {caller.name} is not allowed to "
+                "define what that step runs",
+                hint="Start the job without its downstream jobs, or ask an editor of that step to "
+                "restrict the parameter with choices or a pattern.",
+            )
+
+
+def _later_steps(state: ClusterState, first: Job) -> Iterator[Job]:
+    seen, todo = {first.id}, [first]
+    while todo:
+        for job in state.jobs_after(todo.pop().name):
+            if job.id not in seen:
+                seen.add(job.id)
+                todo.append(job)
+                yield job
+
+
+def _has_same_editors(first: JobSpec, second: JobSpec) -> bool:
+    """Whether no grant can tell the jobs apart, so that a value that one offers is safe for both."""
+    return (
+        set(first.tags) == set(second.tags)
+        and first.user == second.user
+        and first.target.labels == second.target.labels
+    )
 
 
 def _may_set_all(state: ClusterState, caller: Caller, spec: JobSpec) -> bool:

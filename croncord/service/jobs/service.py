@@ -39,7 +39,7 @@ from croncord.schedule.english import reject_english
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
-from croncord.service.auth.variable_permissions import require_variables
+from croncord.service.auth.variable_permissions import require_inheritable, require_variables
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import require_qualified, with_omitted
 from croncord.service.autonomous.nodes import down_owners, unconfirmed_jobs
@@ -68,7 +68,7 @@ from croncord.service.patterns import PatternChecker
 from croncord.service.plans.managed_views import job_ids_of_sources, managed_by
 from croncord.service.problems.kinds import JOB_STATE_KINDS
 from croncord.service.runs.input_files import Files, InputFileService
-from croncord.service.runs.parameters import run_values
+from croncord.service.runs.parameters import named_inputs, run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
 from croncord.service.script_checker import ScriptChecker
@@ -494,13 +494,7 @@ class JobService:
         run_at = self._later(at, job) if at else None
         if run_at is not None:
             self._check_token_age(caller, run_at)
-        files = files or {}
-        kept: tuple[GivenSecret, ...] = ()
-        if like:
-            earlier = self._runs.row(state, caller, like, "run")
-            files = await self._given_files.of_earlier(earlier, job.spec, files)
-            # Another job's script must never receive them.
-            kept = earlier.secrets if earlier.job_id == job.id else ()
+        files, kept = await self._inputs_like(caller, job, like, files or {})
         values = await run_values(
             job.spec,
             self._vault,
@@ -511,6 +505,8 @@ class JobService:
             kept=kept,
             files=files,
         )
+        if fire_dependents:
+            require_inheritable(state, caller, job, named_inputs(values, files))
         # Files are stored under the run's ID, which a concurrent request with the same key must not get.
         key = f"manual:{idempotency_key if idempotency_key and not files else secrets.token_hex(8)}"
         new_id = run_id(job.id, run_at or self._state_client.now(), key, node)
@@ -538,6 +534,21 @@ class JobService:
                     )
                 )
         return self._runs.started(caller, value)
+
+    async def _inputs_like(
+        self, caller: Caller, job: Job, like: str, uploads: Files
+    ) -> tuple[Files, tuple[GivenSecret, ...]]:
+        """Return a new run's files, and the secret parameters that it takes from the run `like`."""
+        if not like:
+            return uploads, ()
+        state = self._state_client.state
+        earlier = self._runs.row(state, caller, like, "run")
+        files = await self._given_files.of_earlier(earlier, job.spec, uploads)
+        if earlier.job_id == job.id:
+            return files, earlier.secrets
+        # The files were accepted for the other job only, and its secrets must stay with it.
+        require_variables(state, caller, job, {}, files)
+        return files, ()
 
     def _later(self, text: str, job: Job) -> datetime:
         """Parse a future time. Without an offset, it is in the job's time zone."""

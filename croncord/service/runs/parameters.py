@@ -21,6 +21,12 @@ class RunValues(NamedTuple):
     secrets: tuple[GivenSecret, ...] = ()
 
 
+def named_inputs(values: RunValues, files: Collection[str]) -> list[tuple[str, str | None]]:
+    """Return each input with its value, which is None for a secret or a file."""
+    private = [*files, *(secret.name for secret in values.secrets)]
+    return [*values.environment.items(), *((name, None) for name in private)]
+
+
 async def run_values(
     spec: JobSpec,
     vault: Vault | None,

@@ -30,11 +30,11 @@ from croncord.operations.runs import RunView
 from croncord.protocol.ports import RunHistory, Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
-from croncord.service.auth.variable_permissions import require_variables
+from croncord.service.auth.variable_permissions import require_inheritable, require_variables
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.group_history import GroupHistory, upstream_handover
 from croncord.service.runs.input_files import Files, InputFileService
-from croncord.service.runs.parameters import RunValues, run_values
+from croncord.service.runs.parameters import RunValues, named_inputs, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.views import with_business_date
 from croncord.service.runs.workflow_records import workflow_records, workflow_runs
@@ -164,6 +164,8 @@ class RerunService:
             if supersedes:
                 run, group = self._history(run).to_rerun(run) if run.group else (run, None)
                 return await self._repeat(caller, run, values, given, rerun_id=new_id, group=group)
+            files = given.names if given else {}
+            require_inheritable(state, caller, job, named_inputs(values, files))
             value = await self._state_client.propose(
                 lambda at: TriggerRun(
                     at=at,
@@ -270,6 +272,8 @@ class RerunService:
             generation = 1 + max(it.inherited.generation for it in (run, *rows))
             inherited = _inherited(state, run, values, generation)
             inherited = _with_files(inherited, given, has_uploads=has_uploads)
+            if job is not None:
+                require_inheritable(state, caller, job, _new_inputs(run.inherited, inherited))
             is_known = repetition_key(run.job_id, rerun_id or run.id) in state.keys
             if not is_known and run.id in outdated_runs(rows):
                 raise _superseded(rows)
@@ -410,6 +414,14 @@ def _inherited(state: ClusterState, run: Run, values: RunValues, generation: int
         secrets=tuple(sealed.values()),
         backfill=before.backfill or backfill_key(run.job_id, run.backfill),
     )
+
+
+def _new_inputs(before: Inherited, after: Inherited) -> list[tuple[str, str | None]]:
+    """Return the inputs that a repetition passes on and the earlier run did not."""
+    values = {name: it for name, it in after.values.items() if before.values.get(name) != it}
+    sealed = tuple(it for it in after.secrets if it not in before.secrets)
+    files = after.given.names if after.given and after.given != before.given else {}
+    return named_inputs(RunValues(values, sealed), files)
 
 
 def _with_files(inherited: Inherited, given: InputFiles | None, *, has_uploads: bool) -> Inherited:
