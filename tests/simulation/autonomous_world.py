@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 
 from croncord.clock.cluster import ClusterClock
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
@@ -145,7 +145,7 @@ class WorkerNode(HostNode):
         )
         link.on_duplicate = lambda is_refused: setattr(host, "is_refused", is_refused)
         options = host.agent_options(rng)
-        if self.level < LEVEL:
+        if not Rule.AUTONOMOUS_JOBS.applies_at(self.level):
             del options["local"]
         self.agent = Agent(
             name=self.name,

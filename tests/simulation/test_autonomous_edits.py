@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import Retries, Target
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.adoptions.table import AdoptedEntry, Adoption
@@ -192,7 +192,7 @@ async def test_times_after_a_local_release_are_skipped(s):
 
 @case(autonomous=False, target=Target(every_node=True))
 async def test_older_worker_gets_no_delegation_until_it_is_upgraded(s):
-    s.w1.level = LEVEL - 1
+    s.w1.level = Rule.AUTONOMOUS_JOBS.level - 1
     s.w1.restart()
     await s.at(17)
     await s.save(autonomous=True)
