@@ -39,7 +39,7 @@ class Plan(msgspec.Struct, forbid_unknown_fields=True):
     others: str
     """Both name files in tests/cluster."""
     ignore: list[str]
-    difference: list[Difference]
+    difference: list[Difference] = []
 
     def paths(self, suite: str) -> list[str]:
         if suite == "in-process":
@@ -83,14 +83,13 @@ def main() -> int:
         for path, text in edited_tests(tree, plan).items():
             path.write_text(text)
         shutil.copy(HERE / "plugin.py", tree / "tests/cluster/test_checkout.py")
-        shutil.copy(ROOT / "tests/plugins/selection.py", tree)
         variables = {
             "PYTHONPATH": place,
             "CRONCORD_TEST_NODE_SOURCE": str(ROOT) if has_old_clients else "",
             "CRONCORD_TEST_LEVELS": f"{LEVEL} {release.level if has_old_clients else LEVEL}",
         }
         command = [sys.executable, "-m", "pytest", "-m", "not slow", *options]
-        command += ["-p", "selection", "-p", "tests.cluster.test_checkout"]
+        command += ["-p", "tests.cluster.test_checkout"]
         command += [f"--ignore=tests/{it}" for it in plan.ignore]
         command += ["tests/cluster/test_checkout.py", *plan.paths(suite)]
         return subprocess.call(command, cwd=tree, env=os.environ | variables)

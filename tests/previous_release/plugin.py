@@ -21,8 +21,7 @@ class Checkout(Release):
     source = Path(NODE_SOURCE)
 
 
-def pytest_configure(config):
-    config.addinivalue_line("markers", "full: added by selection.py, and not used here")
+def pytest_configure():
     if not NODE_SOURCE:
         return
     start, checkout = FleetNode.start, Checkout("", "", NODE_LEVEL)
