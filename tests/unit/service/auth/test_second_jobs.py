@@ -10,10 +10,12 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Forbidden, Invalid, NotFound
 from croncord.features.backfills.operations import BackfillCancel
 from croncord.features.backfills.service import BackfillService
-from croncord.operations.runs import RunKill
+from croncord.features.waiting.service import ReleaseService
+from croncord.operations.runs import RunKill, RunRef
 from croncord.service import Caller
 from croncord.service.runs.input_files import InputFile
 from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.tables import deleted_table
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -104,10 +106,34 @@ async def test_a_rename_changes_only_that_name_in_the_job_of_another_team(backen
     assert after.rights == before.rights
 
 
-async def test_a_team_cannot_wait_for_a_job_that_it_cannot_see(backend, jobs):
-    await backend.job("load", **THEIRS)
+async def test_only_an_editor_of_a_job_lets_it_wait_for_another_team(backend, jobs):
+    await backend.job("load", schedule="@manual", **THEIRS)
     with pytest.raises(Invalid, match="does not exist, or you cannot access it"):
         await jobs.patch(TEAM_A, "export", {"wait_for": [{"job": "load"}]})
+    condition = {"wait_for": [{"job": "export"}]}
+    with pytest.raises(NotFound):
+        await jobs.patch(TEAM_A, "load", condition)
+    await jobs.patch(ADMIN, "load", condition)
+    waiting = await backend.start("load")
+    with pytest.raises(NotFound):
+        await backend.services.get(ReleaseService).release(TEAM_A, RunRef(run=waiting))
+    assert not backend.running("load")
+    await start(backend)
+    await backend.end("export")
+    assert [run.id for run in backend.running()] == [waiting]
+
+
+async def test_a_deletion_purges_the_job_of_another_team_only_beyond_the_limit(
+    backend, jobs, monkeypatch
+):
+    monkeypatch.setattr(deleted_table, "DELETED_JOBS_MAX", 2)
+    theirs = await backend.job("load", **THEIRS)
+    await jobs.delete(ADMIN, "load")
+    await jobs.delete(TEAM_A, "export")
+    assert theirs.id in backend.state.deleted_jobs
+    await backend.job("report", **OURS)
+    await jobs.delete(TEAM_A, "report")
+    assert theirs.id not in backend.state.deleted_jobs
 
 
 # Inherited values
