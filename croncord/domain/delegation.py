@@ -6,6 +6,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from croncord.domain.feature_level import since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
 from croncord.domain.runs.delays import jitter_seconds
@@ -53,6 +54,8 @@ class Terms(Value, frozen=True, kw_only=True):
     """The `Run.target` of its runs."""
     is_adopted: bool = False
     is_recalled: bool = False
+    first_version: Annotated[int, since(7)] = 0
+    """The `job_version` with which the delegation began; 0 if it began below feature level 7."""
 
 
 class Delegation(Value, frozen=True, kw_only=True):
@@ -79,6 +82,8 @@ class Delegation(Value, frozen=True, kw_only=True):
     """From a deletion, for the runs that the node has yet to report."""
     outlasts_node: bool = False
     """Set by a restore from a backup, whose former nodes may still be running."""
+    has_returned: Annotated[bool, since(7)] = False
+    """Whether the node has reported a `returned` entry."""
 
     @property
     def key(self) -> str:

@@ -155,6 +155,12 @@ class Rule(Enum):
     RESUMED_TIMERS = 6, "A missed-run timer continues when the clock returns from the past"
     RECURRING_MISSES = 6, "A job remembers whether a time that recurs was missed"
 
+    DELEGATED_VERSIONS = 7, "A reported run has a job version that was delegated to its node"
+    ONE_RETURNED_TIME = 7, "A recalled node can leave only one catch-up to the leader"
+    RECONNECTED_ATTEMPTS = 7, "A run records which of its attempts has reconnected"
+    LATE_WORKER_SECRETS = 7, "A worker's record has the secrets that follow a run's assignment"
+    VARIABLES_KEEP_USER = 7, "A run with a limited requester's variables does not get another user"
+
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level
 

@@ -184,6 +184,7 @@ class Reconnected(Value, frozen=True, kw_only=True):
     at: Instant
     had_ended: bool = False
     """Whether the run had already finished as lost, with all the effects of finishing."""
+    attempt: Annotated[int, since(7)] = 1
 
 
 class Approval(Value, frozen=True, kw_only=True):
@@ -479,6 +480,15 @@ class Run(Value, frozen=True, kw_only=True):
     def is_active(self) -> bool:
         """Whether it is running, or assigned to a node and about to start."""
         return self.is_open and self.node is not None
+
+    def is_assigned_to(self, node: str) -> bool:
+        """Whether the leader has given the node this attempt, which it may still have to start.
+
+        A reported or reconnected attempt is on its node only because the node says so.
+        """
+        if self.reconnected is not None and self.reconnected.attempt == self.attempt:
+            return False
+        return self.is_open and self.node == node and self.assigned_at is not None
 
     @property
     def is_queued(self) -> bool:

@@ -1,7 +1,8 @@
 """Re-encrypts secrets between the cluster secret and the session key of one worker process.
 
-A worker gets only the secrets that its own runs may use. All other encrypted values are removed
-from its orders. For an external secret it gets the reference, and reads the value itself.
+A worker gets only the secrets of the attempts that the leader has assigned to it, which are those
+that `note_secrets` records. All other encrypted values are removed from its orders. For an external
+secret it gets the reference, and reads the value itself.
 """
 
 from collections.abc import Sequence
@@ -9,6 +10,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import Job
 from croncord.domain.runs.record import (
     NO_DETAILS,
@@ -36,23 +38,21 @@ class OrderSecrets:
         self._session = SecretVault(session_key)
 
     def for_worker(self, orders: Orders, state: ClusterState) -> Orders:
-        """Return the orders with the secrets of the worker's runs encrypted with its session key."""
-        own = [
+        """Return the orders with the secrets of assigned runs encrypted with the session key."""
+        active = [
             (run, job)
             for run in orders.runs
             if run.node == orders.node.name
             and (job := state.job_version(run.job_id, run.job_version)) is not None
         ]
+        own = [(run, job) for run, job in active if run.is_assigned_to(orders.node.name)]
         own_ids = {run.id for run, _ in own}
-        secrets = tuple(
-            it
-            if it.reference
-            else replace(
-                it, sealed=self._to_worker(it.name, it.sealed), key_id=self._session.key_id
-            )
-            for it in orders.secrets
-            if any(it.name in job.spec.secrets and it.is_for(job.trusted_tags) for _, job in own)
-        )
+        secrets = []
+        for secret in orders.secrets:
+            if any(_uses(job, secret) for _, job in own):
+                secrets.append(self._secret(secret))
+            elif any(_uses(job, secret) for _, job in active):  # `audience` needs its tags
+                secrets.append(replace(secret, sealed=b"", key_id="", reference=""))
         readers: dict[str, list[Job]] = {}
         for run, job in own:
             for run_id in upstream_ids(run):
@@ -62,12 +62,18 @@ class OrderSecrets:
             runs=tuple(self._run(run, is_own=run.id in own_ids) for run in orders.runs),
             lost=tuple(self._run(run, is_own=False) for run in orders.lost),
             before=tuple(self._upstream(run, readers.get(run.id, ())) for run in orders.before),
-            secrets=secrets,
+            secrets=tuple(secrets),
         )
 
     def from_worker(self, command: FinishRuns) -> FinishRuns:
         """Return the results with their outputs re-encrypted with the cluster secret."""
         return replace(command, results=tuple(map(self._result, command.results)))
+
+    def _secret(self, secret: Secret) -> Secret:
+        if secret.reference:
+            return secret
+        sealed = self._to_worker(secret.name, secret.sealed)
+        return replace(secret, sealed=sealed, key_id=self._session.key_id)
 
     def _run(self, run: Run, *, is_own: bool) -> Run:
         if not run.secrets and run.inherited == NOTHING_INHERITED:
@@ -124,6 +130,10 @@ class OrderSecrets:
             for name, value in result.messages.sealed_outputs.items()
         }
         return replace(result, messages=replace(result.messages, sealed_outputs=sealed))
+
+
+def _uses(job: Job, secret: Secret) -> bool:
+    return secret.name in job.spec.secrets and secret.is_for(job.trusted_tags)
 
 
 def _transfer(source: Vault, target: Vault, name: str, sealed: bytes) -> bytes:

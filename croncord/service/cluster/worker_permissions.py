@@ -1,10 +1,13 @@
 """Worker authorization: a worker may act only on itself and its assigned attempts."""
 
+from contextlib import suppress
 from datetime import datetime
 from typing import Final
 
 import msgspec
 
+from croncord.domain.delegation import Delegation, Entry
+from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import FILES_FROM
 from croncord.errors import Forbidden, Malformed
@@ -20,6 +23,7 @@ from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.command import Command
 from croncord.state.delegations.reports import JobReport, ReportRuns
+from croncord.state.delegations.versions import delegated_version
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.reconnecting import ReconnectRuns
@@ -80,6 +84,32 @@ def _bounded(command: Command, now: datetime) -> Command:
 
 def _size(report: JobReport) -> int:
     return 1 + max(len(report.entries), len(report.ended))
+
+
+def own_reports(command: ReportRuns, state: ClusterState) -> ReportRuns:
+    """Return the reports about the worker's delegations, with only what those let it choose.
+
+    The state must be at least as new as the worker's orders.
+    """
+    reports = []
+    for report in command.reports:
+        owner = state.delegations.of_node(command.node).get(report.job_id)
+        if owner is not None and owner.terms.id == report.delegation:
+            entries = tuple(_own_entry(it, owner, state) for it in report.entries)
+            reports.append(msgspec.structs.replace(report, entries=entries))
+    return msgspec.structs.replace(command, reports=tuple(reports))
+
+
+def _own_entry(entry: Entry, owner: Delegation, state: ClusterState) -> Entry:
+    job = delegated_version(state, owner, entry.job_version)
+    if job is None:
+        return entry
+    day = entry.business_date
+    if entry.action == "returned":  # another node may run it, so the worker must not pick its date
+        with suppress(OverflowError):  # a time that is too far off to be recorded
+            day = date_for_command(state.level, job.spec, entry.time)
+    # Below `Rule.DELEGATED_VERSIONS`, the state would record any version.
+    return msgspec.structs.replace(entry, job_version=job.version, business_date=day)
 
 
 def own_vitals(vitals: Vitals, state: ClusterState, name: str, now: datetime) -> Vitals:

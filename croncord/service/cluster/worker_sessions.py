@@ -71,7 +71,13 @@ from croncord.protocol.worker import (
 )
 from croncord.scheduler.file_watches import WatchFeed
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
-from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
+from croncord.service.cluster.worker_permissions import (
+    may_read,
+    may_write,
+    own_command,
+    own_reports,
+    own_vitals,
+)
 from croncord.service.cluster.worker_queues import (
     CLAIMS,
     LOGS,
@@ -562,6 +568,8 @@ class ConnectedWorker:
             command = decode_command(data)
         except ValueError as error:
             raise Malformed(f"invalid command: {error}") from error
+        if isinstance(command, ReportRuns) and not self._is_up_to_date:
+            await self._sessions.replica.barrier()  # its terms may come from another member
         async with self._sessions.queue_for(self._name, command):
             outcome = await self._sessions.replica.propose(self._permitted(command))
         if isinstance(command, PutNode):
@@ -578,6 +586,7 @@ class ConnectedWorker:
             node = without_reserved_labels(self._sessions.replica.state, command.node)
             command = msgspec.structs.replace(command, node=node)
         if isinstance(command, ReportRuns):
+            command = own_reports(command, self._sessions.replica.state)
             member, instance = self._sessions.name, self._greeting.instance
             command = msgspec.structs.replace(command, member=member, instance=instance)
         if isinstance(command, FinishRuns) and self._cipher is not None:

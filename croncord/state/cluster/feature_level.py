@@ -9,6 +9,7 @@ from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule, needed_le
 from croncord.domain.model import SavedView, join_names
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict
+from croncord.state.cluster.workers import note_secrets_of_active_runs
 from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.failures.recording import start_from_results
 from croncord.state.notifications.incidents import start_from_alerts
@@ -118,7 +119,10 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
                 redate_file_waits(state)
             if Rule.PROBLEM_REPORTS.applies_at(self.level) and not state.has(Rule.PROBLEM_REPORTS):
                 start_from_alerts(state, self.at)
+            had_late_secrets = state.has(Rule.LATE_WORKER_SECRETS)
             state.level = self.level
+            if state.has(Rule.LATE_WORKER_SECRETS) and not had_late_secrets:
+                note_secrets_of_active_runs(state)
         return Outcome(state.level)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

@@ -7,6 +7,7 @@ only the worker, its runs and what those need.
 from collections.abc import Callable, Iterable, Iterator
 
 from croncord.domain.delegation import Delegation
+from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -14,6 +15,7 @@ from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import DelegationNews, Orders
 from croncord.state.adoptions.table import is_adopted_on
+from croncord.state.cluster.reservations import is_accepted
 from croncord.state.runs.concurrency import overlapping_active_runs, running_beside
 from croncord.state.runs.reconnecting import lost_attempt
 from croncord.state.state import ClusterState
@@ -95,7 +97,7 @@ class OrderTracker:
             else:
                 lost.append(state.lost[key.run_id])
         runs = tuple(mine.values())
-        jobs = _definitions(state, (*runs, *lost))
+        jobs = _definitions(state, state.nodes[self.name], (*runs, *lost))
         names = sorted({name for job in jobs for name in job.spec.secrets})
         secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
         versions = {(job.id, job.version) for job in jobs}
@@ -255,11 +257,27 @@ def _may_be_taken(state: ClusterState, run: Run) -> bool:
     return not (running_beside(state, run) or state.lock_blocker(run.id, run.locks))
 
 
-def _definitions(state: ClusterState, runs: Iterable[Run]) -> list[Job]:
-    """Return the job versions of the runs, or the current one if theirs is not retained."""
-    wanted = sorted({(run.job_id, run.job_version) for run in runs})
-    found = (state.job_version(*job) or state.jobs.get(job[0]) for job in wanted)
-    return [job for job in found if job is not None]
+def _definitions(state: ClusterState, node: Node, runs: Iterable[Run]) -> list[Job]:
+    found = filter(None, (_definition(state, node, run) for run in runs))
+    by_version = {(job.id, job.version): job for job in found}
+    return [by_version[it] for it in sorted(by_version)]
+
+
+def _definition(state: ClusterState, node: Node, run: Run) -> Job | None:
+    """Return the job version that the worker gets for a run. A started script can do without."""
+    job = state.job_version(run.job_id, run.job_version)
+    if run.is_assigned_to(node.name):
+        return job
+    if run.delegated_to and run.attempt == 1:
+        # Release 0.6.0 has recorded whichever version the worker named.
+        if job is None or not job.spec.autonomous:
+            return None
+    elif job is None:
+        job = state.jobs.get(run.job_id)
+    # The run may have followed an edit since it was lost, or be that of a former node of this name.
+    if job and may_run(job, node, state.secrets) and is_accepted(state, node.name, job):
+        return job
+    return None
 
 
 def state_of(orders: Orders, before: ClusterState) -> ClusterState:

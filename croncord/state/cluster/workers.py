@@ -292,12 +292,25 @@ def note_secrets(state: ClusterState, run: Run) -> None:
         return
     secrets |= {f"parameter {it.name} of job {run.job}" for it in run.secrets}
     for upstream in map(state.run, upstream_ids(run)):
-        if upstream is None or upstream.messages.sealed_outputs:
+        if _may_pass_secrets(state, upstream):
             secrets.add(f"secrets in the upstream outputs of job {run.job}")
     identity = identity_of(state, node.name)
     if not secrets.issubset(identity.secrets):
         names = tuple(sorted(secrets.union(identity.secrets)))
         state.workers[node.name] = msgspec.structs.replace(identity, secrets=names)
+
+
+def _may_pass_secrets(state: ClusterState, upstream: Run | None) -> bool:
+    if upstream is None or upstream.messages.sealed_outputs:
+        return True
+    awaits_result = upstream.is_open or upstream.state is RunState.LOST
+    return awaits_result and state.has(Rule.LATE_WORKER_SECRETS)
+
+
+def note_secrets_of_active_runs(state: ClusterState) -> None:
+    """Record what release 0.6.0 has sent for the active runs that workers reported or reconnected."""
+    for run in state.in_order(it for it in state.open_runs.values() if it.is_active):
+        note_secrets(state, run)
 
 
 def _unknown(name: str) -> Outcome[Never]:

@@ -98,6 +98,7 @@ def _begin(state: ClusterState, job: Job, names: Collection[str], command: Comma
             first_due=job.next_due,
             target=node.name if every_node else "",
             is_adopted=is_adopted_on(state, node.name, job.id),
+            first_version=job.version if state.has(Rule.DELEGATED_VERSIONS) else 0,
         )
         owner = Delegation(
             job_id=job.id,

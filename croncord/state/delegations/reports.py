@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.delegation import Action, Delegation, Entry, run_of
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.log_replicas import choose_replicas
@@ -17,6 +18,7 @@ from croncord.state.command import Command, Event, Part
 from croncord.state.delegations.alerts import extend_hold
 from croncord.state.delegations.expecting import expected_runs, lose
 from croncord.state.delegations.owners import end_delegation
+from croncord.state.delegations.versions import delegated_version
 from croncord.state.deleted_jobs import job_event
 from croncord.state.failures.recording import settle_silence
 from croncord.state.notifications.alerts import withdraw_unmet
@@ -111,7 +113,10 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             state.waits.mark(job.id)
         rows: list[Run] = []
         for time in times:
-            rows += self._record(state, owner, job, entries[time], report)
+            entry = entries[time]
+            rows += self._record(state, owner, job, entry, report)
+            if entry.action == "returned" and state.has(Rule.ONE_RETURNED_TIME):
+                owner = replace(owner, has_returned=True)
         owner = replace(
             owner,
             confirmed_version=max(
@@ -136,7 +141,12 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def _record(
         self, state: ClusterState, owner: Delegation, job: Job, entry: Entry, report: JobReport
     ) -> list[Run]:
-        version = state.job_version(job.id, entry.job_version) or job
+        if state.has(Rule.DELEGATED_VERSIONS):
+            version = delegated_version(state, owner, entry.job_version)
+        else:
+            version = state.job_version(job.id, entry.job_version) or job
+        if version is None:
+            return []
         run = run_of(version, self.node, owner.terms.target, owner.shard, entry)
         known = state.run(run.id)
         if known and not known.is_unreported:
@@ -183,7 +193,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     ) -> list[Run]:
         if entry.action in _MISFIRES and (stop := owner.stop_at(entry.time)):
             return self._skip(state, run, stop)
-        if entry.action == "returned" and owner.terms.is_recalled:
+        if entry.action == "returned" and owner.terms.is_recalled and not owner.has_returned:
             run = replace(run, due_at=self.at, decided_at=self.at, late_report="")
             return self._open(state, run) + self._hand_back(state, run, [])
         end, reason = _ENDS.get(entry.action, _ENDS["late"])

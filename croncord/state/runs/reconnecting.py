@@ -116,6 +116,8 @@ def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
     before = run.reconnected
     had_ended = run.id in state.lost or (before is not None and before.had_ended)
     note = Reconnected(lost_at=run.finished_at or at, at=at, had_ended=had_ended)
+    if state.has(Rule.RECONNECTED_ATTEMPTS):
+        note = msgspec.structs.replace(note, attempt=run.attempt)
     return msgspec.structs.replace(run, reconnected=note)
 
 
