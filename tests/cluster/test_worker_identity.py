@@ -46,7 +46,7 @@ FOR_MEMBERS = """
     POST logs/held | POST logs/deleted | POST logs/whole | POST shrink | POST sole-copies
 """
 OWN_TESTS = {
-    ("POST", "/internal/v1/worker"): "tests/unit/node/worker/test_worker_rights.py",
+    ("POST", "/internal/v1/worker"): "tests/unit/node/worker/test_worker_effects.py",
     ("POST", "/internal/v1/join"): "test_a_stolen_disk_admits_no_other_node",
 }
 

@@ -1,7 +1,5 @@
 """What a client with a worker's key can do on the worker endpoint: its own runs, and nothing else."""
 
-from typing import get_args, get_type_hints
-
 import msgspec
 import pytest
 
@@ -16,25 +14,16 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import (
     AppendOutput,
-    Attach,
     CatchUp,
     CloseOutput,
     DeleteOutput,
-    HostAnswered,
-    NumberedRequest,
     OpenOutput,
     Pieces,
-    Propose,
     ReadOutput,
-    RenewKey,
     Report,
-    SecretChecked,
     StoreOutput,
 )
-from croncord.service.cluster.worker_permissions import own_command
 from croncord.state.cluster.nodes import PutNode, RemoveNode
-from croncord.state.commands import COMMAND_TYPES
-from croncord.state.delegations.reports import ReportRuns
 from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.kills import ReportKill
@@ -42,8 +31,6 @@ from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.secrets import PutSecret
-from croncord.state.waiting.file_conditions import ReportFiles
-from croncord.state.waiting.lost_files import ReportChangedFiles
 from tests.support.backend.member_and_worker import DISK, ME, Site
 from tests.support.backend.peer_server import SECRET
 from tests.support.backend.scripted_runner import Play
@@ -56,17 +43,6 @@ WRITES = {
     CloseOutput: lambda key, _: CloseOutput(key=key),
     StoreOutput: lambda key, now: StoreOutput(key=key, started_at=now, frames=b""),
     DeleteOutput: lambda key, _: DeleteOutput(keys=(key,)),
-}
-OWN_COMMANDS = {
-    PutNode,
-    ClaimRuns,
-    ReconnectRuns,
-    FinishRuns,
-    ReportKill,
-    RemoveNode,
-    ReportFiles,
-    ReportChangedFiles,
-    ReportRuns,
 }
 
 
@@ -111,19 +87,6 @@ async def assign_step(site, job):
 async def newest_orders(site):
     await site.link.ask(CatchUp(), type(None))
     return site.orders[-1]
-
-
-def test_every_kind_of_request_has_a_test_here():
-    about_itself = {SecretChecked, HostAnswered, Attach, RenewKey, CatchUp}
-    tested = {*WRITES, ReadOutput, Propose, Report}
-    assert set(get_args(get_type_hints(NumberedRequest)["question"])) == about_itself | tested
-
-
-@pytest.mark.parametrize("kind", sorted(set(COMMAND_TYPES) - OWN_COMMANDS, key=str))
-def test_a_worker_cannot_submit_any_other_command(kind):
-    names = [field.name for field in msgspec.structs.fields(kind)]
-    with pytest.raises(Forbidden):
-        own_command(kind(**dict.fromkeys(names, ME)), ME, DISK, None)
 
 
 async def test_a_worker_cannot_act_for_another_node_or_change_its_role(site):
