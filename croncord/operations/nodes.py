@@ -152,7 +152,7 @@ class NodeView(View, frozen=True, kw_only=True):
     adopted_entries: int
     """The number of its cron jobs and timers that are disabled there, because jobs run them."""
     autonomous_jobs: int = 0
-    """The number of jobs that it starts itself, also without the cluster."""
+    """The number of jobs that it starts itself, also without the cluster, and that you can see."""
 
 
 class NodeList(View, frozen=True, kw_only=True):

@@ -66,7 +66,7 @@ from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.peers import Peers
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees_job_id, visible_job_ids
+from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import NodeWatch
@@ -249,7 +249,7 @@ class ClusterService:
             problems_title=title(problems),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
             delay=cluster_delay(state, self._state_client.now()),
-            nodes=self._watch.views(),
+            nodes=self._as_seen_by(caller, self._watch.views()),
             version=__version__,
             level=level_view(state),
             elsewhere=self._watch.elsewhere(),
@@ -257,19 +257,32 @@ class ClusterService:
             superseded_by=_superseded_by(status),
         )
 
+    def _as_seen_by(self, caller: Caller | None, nodes: list[NodeView]) -> list[NodeView]:
+        """Count only the autonomous jobs that the caller can see. All callers share the views."""
+        if caller is None or sees_all(caller):
+            return nodes
+        state, seen = self._state_client.state, []
+        for node in nodes:
+            job_ids = state.delegations.of_node(node.name)
+            count = sum(sees_job_id(state, caller, it) for it in job_ids)
+            seen.append(msgspec.structs.replace(node, autonomous_jobs=count))
+        return seen
+
     async def nodes(self, wanted: NodeFilter = ALL_NODES, *, stale: bool = False) -> list[NodeView]:
         """Return the matching nodes, sorted by name. Raises Invalid."""
         await self._state_client.read(stale=stale)
         return wanted.choose(self._watch.views())
 
     @implements(LIST_NODES)
-    async def list_nodes(self, _caller: Caller, given: NodesQuery) -> NodeList:
+    async def list_nodes(self, caller: Caller, given: NodesQuery) -> NodeList:
         wanted = NodeFilter(given.state, given.role, given.label, given.version, given.q)
-        return NodeList(items=await self.nodes(wanted, stale=bool(given.stale)))
+        nodes = await self.nodes(wanted, stale=bool(given.stale))
+        return NodeList(items=self._as_seen_by(caller, nodes))
 
     @implements(GET_NODE)
-    async def get_node(self, _caller: Caller, given: NodeQuery) -> NodeView:
-        return await self.node(given.name, stale=bool(given.stale))
+    async def get_node(self, caller: Caller, given: NodeQuery) -> NodeView:
+        node = await self.node(given.name, stale=bool(given.stale))
+        return self._as_seen_by(caller, [node])[0]
 
     async def node(self, name: str, *, stale: bool = False) -> NodeView:
         await self._state_client.read(stale=stale)

@@ -4,10 +4,16 @@ from datetime import timedelta
 from types import MappingProxyType
 
 import pytest
+from msgspec.structs import replace
 
+from croncord.domain.auth.credentials import Grant
+from croncord.domain.feature_level import LEVEL
 from croncord.operations import ReadInput
+from croncord.operations.nodes import NodeQuery, NodesQuery
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.service.auth.rbac import Caller
+from croncord.state.cluster.nodes import PutNode
 from croncord.state.port import DisconnectedNode
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.backend.solo_replica import SoloReplica
@@ -113,3 +119,21 @@ async def test_a_machine_that_refuses_our_secret_is_up_and_says_why_it_does_not_
     health = backend.services.cluster.health()
     assert health.title == "n1 is cut off from the cluster"
     assert "n2 (n2.example:8471) refuses this node" in health.detail
+
+
+async def test_a_node_counts_only_the_autonomous_jobs_that_the_caller_can_see(backend):
+    node = replace(backend.replica.state.nodes["n2"], level=LEVEL)
+    await backend.replica.propose(PutNode(at=backend.clock.now(), node=node))
+    fields = {"autonomous": True, "schedule": "@daily", "target": {"nodes": ["n2"]}}
+    for name, tag in (("first", "a"), ("second", "b"), ("third", "b")):
+        await backend.job(name, tags=[tag], **fields)
+    cluster = backend.services.cluster
+    for tag, count in (("a", 1), (None, 3), ("b", 2), ("c", 0)):
+        grants = (Grant(role="viewer", tags=(tag,)),) if tag else ()
+        caller = Caller("user:eve", "viewer", "127.0.0.1", grants=grants)
+        views = [
+            await cluster.get_node(caller, NodeQuery(name="n2")),
+            (await cluster.list_nodes(caller, NodesQuery())).items[1],
+            (await cluster.show(caller, ReadInput())).nodes[1],
+        ]
+        assert [it.autonomous_jobs for it in views] == [count] * 3
