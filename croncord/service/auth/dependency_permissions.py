@@ -14,8 +14,10 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
+from croncord.service.auth.approval_permissions import is_reserved_for_admins
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all, sees_tags
+from croncord.state.delegations.qualifying import autonomous_upstream
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
@@ -55,6 +57,19 @@ class DependencyRights:
                 )
                 raise Invalid([FieldError("tags", message)])
 
+    def require_upstream_edits(self, spec: JobSpec, old: Job | None) -> None:
+        """Raise Invalid if saving would turn off `autonomous` in a job that the caller cannot edit."""
+        caller = self._caller
+        suspended = set(old.rights.suspended if old else ()).difference(self.resumed(spec, old))
+        for job in autonomous_upstream(self._state, spec, suspended):
+            if caller.may_define(job.spec) and not is_reserved_for_admins(caller, job):
+                continue
+            message = (
+                f"job {job.name!r} is autonomous, and {caller.name} is not allowed to change that; "
+                "use wait_for instead, or ask an admin to edit that job with --no-autonomous"
+            )
+            raise Invalid([FieldError("after", message)])
+
     def resumed(self, spec: JobSpec, old: Job | None) -> tuple[str, ...]:
         """Return the suspended upstream jobs that all editors of the definition can see again."""
         found = map(self._state.job_named, old.rights.suspended if old is not None else ())
@@ -78,11 +93,15 @@ class DependencyRights:
 
     @cached_property
     def _teams(self) -> list[Caller]:
-        """One caller for each set of grants that a user, token or source has."""
-        grants = {user.grants for user in self._cluster.users.values()}
-        grants |= {token.grants for token in self._cluster.tokens.values()}
-        grants |= {(source.spec.grant,) for source in SOURCES.of(self._cluster).values()}
-        return [Caller("", "viewer", "", grants=each) for each in grants if each]
+        return grant_holders(self._cluster)
+
+
+def grant_holders(state: ClusterState) -> list[Caller]:
+    """Return one caller for each set of grants that a user, token or source has."""
+    grants = {user.grants for user in state.users.values()}
+    grants |= {token.grants for token in state.tokens.values()}
+    grants |= {(source.spec.grant,) for source in SOURCES.of(state).values()}
+    return [Caller("", "viewer", "", grants=each) for each in grants if each]
 
 
 def _references(spec: JobSpec) -> dict[tuple[str, str], None]:

@@ -73,6 +73,7 @@ async def save_job(
         earlier = deleted.job if deleted else old
         require_change(caller, earlier, spec)
         dependencies = DependencyRights(store.state, cluster.state, caller)
+        dependencies.require_upstream_edits(spec, earlier)
         restores = deleted is not None and expect_version == 0
         timetable = timetable_after_save(store.state, job_id, spec, at, restores=restores)
         move = JobMove.of(store.state, old, timetable.job) if old and can_move(old.spec) else None
