@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import get_args
 
+from msgspec.structs import replace
+
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import when
 from croncord.metrics import Family, gauges
@@ -51,6 +53,17 @@ def _visible(state: ClusterState, caller: Caller) -> Iterable[Adoption]:
         if (job := notified_job(state, it.key)) and sees(caller, job):
             keys.add(it.key)
     return (it for key, it in table.items() if key in keys)
+
+
+def adoption_as_seen(state: ClusterState, caller: Caller, job_id: str) -> Adoption | None:
+    """Return a job's adoption. Its alert and its problem describe the host, so only admins get them."""
+    adoption = ADOPTIONS.of(state).get(job_id)
+    if adoption is None or caller.may("admin"):
+        return adoption
+    withheld = "an admin can see the cause"
+    return replace(
+        adoption, alert=adoption.alert and withheld, problem=adoption.problem and withheld
+    )
 
 
 def deletion_warnings(state: ClusterState, job: Job) -> Iterator[str]:

@@ -11,6 +11,7 @@ from croncord.features.discovery.changes.comparison import is_outdated
 from croncord.features.discovery.pages_inventory import PATH, ROWS
 from croncord.features.discovery.service import DiscoveryService
 from croncord.operations.jobs import JobAnswer
+from croncord.service.adoption_status import adoption_as_seen
 from croncord.service.lookup import find_job
 from croncord.state.adoptions.table import ADOPTIONS, Adoption, scheduler_of
 from croncord.web import auth
@@ -75,8 +76,8 @@ class ChangePage:
         return see_other(f"/jobs/{job.id}", f"{done} {job.name}.")
 
 
-async def adoption_note(frame: Frame, _request: web.Request, job: JobAnswer) -> Part | None:
-    adoption = ADOPTIONS.of(frame.services.replica.state).get(job.id)
+async def adoption_note(frame: Frame, request: web.Request, job: JobAnswer) -> Part | None:
+    adoption = adoption_as_seen(frame.services.replica.state, auth.caller(request), job.id)
     if adoption is None:
         return None
     return "adoption_note.html", {

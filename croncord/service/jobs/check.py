@@ -24,6 +24,7 @@ from croncord.operations.jobs import ChangesReport, CheckedChange, JobChanges
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
+from croncord.service.adoption_status import adoption_as_seen
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import deletion_blockers, redact_job
@@ -43,7 +44,6 @@ from croncord.service.lookup import find_job, new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.script_checker import Script, ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient, StillDelegated
-from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
@@ -74,7 +74,7 @@ class JobCheck:
         job = find_job(state, caller, query.job)
         await unconfirmed_jobs(self._state_client, caller, [job.id])
         [found] = await self.warnings_of(caller, [job])
-        adoption = ADOPTIONS.of(state).get(job.id)
+        adoption = adoption_as_seen(state, caller, job.id)
         origin = (
             f"{adoption.entry.file} on {adoption.node}" if adoption and adoption.is_owned else ""
         )
