@@ -20,6 +20,7 @@ from croncord.features.imports.crontab.origin import (
     is_imported,
     name_conflict,
 )
+from croncord.features.imports.own_code import import_refusal
 from croncord.features.imports.source_job import Found
 from croncord.jobfiles.plan import ChangeKind, Difference, merged
 
@@ -128,23 +129,30 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
             item.change = "create"
         elif (job.get("origin") or {}).get("crontab") or not is_imported(job):
             item.refusal, item.spec = name_conflict(job), None
-        elif has_image(job):
-            _update_container_job(item, item.spec, job)
-        elif item.spec.container.image:
-            item.spec = None
-            item.refusal = (
-                f"the existing job {job['name']} runs on the host, and an import does not move it "
-                "into a container; set its container field yourself, or delete the job"
-            )
         else:
-            item.change, item.spec, item.version = merged(
-                item.spec, item.fields_to_update(job), job
-            )
+            _update(item, item.spec, job)
 
 
-def _update_container_job(item: ImportedJob, wanted: JobSpec, job: dict[str, Any]) -> None:
-    """Keep the container and the script: the source's script may not work in that image."""
+def _update(item: ImportedJob, wanted: JobSpec, job: dict[str, Any]) -> None:
     now = ExistingJob(job, None).definition()
+    if has_image(job):
+        _update_container_job(item, wanted, now, job)
+    elif wanted.container.image:
+        item.spec = None
+        item.refusal = (
+            f"the existing job {job['name']} runs on the host, and an import does not move it "
+            "into a container; set its container field yourself, or delete the job"
+        )
+    else:
+        item.change, item.spec, item.version = merged(wanted, item.fields_to_update(job), job)
+    if item.spec and (refusal := import_refusal(now, item.spec, wanted)):
+        item.refusal, item.spec, item.change = refusal, None, None
+
+
+def _update_container_job(
+    item: ImportedJob, wanted: JobSpec, now: JobSpec, job: dict[str, Any]
+) -> None:
+    """Keep the container and the script: the source's script may not work in that image."""
     own = ("script", "container")
     names = item.fields_to_update(job)
     listed = replace(wanted, script=script_sha256(wanted.script))

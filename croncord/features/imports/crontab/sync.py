@@ -28,6 +28,7 @@ from croncord.features.imports.crontab.pam.settings import (
     with_limits,
     with_pam,
 )
+from croncord.features.imports.own_code import import_refusal
 from croncord.jobfiles.plan import JobChange, plan
 
 _ALL_GONE: Final = (
@@ -123,6 +124,9 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     item.pam = item.pam.for_job(item.line, now)
     wanted = with_pam(item.spec, item.line, item.pam, now)
     spec, kept = updated(wanted, now)
+    if refusal := import_refusal(now, spec, wanted):
+        item.refusal, item.spec = refusal, None
+        return
     spec, kept_limits = with_limits(spec, wanted, now)
     item.spec = replace(spec, origin=now.origin) if adds_only_records(spec, now) else spec
     item.kept = [*kept, *kept_limits]

@@ -22,6 +22,7 @@ from croncord.features.imports.crontab.origin import (
 )
 from croncord.features.imports.crontab.sync import Jobs, planned_update
 from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob, next_runs
+from croncord.features.imports.own_code import import_refusal
 from croncord.features.imports.systemd.conversion import Timer
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS, starts_service
 
@@ -94,6 +95,9 @@ def _update(
         adopted = {name: it for name, it in now.origin.imported.items() if name in names}
         fields = [name for name in fields if name not in adopted]
     spec, item.kept = updated(wanted, now, fields)
+    if refusal := import_refusal(now, spec, wanted):
+        item.refusal, item.spec = refusal, None
+        return
     if adopted:
         item.kept = [*item.kept, "script"]  # `spec` has only its digest
     if now.container.image:

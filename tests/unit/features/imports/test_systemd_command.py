@@ -131,6 +131,8 @@ def test_repeated_import_applies_unit_changes_and_keeps_edits(run, croncord, nod
     edit = ("--name", "nightly", "--timeout", "1h", "--script", str(root / "script"))
     assert croncord("job", "edit", "backup", *edit)[0] == 0
     (root / "etc/backup.service").write_text("[Service]\nExecStart=/opt/new\nUser=ada")
+    assert "`croncord job edit nightly --user ada`" in run("backup")[1]
+    assert croncord("job", "edit", "nightly", "--user", "ada")[0] == 0
     [item] = json.loads(run("backup", "--json")[1])
     assert (item["change"], item["kept"]) == ("update", ["script", "timeout_seconds"])
     job = node.job("nightly")
