@@ -114,7 +114,7 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -
     fields = [name for name in _FROM_HOST if name not in held]
     spec = _followed(state, job, wanted, entry, fields)
     changed = differing(now, spec)
-    kept = differing(spec, wanted, (it for it in _FROM_HOST if _is_edited(now, it)))
+    kept = differing(spec, wanted, (it for it in _FROM_HOST if is_edited(now, it)))
     not_taken = [it for it in differing(spec, wanted, held) if it not in kept]
     is_same = now.origin.line == wanted.origin.line and has_same_variables(now, entry)
     if set(changed) <= {"description"} and is_same:  # it also names the options of an import
@@ -140,7 +140,7 @@ def _followed(
     state: ClusterState, job: Job, wanted: JobSpec, entry: Entry, fields: list[str]
 ) -> JobSpec:
     now = job.spec
-    edited = [name for name in fields if _is_edited(now, name)]
+    edited = [name for name in fields if is_edited(now, name)]
     spec = replace(now, **{name: getattr(wanted, name) for name in fields if name not in edited})
     if "environment" in edited:
         adoption = ADOPTIONS.of(state).get(job.id)
@@ -169,7 +169,7 @@ def differing(one: JobSpec, other: JobSpec, fields: Iterable[str] = _FROM_HOST) 
     return [name for name in fields if getattr(one, name) != getattr(other, name)]
 
 
-def _is_edited(spec: JobSpec, name: str) -> bool:
+def is_edited(spec: JobSpec, name: str) -> bool:
     if name not in spec.origin.imported:
         return bool(differing(spec, _DEFAULTS, [name]))
     digests = {field_digests(spec, [name])[name]}
@@ -188,11 +188,11 @@ def _held_fields(now: JobSpec, wanted: JobSpec, entry: Entry) -> tuple[str, ...]
         return _EXECUTION
     if entry.kind == "timer":
         # The service would get neither the secrets nor the edits.
-        is_own = now.secrets or now.parameters or any(_is_edited(now, it) for it in TRANSLATED)
+        is_own = now.secrets or now.parameters or any(is_edited(now, it) for it in TRANSLATED)
         return _EXECUTION if is_own and is_translated(now) else ()
     if now.secrets:
         return "script", "exit_codes", "working_directory"
-    return ("script", "exit_codes") if _is_edited(now, "script") else ()
+    return ("script", "exit_codes") if is_edited(now, "script") else ()
 
 
 def _merged_variables(now: JobSpec, wanted: JobSpec, settings: dict[str, str]) -> dict[str, str]:

@@ -1,9 +1,9 @@
 """Previews and starts the adoption of entries."""
 
+import dataclasses
 import shlex
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal
 
@@ -17,9 +17,10 @@ from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.runs.placement import named_nodes
 from croncord.errors import Conflict, CronCordError, TooLarge
 from croncord.features.discovery import adopted_jobs
+from croncord.features.discovery.changes.authors import Authors
 from croncord.features.discovery.cron_mail import explain_alerts, with_cron_mail
 from croncord.features.discovery.inventory import NodeEntries
-from croncord.features.discovery.messages import Difference, Draft
+from croncord.features.discovery.messages import Difference, Draft, Entry
 from croncord.features.discovery.operations import AdoptionRequest
 from croncord.features.discovery.ownership import ImportedJobs, Owned
 from croncord.features.discovery.selection import Selected
@@ -50,7 +51,7 @@ _AUTONOMOUS: Final = "the job is autonomous: its node starts it on time, even wi
 _AT_BOOT: Final = "the run after a boot needs the cluster: it waits until the node reaches a quorum"
 
 
-@dataclass
+@dataclasses.dataclass
 class _Candidate:
     item: Selected
     host: NodeEntries
@@ -70,7 +71,9 @@ class AdoptionPlan:
     def __init__(
         self, services: Services, caller: Caller, request: AdoptionRequest, imported: ImportedJobs
     ) -> None:
-        self._services, self._caller, self._request = services, caller, request
+        self._services, self._request = services, request
+        self._caller = dataclasses.replace(caller, is_adopting=True)
+        self._authors = Authors(services)
         self._state = services.replica.state
         self._imported = imported
         self._names: set[str] = set()
@@ -118,38 +121,19 @@ class AdoptionPlan:
     ) -> _Candidate:
         state, node = self._state, host.node
         spec = adopted_jobs.trusted_spec(draft, owned.entry, node)
-        others = self._imported.remaining(node, owned.entry, taken)
-        job = owned.job or next(
-            (it for it in others if adopted_jobs.has_same_command(it, spec)), None
-        )
+        job = owned.job or self._job_of_command(node, owned.entry, spec, taken)
         item.version, item.differences = draft.fingerprint, [*draft.differences]
         item.notes = [*draft.notes]
         repeated = {it.text for it in draft.differences}
         item.warnings = [it for it in draft.warnings if it not in repeated]
+        if claim := self._imported.false_claims.get((node, owned.entry.id)):
+            item.warnings.append(claim)
         if job is None:
             spec = replace(spec, tags=self._request.tags, paused=True)
             item.change = "create"
         else:
-            if composed(job.name) in self._names:
-                raise Conflict(f"its job {job.name} is adopting another entry of this request")
-            spec, changed, kept, held = adopted_jobs.for_existing(state, job, spec, owned.entry)
-            spec = adopted_jobs.without_imported_pause(spec)
+            spec = self._reuse(job, spec, owned.entry, item)
             taken.add(job.id)
-            self._names.add(composed(job.name))
-            item.change = "update" if changed else "unchanged"
-            item.notes.insert(0, _reuse_note(job, changed, self._request.tags))
-            if "schedule" in changed:
-                old, new = (", ".join(it.schedule) for it in (job.spec, spec))
-                item.warnings.append(f"the job's schedule changes from {old} to {new}")
-            if held:
-                item.warnings.append(
-                    f"the job keeps its {', '.join(held)}, because it was edited, has secrets "
-                    "or can run on other nodes"
-                )
-            if kept:
-                item.warnings.append(
-                    f"the job keeps what was edited in CronCord: {', '.join(kept)}"
-                )
         item.job = spec.name
         if after_end_delay(spec):
             raise Conflict("a job with an @after-end schedule has no fixed times to hand over")
@@ -159,6 +143,40 @@ class AdoptionPlan:
         if known and known.is_owned and known != owned.adoption:
             raise Conflict(f"its job {spec.name} has adopted another entry")
         return _Candidate(item, host, owned, draft, spec, job, known.step if known else 0)
+
+    def _job_of_command(
+        self, node: str, entry: Entry, wanted: JobSpec, taken: set[str]
+    ) -> Job | None:
+        """Return the job that was imported from the entry when that had another schedule."""
+        imported = self._imported
+        for job in imported.remaining(node, entry, taken):
+            if adopted_jobs.has_same_command(job, wanted) and imported.is_credible(
+                job, node, entry
+            ):
+                return job
+        return None
+
+    def _reuse(self, job: Job, wanted: JobSpec, entry: Entry, item: Selected) -> JobSpec:
+        """Return the new definition of an existing job, and describe it in the item."""
+        if composed(job.name) in self._names:
+            raise Conflict(f"its job {job.name} is adopting another entry of this request")
+        spec, changed, kept, held = adopted_jobs.for_existing(self._state, job, wanted, entry)
+        spec = adopted_jobs.without_imported_pause(spec)
+        self._names.add(composed(job.name))
+        item.change = "update" if changed else "unchanged"
+        item.notes.insert(0, _reuse_note(job, changed, self._request.tags))
+        if "schedule" in changed:
+            old, new = (", ".join(it.schedule) for it in (job.spec, spec))
+            item.warnings.append(f"the job's schedule changes from {old} to {new}")
+        if held:
+            item.warnings.append(
+                f"the job keeps its {', '.join(held)}, because it was edited, has secrets "
+                "or can run on other nodes"
+            )
+        if kept:
+            item.warnings.append(f"the job keeps what was edited in CronCord: {', '.join(kept)}")
+        spec, item.own_code = self._authors.review(job, spec, wanted)
+        return spec
 
     def _faults(self, spec: JobSpec, job: Job | None) -> list[str]:
         """Return why no node would run the job now."""
@@ -205,6 +223,8 @@ class AdoptionPlan:
         self._candidates = [it for it in self._candidates if it.item.result == "ready"]
 
     def _confirm(self, item: Selected) -> None:
+        if item.own_code:
+            item.differences.insert(0, item.own_code)
         item.confirm(self._request.accept)
 
     def _name_new_job(self, it: _Candidate, *, is_shared: bool) -> None:

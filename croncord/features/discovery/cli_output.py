@@ -25,8 +25,13 @@ def count_objects(args: argparse.Namespace, number: int) -> str:
     return count_entries(number) if args.verb in ("adopt", "release") else count(number, "job")
 
 
-def print_remarks(remarks: Iterable[tuple[str, str]], *, total: int = 0) -> None:
-    """Print each distinct text once, with the entries that have it. `total` of them are "all"."""
+def print_remarks(
+    remarks: Iterable[tuple[str, str]], *, total: int = 0, has_quotes: bool = False
+) -> None:
+    """Print each distinct text once, with the entries that have it. `total` of them are "all".
+
+    With `has_quotes`, further lines of a text are indented instead of escaped.
+    """
     by_text: dict[str, dict[str, None]] = defaultdict(dict)
     for name, text in remarks:
         by_text[text][name] = None
@@ -37,7 +42,10 @@ def print_remarks(remarks: Iterable[tuple[str, str]], *, total: int = 0) -> None
         echo()
     for names, texts in by_names.items():
         for text in texts:
-            echo(fmt.printable(text))
+            first, *quoted = text.split("\n") if has_quotes else [text]
+            echo(fmt.printable(first))
+            for line in quoted:
+                echo(f"    {fmt.printable(line)}")
         if len(names) != total:
             echo(fmt.printable(f"  for {', '.join(names)}"))
         elif total > 1:
@@ -59,14 +67,15 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
         Column("COMMAND", lambda it: fmt.cell(it.command), priority="essential", wraps=True),
     ]
     named = [(it.job or it.id, it) for it in items]
+    changes = [
+        (name, f"changed on the host: {text}") for name, it in named for text in it.host_changes
+    ]
     differences = [
         (name, f"difference ({one.kind}): {one.text}")
         for name, it in named
         for one in it.differences
     ]
     sections = [
-        [(name, f"changed on the host: {text}") for name, it in named for text in it.host_changes],
-        sorted(differences, key=lambda it: it[1]),
         [
             (name, f"{it.result}: {it.reason}")
             for name, it in named
@@ -77,6 +86,8 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
     ]
     with redirect_stdout(sys.stderr if args.json else sys.stdout):
         print_table(columns, items, empty)
+        print_remarks(changes, total=len(items))
+        print_remarks(sorted(differences, key=lambda it: it[1]), total=len(items), has_quotes=True)
         for remarks in sections:
             print_remarks(remarks, total=len(items))
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.node_model import Node
+from croncord.features.discovery.changes.authors import Authors
 from croncord.features.discovery.changes.comparison import alert_text
 from croncord.features.discovery.hosts import Hosts, NoReply
 from croncord.features.discovery.messages import Inventory, Scan
@@ -211,7 +212,7 @@ class Fleet:
         self, readings: dict[str, Reading]
     ) -> tuple[list[NodeEntries], ImportedJobs]:
         state = self._services.replica.state
-        imported = ImportedJobs()
+        imported = ImportedJobs(Authors(self._services))
         async for job in paced(list(state.jobs.values())):
             imported.add(state, job)
         adoptions = adoptions_by_node(state)

@@ -146,6 +146,8 @@ class OutdatedJobs(View, frozen=True, kw_only=True):
     items: list[str]
     not_autonomous: list[str]
     """The adopted jobs that could be autonomous, but are not."""
+    unconfirmed_code: list[str] = msgspec.field(default_factory=list)
+    """The adopted jobs with a script or variables by an author who could not choose their user."""
 
 
 class PlannedDifference(View, frozen=True, kw_only=True):
@@ -154,6 +156,7 @@ class PlannedDifference(View, frozen=True, kw_only=True):
     kind: str
     """The word for `accept`."""
     text: str
+    """Any lines after the first quote what the job would run."""
 
 
 class PlannedMove(View, frozen=True, kw_only=True):

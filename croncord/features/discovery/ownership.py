@@ -6,6 +6,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from croncord.domain.model import Job
+from croncord.features.discovery.changes.authors import Authors
 from croncord.features.discovery.changes.comparison import HostChanges
 from croncord.features.discovery.messages import Entry, Inventory, returned_entries
 from croncord.features.imports.crontab.origin import digest_of, imported_from
@@ -114,8 +115,11 @@ class HostEntries:
 class ImportedJobs:
     """The imported jobs that own no entry, by their crontab. Each is handed out only once."""
 
-    def __init__(self) -> None:
+    def __init__(self, authors: Authors) -> None:
+        self._authors = authors
         self._by_source: dict[str, dict[str, list[Job]]] = defaultdict(lambda: defaultdict(list))
+        self.false_claims: dict[tuple[str, str], str] = {}
+        """By node and entry ID, why a job whose `origin` names the entry is not its job."""
 
     def add(self, state: ClusterState, job: Job) -> None:
         adoption = ADOPTIONS.of(state).get(job.id)
@@ -126,10 +130,21 @@ class ImportedJobs:
         """Return the job that was imported from this line, and add its ID to `taken`."""
         for lines in self._of_crontab(node, entry):
             for job in lines.get(entry.line_digest, ()):
-                if job.id not in taken and job.spec.target.nodes in ((), (node,)):
+                is_free = job.id not in taken and job.spec.target.nodes in ((), (node,))
+                if is_free and self.is_credible(job, node, entry):
                     taken.add(job.id)
                     return job
         return None
+
+    def is_credible(self, job: Job, node: str, entry: Entry) -> bool:
+        """Whether to believe a job's `origin`, which any editor can write. Records why not."""
+        author = self._authors.of_false_origin(job, entry.user, node)
+        if author:
+            self.false_claims[node, entry.id] = (
+                f"the job {job.name} names this entry as its origin, but {author}, who saved that, "
+                f"is not allowed to run a job as {entry.user} on {node}; that job is left as it is"
+            )
+        return not author
 
     def remaining(self, node: str, entry: Entry, taken: set[str]) -> Iterator[Job]:
         """Yield the other jobs from the entry's crontab on this node."""

@@ -28,6 +28,8 @@ class Selected:
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     differences: list[Difference] = field(default_factory=list)
+    own_code: Difference | None = None
+    """It joins the `differences` last, because no rule that waives those applies to it."""
     host_changes: list[str] = field(default_factory=list)
 
     @classmethod
@@ -47,7 +49,7 @@ class Selected:
             self.result = "ready"
             return
         options = " ".join(dict.fromkeys(f"--accept {it.kind}" for it in missing))
-        texts = "; also, ".join(it.text for it in missing)
+        texts = "; also, ".join(it.text.partition("\n")[0] for it in missing)
         self.result, self.reason = "refused", f"{texts}; to continue anyway, add {options}"
 
     def as_planned(self) -> PlannedMove:

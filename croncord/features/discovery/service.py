@@ -15,6 +15,7 @@ from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, T
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.adopted_jobs import why_not_autonomous
 from croncord.features.discovery.adopting import AdoptionPlan
+from croncord.features.discovery.changes.authors import Authors
 from croncord.features.discovery.changes.comparison import is_outdated
 from croncord.features.discovery.changes.responses import Changed, UpdatePlan
 from croncord.features.discovery.hosts import NoReply
@@ -206,9 +207,14 @@ class DiscoveryService:
         caller.require("admin")
         state = await self._client.read(stale=bool(given.stale))
         found = filter(is_outdated, _with_jobs(state)) if state.has(Rule.HOST_CHANGES) else ()
-        specs = (state.jobs[it.key].spec for it in _with_jobs(state))
+        names = sorted(state.jobs[it.key].name for it in found)
+        jobs = [state.jobs[it.key] for it in _with_jobs(state)]
+        authors = Authors(self._services)
+        unconfirmed = [it.name async for it in paced(jobs) if authors.has_unconfirmed_code(it)]
+        specs = (it.spec for it in jobs)
         return ops.OutdatedJobs(
-            items=sorted(state.jobs[it.key].name for it in found),
+            items=names,
+            unconfirmed_code=sorted(unconfirmed),
             not_autonomous=sorted(
                 it.name for it in specs if not it.autonomous and not why_not_autonomous(state, it)
             ),

@@ -40,6 +40,10 @@ def require_definition(
     _require_named_resources(state, caller, spec, old)
     if not state.has(Rule.JOB_RIGHTS):
         return JobRights()
+    if caller.is_adopting and old is not None:
+        # Another user needs a confirmation of the edits, so only that lifts a restriction.
+        needs_own_user = old.rights.needs_own_user and spec.user == old.spec.user
+        return replace(old.rights, needs_own_user=needs_own_user)
     had = old.trusted_tags if old is not None else ()
     foreign = (tag for tag in spec.tags if tag not in had and not caller.may_job("edit", [tag]))
     return JobRights(needs_own_user=not caller.is_granted_user(spec), foreign_tags=tuple(foreign))

@@ -71,6 +71,8 @@ class Caller:
     """The reason for which this request may change jobs that a source manages."""
     is_admin_sync: bool = False
     """The caller is a source, and an admin requested its sync."""
+    is_adopting: bool = False
+    """The request saves jobs as their hosts define them, which is no review of their edits."""
 
     def overriding(self, reason: str) -> "Caller":
         """Return the caller with a request's override reason, which may be empty. Raises Invalid."""

@@ -19,6 +19,13 @@ async def _outdated(client: Transport) -> list[HealthCheck]:
     except CronCordError:  # no permission, an older release, or a problem that other checks report
         return []
     checks = []
+    if names := found.unconfirmed_code:
+        text = (
+            "adopted jobs run as their host's user with a script or variables by an author who could "
+            f"not have chosen that user: {', '.join(names[:_NAMES_MAX])}{_more(names)}"
+        )
+        review = f"croncord discover update {shlex.join(names[:_NAMES_MAX])}"
+        checks.append(HealthCheck("adopted code", "warning", text, review))
     if names := found.items:
         text = (
             "jobs that were adopted before the upgrade may lack their host's variables and limits, "

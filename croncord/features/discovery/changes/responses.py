@@ -197,7 +197,8 @@ class UpdatePlan(AdoptionPlan):
     def _add(self, changed: Changed, item: Selected, owned: Owned) -> None:
         entry, adoption, job = owned.entry, changed.adoption, changed.job
         is_changed = entry.is_active or bool(changed.comparison.changes)
-        if not (is_changed or adoption.has_conflict or is_outdated(adoption)):
+        is_due = is_changed or adoption.has_conflict or is_outdated(adoption)
+        if not (is_due or self._authors.has_unconfirmed_code(job)):
             item.result, item.reason = "unchanged", "the job matches its entry"
             return
         draft = self._draft(changed, item, entry)
