@@ -9,9 +9,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
 from croncord.domain.model import Job, JobSpec, Origin, join_names
 from croncord.domain.repository_webhook import EVENT_VARIABLES
-from croncord.errors import Forbidden
+from croncord.domain.runs.record import Run
+from croncord.errors import Conflict, Forbidden
 from croncord.service.auth.job_permissions import denied_reservation
 from croncord.service.auth.rbac import Caller
+from croncord.state.auth.accounts import ungranted_variables
 from croncord.state.state import ClusterState
 
 
@@ -61,6 +63,23 @@ def require_variables(
             f"cannot set {join_names(denied)}: {caller.name} can set only the parameters of "
             f"{job.name!r}",
             hint="Ask an editor of the job to declare these variables as parameters.",
+        )
+
+
+def require_same_user(state: ClusterState, job: Job, run: Run) -> None:
+    """Raise Conflict if repeating the run would give its requester's variables another Unix user."""
+    names = ungranted_variables(state, run, job.spec)
+    own = state.job_version(job.id, run.job_version)
+    if own is None:  # an editor can push the version, and so its user, out of the history
+        names = [it for it in names if can_run_code(it)]
+    elif own.spec.user == job.spec.user:
+        return
+    if names:
+        raise Conflict(
+            f"cannot repeat run {run.id} with the variable {join_names(names)} from "
+            f"{run.by or 'an earlier version'}, because it was not set for the job's current user",
+            hint=f"Review the values with `croncord run show {run.id}`, and start a new run with "
+            "`croncord job run --env`.",
         )
 
 

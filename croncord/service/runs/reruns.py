@@ -30,7 +30,11 @@ from croncord.operations.runs import RunView
 from croncord.protocol.ports import RunHistory, Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
-from croncord.service.auth.variable_permissions import require_inheritable, require_variables
+from croncord.service.auth.variable_permissions import (
+    require_inheritable,
+    require_same_user,
+    require_variables,
+)
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.group_history import GroupHistory, upstream_handover
 from croncord.service.runs.input_files import Files, InputFileService
@@ -106,7 +110,9 @@ class RerunService:
             raise _node_is_gone(state, run)
         else:
             known = self._known_retry(run)
-        environment = run.environment if environment is None else environment
+        if environment is None:
+            require_same_user(state, job, run)
+            environment = run.environment
         require_variables(state, caller, job, environment, parameters, files)
         if errors := list(environment_errors(environment)):
             raise Invalid(errors)
@@ -145,6 +151,7 @@ class RerunService:
             run = _for_whole_job(run)
         require_variables(self._state_client.state, caller, job, run.environment)
         state, now = self._state_client.state, self._state_client.now()
+        require_same_user(state, job, run)
         target = run.target if is_in_target(job.spec.target, state.nodes, run.target) else ""
         if (run.upstream or run.group) and run.is_open:
             kind = "workflow step" if run.upstream else "run of a group"

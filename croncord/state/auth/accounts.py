@@ -6,6 +6,7 @@ from datetime import datetime
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
 from croncord.domain.auth.credentials import Token, User
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
 
 
@@ -69,6 +70,15 @@ def may_set_any_variable(account: User | Token | None, spec: JobSpec) -> bool:
     return any(
         it.names_user(spec.user) and it.lets_run(spec.user, spec.target.labels) for it in grants
     )
+
+
+def ungranted_variables(state: ClusterState, run: Run, spec: JobSpec) -> list[str]:
+    """Return the run's own variables, unless its requester may define code for this user and target."""
+    account = find_account(state, run.by)
+    if run.by == ADMIN_TOKEN_ACTOR or (account and may_set_any_variable(account, spec)):
+        return []
+    names = run.environment.keys() - {it.name for it in spec.parameters}
+    return sorted(it for it in names if not it.startswith("WEBHOOK_"))
 
 
 def has_expired(account: User | Token | None, at: datetime) -> bool:

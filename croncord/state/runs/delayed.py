@@ -7,11 +7,16 @@ from typing import ClassVar
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.model import Job, join_names
+from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.state.auth.accounts import find_account, lost_permission, may_set_any_variable
+from croncord.state.auth.accounts import (
+    find_account,
+    lost_permission,
+    may_set_any_variable,
+    ungranted_variables,
+)
 from croncord.state.command import LeaderCommand
 from croncord.state.runs.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.runs.endings import not_launched, store_runs
@@ -87,13 +92,23 @@ def _as_of_now(job: Job, run: Run) -> Run:
 
 def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
     """Return an error if the requester may no longer set the run's variables; else empty."""
-    is_from_below_level_4 = run.inherited.request is None
-    if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), job.spec):
-        return ""
     requested = (state.job_version(job.id, run.job_version) or job).spec
-    offered = {*requested.environment, *(it.name for it in requested.parameters)}
-    names = sorted(it for it in run.environment.keys() - offered if not it.startswith("WEBHOOK_"))
+    if requested.user != job.spec.user and state.has(Rule.VARIABLES_KEEP_USER):
+        # What that version offered was meant for its own user.
+        names = ungranted_variables(state, run, job.spec)
+    else:
+        names = _unoffered_variables(state, run, requested, job.spec)
     return f"{run.by} is no longer allowed to set {join_names(names)}" if names else ""
+
+
+def _unoffered_variables(
+    state: ClusterState, run: Run, requested: JobSpec, current: JobSpec
+) -> list[str]:
+    is_from_below_level_4 = run.inherited.request is None
+    if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), current):
+        return []
+    offered = {*requested.environment, *(it.name for it in requested.parameters)}
+    return sorted(it for it in run.environment.keys() - offered if not it.startswith("WEBHOOK_"))
 
 
 def _removed_parameters(state: ClusterState, job: Job, run: Run) -> list[str]:
