@@ -466,6 +466,13 @@ class JobRights(Value, frozen=True, kw_only=True):
     suspended: tuple[str, ...] = ()
     """Names of upstream jobs that no longer start this job or pass anything to it."""
 
+    def with_restrictions_of(self, earlier: "JobRights") -> "JobRights":
+        return msgspec.structs.replace(
+            self,
+            needs_own_user=self.needs_own_user or earlier.needs_own_user,
+            foreign_tags=tuple(dict.fromkeys((*earlier.foreign_tags, *self.foreign_tags))),
+        )
+
 
 class MovedTimes(Value, frozen=True, kw_only=True):
     """What keeps a job from repeating or losing a run after its business days changed."""

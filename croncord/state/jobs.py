@@ -328,12 +328,7 @@ def _rights(old: Job | None, command: PutJob) -> JobRights:
 
 def _stricter_rights(earlier: Job, command: PutJob) -> JobRights:
     """Undoing a deletion is no review of the script, so it lifts none of the job's restrictions."""
-    rights = _rights(earlier, command)
-    return msgspec.structs.replace(
-        rights,
-        needs_own_user=rights.needs_own_user or earlier.rights.needs_own_user,
-        foreign_tags=tuple(dict.fromkeys((*earlier.rights.foreign_tags, *rights.foreign_tags))),
-    )
+    return _rights(earlier, command).with_restrictions_of(earlier.rights)
 
 
 def is_due(job: Job, at: datetime) -> bool:

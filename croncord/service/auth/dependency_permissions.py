@@ -70,6 +70,23 @@ class DependencyRights:
             )
             raise Invalid([FieldError("after", message)])
 
+    def require_name(self, spec: JobSpec, old: Job | None) -> None:
+        """Raise Invalid if a new name would let the caller start a job that it cannot edit.
+
+        A job can name an upstream job that does not exist yet.
+        """
+        if old is not None and old.name == spec.name:
+            return
+        downstream = self._cluster.downstream_jobs(spec.name)
+        is_taken = self._cluster.job_named(spec.name) is not None  # saving reports that
+        if is_taken or all(self._caller.may_job("edit", it.spec.tags) for it in downstream):
+            return
+        message = (
+            f"a job that {self._caller.name} cannot edit depends on the name {spec.name!r}; "
+            "choose another name, or ask an admin to save this job"
+        )
+        raise Invalid([FieldError("name", message)])
+
     def resumed(self, spec: JobSpec, old: Job | None) -> tuple[str, ...]:
         """Return the suspended upstream jobs that all editors of the definition can see again."""
         found = map(self._state.job_named, old.rights.suspended if old is not None else ())

@@ -109,6 +109,16 @@ def require_inheritable(
             )
 
 
+def require_scheduled_values(state: ClusterState, caller: Caller, spec: JobSpec, old: Job) -> None:
+    """Apply `require_inheritable` to the new values that a job's schedules pass on."""
+    added = _scheduled_values(spec) - _scheduled_values(old.spec)
+    require_inheritable(state, caller, old, added)
+
+
+def _scheduled_values(spec: JobSpec) -> set[tuple[str, str]]:
+    return {(it.name, value) for it in spec.parameters for value in it.by_schedule.values()}
+
+
 def _later_steps(state: ClusterState, first: Job) -> Iterator[Job]:
     seen, todo = {first.id}, [first]
     while todo:

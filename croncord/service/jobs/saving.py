@@ -21,6 +21,7 @@ from croncord.service.auth.dependency_permissions import (
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
+from croncord.service.auth.variable_permissions import require_scheduled_values
 from croncord.service.autonomous.definitions import as_saved, require_qualified
 from croncord.service.lookup import new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
@@ -169,7 +170,14 @@ def _allowed(
         has_dependents = bool(dependents(state, spec, current))
         spec = as_saved(cluster.state, job_id, spec, has_dependents=has_dependents)
     rights = require_definition(cluster, caller, spec, old)
-    DependencyRights(state, cluster.state, caller).require(spec, authorized)
+    # An undo is no review, even under another name. A source brings its own definition.
+    if deleted is not None and not caller.source_name:
+        rights = rights.with_restrictions_of(deleted.job.rights)
+    dependencies = DependencyRights(state, cluster.state, caller)
+    dependencies.require(spec, authorized)
+    dependencies.require_name(spec, old)
+    if old is not None:
+        require_scheduled_values(cluster.state, caller, spec, old)
     if errors := list(new_value_errors(spec, old)):
         raise Invalid(errors)
     if spec.autonomous:

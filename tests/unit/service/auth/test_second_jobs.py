@@ -10,6 +10,8 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Forbidden, Invalid, NotFound
 from croncord.features.backfills.operations import BackfillCancel
 from croncord.features.backfills.service import BackfillService
+from croncord.features.deleted_jobs.operations import RestoreBody
+from croncord.features.deleted_jobs.restoring import Restorer
 from croncord.features.waiting.service import ReleaseService
 from croncord.operations.runs import RunKill, RunRef
 from croncord.service import Caller
@@ -136,7 +138,34 @@ async def test_a_deletion_purges_the_job_of_another_team_only_beyond_the_limit(
     assert theirs.id not in backend.state.deleted_jobs
 
 
+async def test_a_team_cannot_take_a_name_that_the_job_of_another_team_runs_after(backend, jobs):
+    await add_step(backend, after="extract")
+    fields = {"name": "extract", "script": "true\n", **OURS}
+    with pytest.raises(Invalid, match="cannot edit depends on the name 'extract'"):
+        await jobs.create(TEAM_A, fields)
+    with pytest.raises(Invalid, match="cannot edit depends on the name 'extract'"):
+        await jobs.patch(TEAM_A, "export", {"name": "extract"})
+    await jobs.create(ADMIN, fields)
+    await jobs.patch(TEAM_A, "extract", {"script": "date\n"})
+
+
+async def test_undoing_a_deletion_under_another_name_lifts_no_restriction(backend, jobs):
+    await jobs.patch(TEAM_A, "export", {"tags": ["team-a", "team-b"]})
+    await jobs.delete(TEAM_A, "export")
+    await backend.services.get(Restorer).restore(ADMIN, RestoreBody(jobs=("export",), name="dump"))
+    assert backend.state.job_named("dump").rights.foreign_tags == ("team-b",)
+
+
 # Inherited values
+
+
+async def test_a_schedule_passes_no_code_to_a_later_step_of_another_team(backend, jobs):
+    await add_step(backend, parameters=[HOOK])
+    patch = {"parameters": [HOOK | {"by_schedule": {"0 3 * * *": CODE["BASH_ENV"]}}]}
+    with pytest.raises(Forbidden, match="cannot set BASH_ENV: a later step"):
+        await jobs.patch(TEAM_A, "export", patch)
+    await jobs.patch(ADMIN, "export", patch)
+    await jobs.patch(TEAM_A, "export", {"script": "date\n"})
 
 
 async def test_a_variable_is_no_code_in_a_later_step_of_another_team(backend):

@@ -40,7 +40,7 @@ async def check(backend, *save, caller=ADMIN, **changes):
     [
         (ADMIN, job("x", secrets=["NONE"]), "no secret is named 'NONE'"),
         (ADMIN, job("x", secrets=["OF_B"]), "OF_B is only for jobs with the tags b"),
-        (TEAM, job("x", secrets=["OF_B"], tags=["a"]), "no secret is named 'OF_B'"),
+        (TEAM, job("y", secrets=["OF_B"], tags=["a"]), "no secret is named 'OF_B'"),
         (ADMIN, job("x", calendars=["none"]), "no calendar is named"),
         (ADMIN, job("x", notify={"channels": ["none"]}), "no channel is named"),
         (ADMIN, job("x", "waiting"), "cycle: x after waiting after x"),
