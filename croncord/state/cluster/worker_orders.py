@@ -1,7 +1,8 @@
 """The subset of the replicated state that a member sends to a worker.
 
 The worker rebuilds it into a `ClusterState`, which its agent reads like a member's. It contains
-only the worker, its runs and what those need.
+only the worker, its runs and what those need. For an attempt that the worker has only reported or
+reconnected, it has the job version only if the worker may run that version.
 """
 
 from collections.abc import Callable, Iterable, Iterator
