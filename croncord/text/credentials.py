@@ -1,21 +1,278 @@
-"""Detection of environment variables that probably hold a credential."""
+"""Recognition of credentials in variables and commands. No other module decides what one is.
+
+A recognized credential causes a warning, and is masked where a command is shown. Its `Search`
+says whether it can also be masked in a script's output without damage to ordinary text.
+
+Imported by the shim: standard library only, and each pattern is compiled on its first use.
+"""
 
 import re
+from collections.abc import Iterable, Iterator
+from functools import cache
+from typing import Final, Literal, NamedTuple
 
-_NAME = re.compile(
-    r"PASSW(OR)?D|PASSPHRASE|SECRET|TOKEN|CREDENTIAL|APIKEY|WEBHOOK|(^|_)(PASS|AUTH|KEY|PAT|DSN)($|_)|_PWD$",
-    re.IGNORECASE,
+Span = tuple[int, int]
+Search = Literal["anywhere", "as_word", "in_place", "nowhere"]
+"""`in_place`: only where the text around it marks it as a credential, as in `--password=abc`."""
+
+CHARACTERS_MIN: Final = 4
+"""A shorter value would match everywhere."""
+_DISTINCT_CHARACTERS_MIN: Final = 8
+_KEY_CHARACTERS_MIN: Final = 16
+
+_NAME: Final = (
+    r"(?i)PASSW(OR)?D|PASSPHRASE|SECRET|TOKEN|CREDENTIAL|APIKEY|WEBHOOK"
+    r"|(^|_)(PASS|AUTH|KEY|PAT|DSN)($|_)|_PWD$"
 )
-_NAMES_A_PATH = re.compile(r"_(FILE|PATH|DIR|SOCK|CREDENTIALS)$", re.IGNORECASE)
-_VALUE = re.compile(
-    r"(^|//|\s)[^\s/:@]*+:[^\s@]{1,256}+@"  # user:password@host
-    r"|//[^\s/:@]{20,}+@"  # a token in place of the user name
-    r"|(passw(or)?d|pwd|secret|token|api_?key)=\S",  # in options or a connection string
-    re.IGNORECASE,
+_NAME_OF_SETTING: Final = (
+    r"(?i)^(?:no|ask|skip)_|(?:^|_)(?:sort|cache|partition|primary|public|ssh|host|gpg)_key$"
+    r"|_(?:file|path|dir|fd|stdin|env|command|cmd|id|name|type|user|method|days|ttl)$"
 )
+_NAME_OF_TEXT: Final = r"(?i)pass(?!in|out)|secret|token|pwd"
+"""Unlike a key, these are rarely given as the path of a file."""
+_CERTAIN_NAME: Final = (
+    r"(?i)(?:pass|passphrase|pwd|secret|token|.key|auth|pat|credentials?|webhook(?:_url)?)_?\d*+$"
+    r"|^(?-i:KEY)$|(?:passw(?:or)?d|(?<![a-z])(?:pass|secret)_)"
+    r"(?!_?(?:store|backend|provider|manager|engine|policy|enc|hash|length|min|max|mode|prompt"
+    r"|prefix|region|expir|auth|req|through))"
+)
+"""It names the credential itself. Other names, such as `AUTH_BACKEND`, may only be about one."""
+
+_SWITCH: Final = r"yes|no|true|false|[01]"
+_KEYWORD: Final = (
+    r"(?i)yes|no|on|off|true|false|none|null|(?:en|dis)abled?|auto|always|never|default"
+    r"|required|optional|basic|digest|bearer|trust"
+)
+_COMMON: Final = r"\d{1,5}(?:\.\d++)?[a-z]{0,2}|[Pp]assword"
+"""Error messages are full of these."""
+_PATH: Final = r"(?:~|\.\.?)/|/[a-z._-]++\d*+(?:/|$)|(?:[\w-]++/)+[\w-]++\.[a-z]{2,4}$"
+_WORD: Final = r"[A-Za-z][a-z]{0,15}|[A-Z]{1,16}|\d{1,11}"
+_ORDINARY_PART: Final = (
+    r"[A-Z]?[a-z]{1,15}+(?:[A-Z][a-z]{2,15}+){0,2}\d{0,3}|[A-Z]{1,12}\d{0,4}|\d{1,11}[a-z]{0,3}"
+)
+_ENCODED: Final = r"[\w+/.~-]++=*+"
+_REFERENCE: Final = r""""?(?:\$[({A-Za-z_]|`)"""
+"""A shell expression that names where the credential is."""
+_CODE: Final = r"(?i)[a-z_][\w.]*+(?:[(\[]|,$)|(?=[\w.]*(?:pass|token|key|secret))[a-z_.]++\)+$"
+"""The value of a keyword argument in a script that is not for a shell."""
+
+_VALUE: Final = r"""(?P<secret>'[^']*+'?|"[^"]*+"?|(?:\\.|[^\s;&|'"])+)"""
+_ASSIGNMENT: Final = r"(?<![\w.-])-*+(?P<name>[A-Za-z][\w.-]*+)="
+_VARIABLE: Final = (
+    r"""(?<![^\s;('"])(?P<name>[A-Z][A-Z\d_]*+|[a-z]++_proxy)="""
+    r"""(?P<quote>['"]?)(?P<value>[^\s;&|'"`$()]++)(?P=quote)(?![^\s;&|)])"""
+)
+"""An environment variable to which a command assigns a literal value."""
+_OPTION: Final = r"(?<!\S)--?(?P<name>[A-Za-z][\w-]++)\s++(?![-<>])"
+_USER_INFO: Final = (
+    r"://[^\s/:@]*+:(?!\d++/)(?P<secret>[^\s@]{1,256}+(?:@[^\s@/]{1,64}(?=@)){0,4})@"
+)
+_HEADER: Final = (
+    r"(?i)(?:authorization|cookie|token|api[-_]?key|auth-key|secret|password)"
+    r"""\\?['"]?:\s*+\\?['"]?(?>(?:bearer|basic|token)\s++|)(?P<secret>[^'"\\\n]++)"""
+)
+_FORMATS: Final = (
+    _USER_INFO,
+    r"://(?P<secret>[^\s/:@]{20,}+)@",
+    rf"(?i)\bpass:{_VALUE}",
+    rf"(?i)\bidentified\sby\s++{_VALUE}",
+    r"(?<![\w-])(?P<secret>(?:gh[pousr]_|github_pat_|glpat-|xox[abp]-|[sr]k_live_|eyJ)[\w.-]{16,})",
+    r"(?i)(?:hooks\.slack\.com|hc-ping\.com|nosnch\.in|cronitor\.link|/api/push)/(?P<secret>[\w/-]++)",
+)
+_CONNECTION_STRINGS: Final = (
+    r"(?<!\S)(?!mailto:)[^\s/:@]*+:(?!//)(?P<secret>[^\s@]{1,256}+)@(?!sha256:)",
+    r"(?i)(?:passw(?:or)?d|pwd|secret|token|api_?key)=(?P<secret>[^\s;&]++)",
+)
+"""Only for the value of a variable. In a command, they would also match paths and `PWD=`."""
+_PAIR: Final = r"""(?P<quote>['"])?[^\s'":,%]*+[:,%](?P<secret>(?(quote)[^'"]++|\S++))"""
+_OF_PROGRAMS: Final = (
+    (r"mysql\w*|mariadb[\w-]*|mariabackup|xtrabackup|7z[ar]?|(?:un)?rar", rf"-p{_VALUE}"),
+    (r"sshpass|mongo\w*|mydumper|login|cqlsh", rf"-p\s*+{_VALUE}"),
+    (r"redis-cli|valkey-cli", rf"-a\s++{_VALUE}"),
+    (r"ldap\w+", rf"-w\s*+{_VALUE}"),
+    (r"(?:un)?zip|sqlcmd|bcp|ipmitool|mosquitto_[ps]ub", rf"-P\s*+{_VALUE}"),
+    (r"openssl", rf"-[kK]\s++{_VALUE}"),
+    (r"curl|lftp|smbclient", rf"(?:-[A-Za-z]{{0,8}}[uU]|--(?:proxy-)?user)[\s=]*+{_PAIR}"),
+    (r"sqlplus|rman|(?:exp|imp)(?:dp)?", r"(?:\w++=)?\w++/(?P<secret>[^\s@/]++)(?!/)"),
+)
+"""Options that take a credential only after the name of certain programs."""
+_PROGRAM: Final = rf"(?:.*bin/)?({'|'.join(program for program, _ in _OF_PROGRAMS)})"
+_LEXEME: Final = r"""[^\s;&|'"(`]++|[;&|'"]"""
+_URL_PATH: Final = r"""https?://[^\s/'"]++([^\s'"]*+)"""
+_URL_KEY: Final = r"(?<![\w:-])[\w:-]{20,}+"
+"""Such as the key in the path of a chat's webhook or of a monitor's ping URL."""
+_URL_WORDS: Final = r"(?:(?:[A-Za-z]{1,20}+\d{0,2}+|\d{1,8}+)(?:[-_:]|$))+"
 
 
-def looks_like_credential(name: str, value: str) -> bool:
-    """Whether the name or the value suggests a password, token or key."""
-    is_path = value.startswith("/") and _NAMES_A_PATH.search(name)
-    return bool(value) and bool((_NAME.search(name) and not is_path) or _VALUE.search(value))
+class Credential(NamedTuple):
+    value: str
+    search: Search
+
+
+class _Match(NamedTuple):
+    span: Span
+    text: str
+    is_certain: bool
+    """Whether even ordinary words are a credential in that place."""
+
+
+def is_credential(name: str, value: str) -> bool:
+    """Whether a variable seems to hold a password, token or key."""
+    return bool(credentials_in_variable(name, value))
+
+
+def has_credential(command: str) -> bool:
+    return any(_command_matches(command)) or any(_in_assignments(command))
+
+
+def credential_spans(command: str) -> list[Span]:
+    """Return where a command has credentials, with their quotes, in order. They can overlap.
+
+    An adopted timer stores a digest of its masked command. If the spans change, a change of the
+    timer that a user has accepted is reported again.
+    """
+    return sorted(it.span for it in _command_matches(command))
+
+
+def url_password_spans(text: str) -> list[Span]:
+    """Return the only credentials that can be recognized in any text without a guess."""
+    found = _compiled(_USER_INFO).finditer(text)
+    return [it.span("secret") for it in found if not _compiled(_REFERENCE).match(it["secret"])]
+
+
+def credentials_in_variable(name: str, value: str) -> list[Credential]:
+    """Nothing expands a variable's value, so it can also begin with `$`."""
+    matches = [*_matches(value), *_formatted(value, _CONNECTION_STRINGS)]
+    parts = [_credential(unquoted(it.text), is_certain=it.is_certain) for it in matches]
+    if _is_named_credential(name, value) or _is_named_key(name, value):
+        return [*parts, _credential(value, is_certain=_is_certain(name))]
+    # The whole value is no ordinary text, even if its password is.
+    if any(it.search in ("as_word", "in_place") for it in parts):
+        return [*parts, Credential(value, "anywhere")]
+    return parts
+
+
+def credentials_in_command(command: str) -> list[Credential]:
+    """Return the values as the program gets them. A script counts as a command."""
+    found = [*_in_assignments(command)]
+    for it in _command_matches(command):
+        if _compiled(_CODE).match(it.text) and command[it.span[0] - 1] == "=":
+            continue
+        found.append(_credential(unquoted(it.text), is_certain=it.is_certain))
+    return found
+
+
+def unquoted(word: str) -> str:
+    """Return a word of a command without the shell's syntax around it."""
+    if word.startswith(("'", '"')):
+        return word[1:].removesuffix(word[0])
+    return word.rstrip(")`")
+
+
+def _in_assignments(command: str) -> Iterator[Credential]:
+    for it in _compiled(_VARIABLE).finditer(command):
+        yield from credentials_in_variable(it["name"], it["value"])
+
+
+def _credential(value: str, *, is_certain: bool) -> Credential:
+    if _compiled(_KEYWORD).fullmatch(value) or _compiled(_PATH).match(value):
+        return Credential(value, "nowhere")
+    if not is_certain and _is_ordinary(value):  # as in `echo "no token: log in"`
+        return Credential(value, "nowhere")
+    if len(value.strip()) < CHARACTERS_MIN or _compiled(_COMMON).fullmatch(value):
+        return Credential(value, "in_place")
+    if len(value) < _DISTINCT_CHARACTERS_MIN or _compiled(_WORD).fullmatch(value):
+        return Credential(value, "as_word")
+    return Credential(value, "anywhere")
+
+
+def _is_ordinary(value: str) -> bool:
+    """Whether it has only words and numbers, like a sentence, a host name or a plain URL."""
+    parts = filter(None, _compiled(r"[\s.,:/_-]").split(value))
+    return all(map(_compiled(_ORDINARY_PART).fullmatch, parts))
+
+
+def _is_certain(name: str) -> bool:
+    return bool(_compiled(_CERTAIN_NAME).search(name))
+
+
+def _names_credential(name: str) -> bool:
+    return bool(_compiled(_NAME).search(name)) and not _compiled(_NAME_OF_SETTING).search(name)
+
+
+def _is_named_credential(name: str, value: str) -> bool:
+    if not value or not _names_credential(name) or _compiled(_SWITCH).fullmatch(value):
+        return False
+    is_path = value.lstrip("'\"").startswith(("/", "~/", "./"))
+    return not is_path or bool(_compiled(_NAME_OF_TEXT).search(name))
+
+
+def _is_named_key(name: str, value: str) -> bool:
+    """Whether the value is a key, even if its name is that of a setting, as `VAULT_SECRET_ID` is."""
+    if not _compiled(_NAME).search(name) or len(value) < _KEY_CHARACTERS_MIN:
+        return False
+    if value.startswith("-----BEGIN"):
+        return True
+    is_encoded = _compiled(_ENCODED).fullmatch(value) and not _compiled(_PATH).match(value)
+    return bool(is_encoded) and not _is_ordinary(value)
+
+
+def _command_matches(command: str) -> Iterator[_Match]:
+    return (it for it in _matches(command) if not _compiled(_REFERENCE).match(it.text))
+
+
+def _matches(text: str) -> Iterator[_Match]:
+    yield from _formatted(text, _FORMATS)
+    yield from _formatted(text, [_HEADER], is_certain=False)
+    yield from _named_values(text, _ASSIGNMENT)
+    yield from _named_values(text, _OPTION)
+    yield from _option_values(text)
+    for url in _compiled(_URL_PATH).finditer(text):
+        for token in _compiled(_URL_KEY).finditer(text, *url.span(1)):
+            if not _compiled(_URL_WORDS).fullmatch(token[0]):
+                yield _Match(token.span(), token[0], is_certain=True)
+
+
+def _formatted(text: str, patterns: Iterable[str], *, is_certain: bool = True) -> Iterator[_Match]:
+    for pattern in patterns:
+        for found in _compiled(pattern).finditer(text):
+            if not _compiled(_SWITCH).fullmatch(found["secret"]):
+                yield _Match(found.span("secret"), found["secret"], is_certain)
+
+
+def _named_values(text: str, pattern: str) -> Iterator[_Match]:
+    end = 0
+    while named := _compiled(pattern).search(text, end):
+        end = named.end()
+        name = named["name"].replace(".", "_").replace("-", "_")
+        if not _names_credential(name):
+            continue
+        if (value := _compiled(_VALUE).match(text, end)) is None:
+            continue
+        end = value.end()
+        if _is_named_credential(name, value[0]):
+            yield _Match(value.span(), value[0], _is_certain(name))
+
+
+def _option_values(text: str) -> Iterator[_Match]:
+    option = quote = ""
+    end = 0
+    for token in _compiled(_LEXEME).finditer(text):
+        word = token[0]
+        if word in "'\"":
+            quote = "" if quote == word else quote or word
+        elif word in ";&|":
+            option = option if quote else ""
+        elif token.start() < end:
+            continue
+        elif option and (found := _compiled(option).match(text, token.start())):
+            option, end = "", found.end()  # a later one belongs to the command that it starts
+            if not _compiled(_SWITCH).fullmatch(found["secret"]):
+                yield _Match(found.span("secret"), found["secret"], is_certain=True)
+        elif program := _compiled(_PROGRAM).fullmatch(word):
+            option = next(it for name, it in _OF_PROGRAMS if _compiled(name).fullmatch(program[1]))
+
+
+@cache
+def _compiled(pattern: str) -> re.Pattern[str]:
+    return re.compile(pattern)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from croncord.errors import Invalid
 from croncord.features.imports.source_job import Found, Refused
-from croncord.text.credentials import looks_like_credential
+from croncord.text.credentials import is_credential
 from croncord.text.curl_script import Text, UrlCall, curl_script, shown
 
 _CREDENTIAL_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
@@ -48,9 +48,9 @@ def _credentials(call: UrlCall) -> Iterator[str]:
         if name.lower() in _CREDENTIAL_HEADERS or _has_credential(name, value):
             yield f"the header {name}"
     keys = _JSON_KEY.findall(shown(call.body))
-    if _has_credential("", call.body) or any(looks_like_credential(key, "any") for key in keys):
+    if _has_credential("", call.body) or any(is_credential(key, "any") for key in keys):
         yield "the body"
 
 
 def _has_credential(name: str, text: Text) -> bool:
-    return looks_like_credential(name.replace("-", "_"), shown(text))
+    return is_credential(name.replace("-", "_"), shown(text))

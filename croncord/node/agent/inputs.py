@@ -20,11 +20,11 @@ from croncord.domain.runs.record import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.agent.parameter_check import ParameterCheck, needs_check
 from croncord.node.agent.upstream_inputs import UpstreamInputs, cause_variables, with_newest_names
-from croncord.node.shim.secret_masking import CHARACTERS_MIN
 from croncord.protocol.ports import LogKey, Runner, SecretStores, UpstreamFiles, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import FindRun, cause_chain, upstream_ids
+from croncord.text.credentials import CHARACTERS_MIN
 
 FETCH_SECONDS: Final = 30.0
 """How long a run waits for an input that other nodes hold."""

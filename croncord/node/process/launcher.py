@@ -209,7 +209,8 @@ def _shim_code(directory: Path | None) -> IO[bytes]:
 
 def _write_archive(file: IO[bytes]) -> None:
     names = ["croncord", "croncord.node", shim.__name__, "croncord.protocol"]
-    names += ["croncord.protocol.log_frames", "croncord.text.credentials"]
+    names += ["croncord.protocol.log_frames"]
+    names += ["croncord.text.credentials", "croncord.text.credential_masking"]
     names += ["croncord.text", "croncord.text.cuts", "croncord.text.script_outputs"]
     names += [module.name for module in pkgutil.iter_modules(shim.__path__, f"{shim.__name__}.")]
     with zipfile.ZipFile(file, "w") as archive:

@@ -14,8 +14,8 @@ from croncord.domain.auth.secret_reference import CommandReference, VaultReferen
 from croncord.errors import StoreError
 from croncord.node.secret_stores.command import read_command
 from croncord.node.secret_stores.shared_calls import SharedCalls
-from croncord.node.shim.secret_masking import CHARACTERS_MIN
 from croncord.protocol.ports import LogKey
+from croncord.text.credentials import CHARACTERS_MIN
 
 if TYPE_CHECKING:
     from croncord.node.secret_stores.vault_client import VaultClient

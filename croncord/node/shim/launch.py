@@ -31,7 +31,6 @@ from croncord.node.shim.spawn import (
     spawn,
     wait_for_start_time,
 )
-from croncord.text.credentials import looks_like_credential
 
 _STAGES: Final = {
     "fork": "cannot create a process for the script",
@@ -69,7 +68,8 @@ class Launched(NamedTuple):
     """A message for the user; normally empty."""
     at: float
     """The start time, from `boottime`."""
-    credentials: dict[str, str] | None = None
+    from_host: dict[str, str] | None = None
+    """The variables that PAM has added."""
 
 
 def launch(order: Order, group: Cgroup | None = None) -> Launched:
@@ -97,7 +97,7 @@ def launch(order: Order, group: Cgroup | None = None) -> Launched:
     finally:
         os.close(out_write)
         os.close(err_write)
-    return Launched(started.pid, out_read, err_read, started.note, started.at, started.credentials)
+    return Launched(started.pid, out_read, err_read, started.note, started.at, started.from_host)
 
 
 def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
@@ -128,8 +128,8 @@ def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
         os.waitpid(pid, 0)
         stage, number, text = failure.split("\0", 2)
         raise SpawnError(stage, OSError(int(number), text) if int(number) else ValueError(text))
-    note, credentials = json.loads(note or '["", {}]')  # empty if the child was killed
-    return Started(pid, note, boottime(), credentials)
+    note, from_host = json.loads(note or '["", {}]')  # empty if the child was killed
+    return Started(pid, note, boottime(), from_host)
 
 
 def _become_script(
@@ -157,7 +157,7 @@ def _become_script(
         if order["uid"] is not None:
             os.setuid(order["uid"])
         stage = "directory"
-        os.write(status_fd, json.dumps([enter(order), _credentials(from_host)]).encode())
+        os.write(status_fd, json.dumps([enter(order), from_host]).encode())
         stage = "script"
         os.close(os.open(order["script"], os.O_RDONLY))
         stage = "interpreter"
@@ -184,10 +184,6 @@ def _fork_in_session(order: Order) -> CronSession:
     os.dup2(empty_input, 0)
     os.close(other_end)
     return session
-
-
-def _credentials(variables: dict[str, str]) -> dict[str, str]:
-    return {k: v for k, v in variables.items() if v.isprintable() and looks_like_credential(k, v)}
 
 
 def _reset_signals() -> None:

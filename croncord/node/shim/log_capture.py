@@ -8,9 +8,9 @@ import time
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 
+from croncord.node.shim.host_masking import LogMask
 from croncord.node.shim.live_preview import LogPreviews
 from croncord.node.shim.output_record import OutputRecorder
-from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import boottime
 from croncord.node.shim.tail import Tail
 from croncord.protocol.log_frames import (
@@ -40,7 +40,7 @@ class Capture:
         spool: int,
         head_bytes: int,
         tail_bytes: int = 0,
-        masks: Mapping[int, Mask] = MappingProxyType({}),
+        masks: Mapping[int, LogMask] = MappingProxyType({}),
         recorder: OutputRecorder | None = None,
     ) -> None:
         """`spool` is an open descriptor; `masks` redact secrets from each stream.

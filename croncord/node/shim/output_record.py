@@ -14,11 +14,13 @@ The shim imports this module, so it uses only the standard library.
 
 import json
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from croncord.node.shim.secret_masking import CHARACTERS_MIN, STARS, Mask
-from croncord.protocol.log_frames import decode_frames
+from croncord.node.shim.secret_masking import STARS, Mask
+from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
+from croncord.text.credential_masking import CredentialMask
+from croncord.text.credentials import CHARACTERS_MIN, Credential
 from croncord.text.script_outputs import (
     REJECTED_MAX,
     UNNAMED,
@@ -68,20 +70,32 @@ class OutputRecorder:
     """Reads each stream before and after masking. Users see only text from the masked one."""
 
     def __init__(
-        self, secrets: Iterable[str] = (), external: Mapping[str, str] | None = None
+        self,
+        secrets: Iterable[str] = (),
+        external: Mapping[str, str] | None = None,
+        of_host: Sequence[Credential] = (),
     ) -> None:
-        """`external` has those of the secrets, by name, that no output may contain."""
+        """`external` has those of the secrets, by name, that no output may contain.
+
+        The host's credentials are a guess. They change what users see, and nothing else.
+        """
         self._external = external or {}
         self._secrets = tuple(secrets)
+        self._of_host = of_host
+        self._host_mask = CredentialMask(of_host)
+        self._secret_masks = {it: Mask(self._secrets) for it in (STDOUT, STDERR) if of_host}
+        """They replace the masks of the log, which also hide the host's credentials."""
         self._raw = _Reader()
         self._masked = _Reader() if self._secrets else self._raw
         self._is_complete = True
 
     def feed_raw(self, stream: int, data: bytes) -> None:
         self._raw.feed(stream, data)
+        if self._secrets and self._of_host:
+            self._masked.feed(stream, self._secret_masks[stream].feed(data))
 
     def feed_masked(self, stream: int, data: bytes) -> None:
-        if self._secrets:
+        if self._secrets and not self._of_host:
             self._masked.feed(stream, data)
 
     def catch_up(self, spool: int, *, is_complete: bool) -> None:
@@ -103,7 +117,10 @@ class OutputRecorder:
 
     def record(self, *, is_log_complete: bool) -> dict[str, Any] | None:
         """Return the record, or None if the stored log gives the same result."""
+        for stream, mask in self._secret_masks.items():
+            self._masked.feed(stream, mask.end())
         raw, masked = self._raw.end(), self._masked.end()
+        is_log_exact = is_log_complete and not self._of_host
 
         def shown(name: str) -> str:
             return name if name in masked.values or name in masked.rejected else MASKED
@@ -112,9 +129,9 @@ class OutputRecorder:
         changed: dict[str, dict[str, str]] = {}
         for name, value in raw.values.items():
             visible = outputs[shown(name)] = masked.values.get(name, MASKED)
-            if visible != value or MASKED in visible:
+            if visible != value or MASKED in self._without_credentials(visible):
                 changed.setdefault(shown(name), {})[name] = value
-        rejected = {shown(name): cause for name, cause in raw.rejected.items()}
+        rejected = {self._without_credentials(shown(name)): it for name, it in raw.rejected.items()}
         for name, secret in _external_secrets_in(changed, self._external).items():
             del outputs[name], changed[name]
             rejected[name if len(rejected) < REJECTED_MAX else UNNAMED] = (
@@ -131,7 +148,7 @@ class OutputRecorder:
             changed
             or rejected
             or items.error
-            or ((outputs or items.values or warnings) and not is_log_complete)
+            or ((outputs or items.values or warnings) and not is_log_exact)
         ):
             return None
         mask = Mask(self._secrets)
@@ -140,13 +157,16 @@ class OutputRecorder:
             for name, values in changed.items()
         }
         return {
-            "outputs": outputs,
+            "outputs": {name: self._without_credentials(it) for name, it in outputs.items()},
             "rejected": rejected,
             "unmasked": unmasked,
             "items": [*items.values],
             "items_error": items.error,
-            "warnings": warnings,
+            "warnings": tuple(map(self._without_credentials, warnings)),
         }
+
+    def _without_credentials(self, text: str) -> str:
+        return self._host_mask.masked(text) if self._of_host else text
 
 
 def _external_secrets_in(

@@ -14,11 +14,10 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import Final
 
+from croncord.text.credentials import CHARACTERS_MIN
 from croncord.text.cuts import without_open_end
 
 STARS: Final = b"***"
-CHARACTERS_MIN: Final = 4
-"""A shorter value would match everywhere."""
 _LINE_BYTES_MIN: Final = 8
 _LOOK_BYTES: Final = 16
 _ESCAPE: Final = b"\x1b"

@@ -133,8 +133,8 @@ class Started(NamedTuple):
     """Message for the user, normally empty."""
     at: float
     """Start time on the `boottime` clock."""
-    credentials: dict[str, str] | None = None
-    """Those among the variables that the host has added."""
+    from_host: dict[str, str] | None = None
+    """The variables that PAM has added."""
 
 
 def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:

@@ -23,14 +23,15 @@ from typing import Any, Final, NamedTuple, NoReturn
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
 from croncord.node.shim.control_socket import Control, PollLoop, listen_at
+from croncord.node.shim.host_masking import host_credentials, log_mask
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, look, marks_of
 from croncord.node.shim.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
 from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import OutputRecorder
-from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime, discard_output, script_oom_score
 from croncord.node.shim.usage import Gauge, cpu_seconds
+from croncord.text.credentials import Credential
 
 DRAIN_SECONDS: Final = 2.0
 """How long to keep reading after the script exits while another process holds its pipes open."""
@@ -148,7 +149,7 @@ class Shim:
         self._marks = marks_of(order["run_id"], order["attempt"])
         self._result = files.result
         self._spool = files.spool
-        self._capture = self._new_capture({})
+        self._capture = self._new_capture([])
         self._loop = PollLoop()
         on_kill = functools.partial(self._begin_ending, "killed")
         self._control = Control(files.server, self._loop, on_kill)
@@ -171,13 +172,13 @@ class Shim:
         self._group: Cgroup | None = None
         self._gauge = Gauge(order["memory_bytes"], order["processes"])
 
-    def _new_capture(self, of_host: dict[str, str]) -> Capture:
-        """Treat the host's credentials like external secrets, since logs are replicated."""
-        order, secrets = self._order, [*self._secrets, *of_host.values()]
+    def _new_capture(self, of_host: list[Credential]) -> Capture:
+        """Mask the host's credentials too, since logs are replicated."""
+        order, secrets = self._order, self._secrets
         tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
-        masks = {stream: Mask(secrets) for stream in (STDOUT, STDERR)}
+        masks = {stream: log_mask(secrets, of_host) for stream in (STDOUT, STDERR)}
         external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
-        recorder = OutputRecorder(secrets, of_host | external)
+        recorder = OutputRecorder(secrets, external, of_host)
         return Capture(self._spool, order["log_bytes"] - tail_bytes, tail_bytes, masks, recorder)
 
     def supervise(self, report_ready: Callable[[], None]) -> None:
@@ -278,8 +279,8 @@ class Shim:
         return launch(self._order)
 
     def _adopt(self, launched: Launched) -> None:
-        if launched.credentials:
-            self._capture = self._new_capture(launched.credentials)
+        if of_host := host_credentials(launched.from_host or {}):
+            self._capture = self._new_capture(of_host)
         self._main = launched.pid
         main = look(launched.pid)
         known = {

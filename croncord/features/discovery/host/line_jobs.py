@@ -8,7 +8,7 @@ from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.line_environment import LineEnvironment
 from croncord.features.discovery.host.line_signals import LineSignals
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.masking import has_credential, masked
+from croncord.features.discovery.host.masking import CREDENTIAL_WARNING, masked
 from croncord.features.discovery.host.missed_times import line_misfire
 from croncord.features.discovery.messages import SCRIPT_OF_IMPORT, Difference
 from croncord.features.imports.crontab import Entry as CronEntry
@@ -20,7 +20,7 @@ from croncord.features.imports.crontab.hazards import (
 )
 from croncord.features.imports.crontab.names import name_for, task_of
 from croncord.features.imports.crontab.origin import field_digests
-from croncord.text.credentials import looks_like_credential
+from croncord.text.credentials import has_credential, is_credential
 
 _NETWORK: Final = Difference(
     kind="network",
@@ -69,12 +69,9 @@ class LineJobs:
         digests[SCRIPT_OF_IMPORT] = item.spec.origin.imported["script"]
         found.spec = replace(spec, origin=replace(spec.origin, imported=digests))
         if has_credential(line.text) or any(
-            map(looks_like_credential, line.environment, line.environment.values())
+            map(is_credential, line.environment, line.environment.values())
         ):
-            found.warnings.append(
-                "the entry seems to contain a credential, which every viewer of the job can "
-                "read; move it to a secret"
-            )
+            found.warnings.append(CREDENTIAL_WARNING)
         if starts_croncord(line.command):
             found.differences.append(_WATCHDOG)
         elif repairs_network(line.command):

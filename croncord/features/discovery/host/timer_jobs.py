@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Origin
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.masking import has_credential
+from croncord.features.discovery.host.masking import CREDENTIAL_WARNING
 from croncord.features.discovery.host.missed_times import timer_misfire
 from croncord.features.discovery.host.timer_entries import TimerUnits
 from croncord.features.discovery.messages import Difference
@@ -24,6 +24,7 @@ from croncord.features.imports.systemd.host import Directories, host_specifiers
 from croncord.features.imports.systemd.schedule import COUNTS_FROM_IMPORT
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
 from croncord.protocol.systemd_units import UnitState
+from croncord.text.credentials import has_credential
 
 _STARTS_SERVICES_SINCE: Final = 6
 """Below this feature level the service is translated as for an import: a node may still return to
@@ -119,10 +120,7 @@ class TimerJob:
         name = service["Id"]
         copied = units.of_service("ExecStart") + units.of_service("Environment")
         if not self._starts_service and any(map(has_credential, copied)):
-            yield (
-                "the entry seems to contain a credential, which every viewer of the job can read; "
-                "move it to a secret"
-            )
+            yield CREDENTIAL_WARNING
         if service.is_running:
             yield f"{name} is running now and is left alone; the job does not wait for it"
         if service.never_ends:

@@ -8,7 +8,7 @@ from croncord.features.imports.crontab.dialects import DEBIAN, Cron
 from croncord.features.imports.crontab.lines import Assignment, Entry, Line, Refusal
 from croncord.features.imports.crontab.names import name_for
 from croncord.schedule.explain import explain
-from croncord.text.credentials import looks_like_credential
+from croncord.text.credentials import is_credential
 
 DESCRIPTION_MAX = 4000
 MISSED_AFTER_SECONDS = 60
@@ -72,7 +72,7 @@ def describe(line: Line, user: str = "") -> str:
         return f"Line {line.line} is not imported: {line.reason}."
     notes = f" ({'; '.join(line.notes)})" if line.notes else ""
     if isinstance(line, Assignment):
-        value = "" if looks_like_credential(line.name, line.value) else f" to {line.value!r}"
+        value = "" if is_credential(line.name, line.value) else f" to {line.value!r}"
         return f"Line {line.line} sets {line.name}{value} for the lines below.{notes}"
     return f"Line {line.line}: {_sentence(line, line.user or user)}.{notes}"
 

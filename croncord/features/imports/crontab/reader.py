@@ -22,7 +22,7 @@ from croncord.features.imports.crontab.lines import (
 )
 from croncord.features.imports.crontab.times import column_schedule, word_schedule
 from croncord.schedule import check_schedule, zone_info
-from croncord.text.credentials import looks_like_credential
+from croncord.text.credentials import is_credential
 
 _ASSIGNMENT = re.compile(
     r"""(?:(["'])(?P<quoted>[^=]*?)\1|(?P<bare>[^\s=]+))[ \t]*=(?P<value>.*)"""
@@ -201,7 +201,7 @@ def _set_variable(name: str, value: str, settings: _Settings) -> list[str]:
             raise NotImported("HOME must be an absolute path")
         settings.home = value
     settings.environment[name] = value
-    if looks_like_credential(name, value):
+    if is_credential(name, value):
         note = (
             "this looks like a credential, and every viewer of the jobs can read it; to hide it, remove "
             f"this line, store it with `croncord secret set {name}` and add it to the jobs' `secrets`"

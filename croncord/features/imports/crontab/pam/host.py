@@ -15,7 +15,7 @@ from croncord.features.imports.crontab.pam.limits import Limit, UnixUser, limits
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED, PamSettings
 from croncord.features.imports.crontab.pam.stack import Module, modules_of
 from croncord.features.imports.crontab.unix_users import find_user
-from croncord.text.credentials import looks_like_credential
+from croncord.text.credentials import is_credential
 from croncord.text.os_errors import os_error_text
 
 ROOT = Path("/")
@@ -165,7 +165,7 @@ def _importable(
             notes.append(f"{name.partition('=')[0]} is not imported: a job cannot use this name")
         elif not _STORABLE_VALUE.fullmatch(value):
             notes.append(f"{name} is not imported: its value is too long or is not UTF-8 text")
-        elif looks_like_credential(name, value):
+        elif is_credential(name, value):
             credentials.append(name)
         else:
             environment[name] = value

@@ -1,7 +1,8 @@
 import pytest
 
-from croncord.features.discovery.host.masking import has_credential, masked, shown
+from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.messages import TEXT_MAX
+from croncord.text.credentials import has_credential
 
 SECRET = "Zq7hunter2Wx"
 

@@ -8,7 +8,6 @@ import pytest
 from croncord.features.imports.crontab import CRONS, host_files
 from croncord.features.imports.crontab.pam import host as crontab_pam
 from croncord.features.imports.crontab.pam.limits import UnixUser
-from croncord.text.credentials import looks_like_credential
 
 pytestmark = pytest.mark.heavy
 
@@ -211,23 +210,6 @@ def test_credentials_are_withheld_until_the_job_has_the_secret(host, croncord, t
     host.edit("--secret", "https_proxy")
     host.write({"etc/environment": text.replace("ada:hunter2@", "")})
     assert "https_proxy" not in host.run()
-
-
-@pytest.mark.parametrize(
-    ("assignment", "is_credential"),
-    [
-        ("http_proxy=ada:pw@proxy:3128", True),
-        ("AWS_SECRET_ACCESS_KEY=abc", True),
-        ("MYSQL_PWD=abc", True),
-        ("JAVA_TOOL_OPTIONS=-Dhttp.proxyPassword=abc", True),
-        ("https_proxy=http://proxy:3128", False),
-        ("TOKEN_FILE=/etc/token", False),
-        ("KEYMAP=de", False),
-        ("MAILTO=ops@example.com", False),
-    ],
-)
-def test_credentials_are_recognized(assignment, is_credential):
-    assert looks_like_credential(*assignment.split("=", 1)) == is_credential
 
 
 def test_changed_files_update_the_job_but_not_its_edits(host):

@@ -1,0 +1,144 @@
+"""Masks recognized credentials in the output of a script, without damage to ordinary text.
+
+Imported by the shim: standard library only.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from croncord.text.credentials import (
+    CHARACTERS_MIN,
+    Credential,
+    Span,
+    credential_spans,
+    unquoted,
+    url_password_spans,
+)
+
+MASK: Final = "***"
+WORD_CONTEXT: Final = 3
+"""How many characters on each side `WORD_START` and `WORD_END` read."""
+WORD_START: Final = (
+    r"(?:(?<![\w/-])(?<!\w\.)"
+    r"""|(?<=[\s'"]-[A-Za-z])"""  # the value of a short option
+    r"|(?<=/)(?=\w{4,16}@)"  # user/password@database
+    r"|(?<=[\[\d]m)|(?<=\[K)|(?<=\\[nt]))"  # a color, or an escaped line break
+)
+WORD_END: Final = r"(?![\w/]|[.-]\w|://)"
+"""Between the two, a word is no part of another word, a file name, a path or a host name."""
+_LINE_CHARACTERS_MIN: Final = 8
+_VALUES_MAX: Final = 2000
+_CUTS_MAX: Final = 6
+_TRIES_PER_CUT: Final = 8
+"""These three bound the time that a hostile job can cause."""
+_ELLIPSIS: Final = r'"?…'
+
+
+def with_spellings(credentials: Iterable[Credential]) -> list[Credential]:
+    """Add the forms in which programs print each credential, and drop what is never masked."""
+    found: dict[Credential, None] = {}
+    for value, search in credentials:
+        if search == "in_place" and value:
+            found[Credential(value, search)] = None
+        elif search in ("anywhere", "as_word"):
+            forms = (it for it in _spellings(value) if len(it) >= CHARACTERS_MIN)
+            found |= dict.fromkeys(Credential(it, search) for it in forms)
+        if len(found) >= _VALUES_MAX:
+            break
+    return [*found][:_VALUES_MAX]
+
+
+def _spellings(value: str) -> Iterator[str]:
+    unescaped = re.sub(r"\\(.)", r"\1", value)  # by a shell, or by cron before `%`
+    for it in dict.fromkeys((value, unescaped, _percent_decoded(unescaped))):
+        yield it
+        yield " ".join(it.split())
+        yield it.replace("'", "'\\''")  # set -x
+        escaped = it.replace("\\", "\\\\").replace("\n", "\\n")
+        yield escaped.replace("'", "\\'")  # a traceback
+        yield escaped.replace('"', '\\"')  # JSON
+        yield re.sub(r"[ -,/:-@\[-^`{-}]", lambda found: f"%{ord(found[0]):02X}", it)
+    if "\n" in value:
+        lines = map(str.strip, value.splitlines())
+        yield from (it for it in lines if len(it) >= _LINE_CHARACTERS_MIN)
+
+
+def _percent_decoded(value: str) -> str:
+    def decoded(found: re.Match[str]) -> str:
+        return bytes.fromhex(found[0].replace("%", "")).decode(errors="replace")
+
+    return re.sub(r"(?:%[0-9A-Fa-f]{2})+", decoded, value)
+
+
+class CredentialMask:
+    """Masks the given credentials, and the password of every URL."""
+
+    def __init__(self, credentials: Iterable[Credential]) -> None:
+        known = with_spellings(credentials)
+        self._values = {it.value for it in known}
+        self._distinct = [it.value for it in known if it.search == "anywhere"]
+        self._words = [it.value for it in known if it.search == "as_word"]
+
+    def masked(self, text: str, *, is_start_cut: bool = False, is_end_cut: bool = False) -> str:
+        """Also mask the rest of a credential at an ellipsis, and at an end that was cut."""
+        cuts = [it.span() for it in islice(re.finditer(_ELLIPSIS, text), _CUTS_MAX)]
+        if is_start_cut:
+            cuts.append((0, 0))
+        if is_end_cut:
+            cuts.append((len(text), len(text)))
+        spans = url_password_spans(text)
+        if self._values:
+            spans += self._whole_values(text)
+            spans += self._cut_values(text, cuts)
+        parts: list[str] = []
+        end = 0
+        for start, stop in sorted(spans):
+            if not parts or start > end:
+                parts += [text[end:start], MASK]
+            end = max(end, stop)
+        return "".join([*parts, text[end:]])
+
+    def _whole_values(self, text: str) -> Iterator[Span]:
+        yield from _occurrences(text, self._distinct)
+        word_start, word_end = re.compile(WORD_START), re.compile(WORD_END)
+        for start, stop in _occurrences(text, self._words):
+            if word_start.match(text, start) and word_end.match(text, stop):
+                yield start, stop
+        for start, stop in credential_spans(text):
+            value = unquoted(text[start:stop])
+            if value in self._values:
+                after_quote = text.index(value, start)
+                yield after_quote, after_quote + len(value)
+
+    def _cut_values(self, text: str, cuts: Iterable[Span]) -> Iterator[Span]:
+        for before, after in cuts:
+            for value in self._distinct:
+                left = text[max(0, before - len(value)) : before]
+                if size := _overlap(left, value):
+                    yield before - size, before
+                if size := _overlap(value, text[after : after + len(value)]):
+                    yield after, after + size
+
+
+def _occurrences(text: str, values: Iterable[str]) -> Iterator[Span]:
+    for value in values:
+        stop = 0
+        while (start := text.find(value, stop)) >= 0:
+            stop = start + len(value)
+            yield start, stop
+
+
+def _overlap(left: str, right: str) -> int:
+    """Return the length of the longest end of `left` with which `right` begins; 0 if it is short."""
+    if len(right) < CHARACTERS_MIN:
+        return 0
+    at = -1
+    for _ in range(_TRIES_PER_CUT):
+        at = left.find(right[:CHARACTERS_MIN], at + 1)
+        if at < 0:
+            break
+        if right.startswith(left[at:]):
+            return len(left) - at
+    return 0
