@@ -28,6 +28,7 @@ _MARKS: Final = re.compile(r"([\\`*_~|\[\]#>])")
 _TAG: Final = re.compile(r"<(?=\S)")
 _MENTION: Final = re.compile(r"(?<![^\W_])@(?=\w)")
 _FENCE: Final = "```"
+_FENCE_START: Final = re.compile(r"`(?=``)")
 
 
 class Address(NamedTuple):
@@ -75,6 +76,11 @@ async def mattermost(to: Address, outbound: OutboundNotification) -> Receipt:
 def without_tags(text: str) -> str:
     """Break up `<url|label>`, `<users/all>` and HTML with an invisible character."""
     return _TAG.sub(f"<{_BREAK}", text)
+
+
+def _without_fences(text: str) -> str:
+    """Break up every run of three or more backticks, which could begin or end a code block."""
+    return _FENCE_START.sub(f"`{_BREAK}", text)
 
 
 def _no_mentions(text: str) -> str:
@@ -217,7 +223,7 @@ def _message(
 
     def plain(words: str) -> str:
         if marks is None:
-            return escaped(words.replace(_FENCE, f"``{_BREAK}`"))
+            return escaped(_without_fences(words))
         return marks.sub(r"\\\1", escaped(words))
 
     lines = [f"CronCord: {outbound.headline}.", *outbound.lines]
@@ -226,7 +232,7 @@ def _message(
     head = "\n".join(filter(None, (plain(words), link)))
 
     def code(said: str) -> str:
-        return escaped(said.replace(_FENCE, f"``{_BREAK}`"))
+        return escaped(_without_fences(said))
 
     room = limit - _utf16(head) - 2 * len(_FENCE) - 3
     said = code(_longest_suffix(output(outbound.notice), room, lambda part: _utf16(code(part))))

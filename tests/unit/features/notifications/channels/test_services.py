@@ -100,6 +100,16 @@ async def test_a_service_takes_the_end_of_any_output(senders, kind, characters):
     assert "the last line" in there.shown[0]
 
 
+@pytest.mark.parametrize("kind", ["slack", "mattermost", "discord", "google-chat"])
+async def test_no_run_of_backticks_ends_the_code_block(senders, kind):
+    runs = " ".join("`" * count for count in range(1, 13))
+    with service(kind) as there:
+        alert = delivery(excerpt=f"{runs}\n`````\n[a](b)", error=runs, detail=runs, work=runs)
+        await senders.send(state(), channel(kind, there.url), alert)
+    _, code, after = there.shown[0].split("```")
+    assert (code.endswith("[a](b)\n"), after) == (True, "")
+
+
 @pytest.mark.parametrize("kind", sorted(SERVICES.keys() - {"pagerduty"}))  # shows only a summary
 async def test_an_approval_request_with_long_values_is_delivered_and_marks_omissions(senders, kind):
     values = {"AMOUNT": "99999"} | {f"NOTE{number}": "*€" * 400 for number in range(39)}
