@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from croncord.config.settings import Settings
 from croncord.domain.notifications.model import Channel, Delivery
 from croncord.features.notifications.alerts.anomalies import UnusualRuns
@@ -19,6 +21,7 @@ from croncord.features.notifications.problems.findings import Findings
 from croncord.features.notifications.problems.reporter import ProblemReporter
 from croncord.features.notifications.weekly_report import WeeklyReport
 from croncord.service import Services
+from croncord.service.problems.masking import masked_notice
 from croncord.service.supervisor import Tasks
 from croncord.state.state import ClusterState
 
@@ -30,7 +33,9 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     sinks = Senders(
         node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy
     )
-    alertmanagers = Alertmanagers(replica=replica, clock=clock, address_of=sinks.address_of)
+    alertmanagers = Alertmanagers(
+        replica=replica, clock=clock, address_of=sinks.address_of, record_of=ledger.get
+    )
 
     async def send(
         state: ClusterState, channel: Channel, delivery: Delivery, on_sent: Callable[[], None]
@@ -38,7 +43,8 @@ def tasks(services: Services, settings: Settings) -> Tasks:
         if channel.kind == "alertmanager":
             return await alertmanagers.send(state, channel, delivery)
         delivery = await with_output(delivery, channel, ledger, services.logs)
-        return await sinks.send(state, channel, delivery, on_sent)
+        notice = masked_notice(state, ledger.get, delivery.notice)
+        return await sinks.send(state, channel, replace(delivery, notice=notice), on_sent)
 
     yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run
     findings = Findings(services.state_client.problems, ledger.get)

@@ -10,7 +10,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
-from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
+from croncord.domain.runs.failure_cause import Cause, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.status import status
 from croncord.domain.runs.status_style import reason_words
@@ -25,6 +25,7 @@ from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job, job_ids_with_tags
 from croncord.service.paging import page
+from croncord.service.problems.masking import mask_of_run, masked_cause
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
 from croncord.state.failures.reading import failures_of, jobs_with_failures
@@ -207,7 +208,9 @@ class FailureService:
     def _detail(self, caller: Caller, run_id: str) -> str:
         state = self._state_client.state
         run = state.run(run_id) or self._ledger.get(run_id)
-        return redact_run(state, self._ledger, caller, run).detail if run else ""
+        if run is None or not run.detail:
+            return ""
+        return mask_of_run(state, run).detail(redact_run(state, self._ledger, caller, run).detail)
 
     def cannot_rerun(self, failure: OpenFailure, *, is_by_id: bool = False) -> str:
         """Return why a failure cannot be rerun; empty if it can."""
@@ -240,11 +243,12 @@ class FailureService:
             )
             if may_name_upstream and not sees_all(caller):
                 run = run_record(state, self._ledger, entry.id)
-                cause = cause_of(redact_run(state, self._ledger, caller, run))
+                cause = masked_cause(state, redact_run(state, self._ledger, caller, run))
         except NotFound:
             return unknown_cause(failure.job_id, entry.state)
         return cause
 
     def _read_cause(self, run_id: str) -> tuple[Cause, bool]:
-        run = run_record(self._state_client.state, self._ledger, run_id)
-        return cause_of(run), run.reason is Reason.START_FAILED and bool(run.upstream)
+        state = self._state_client.state
+        run = run_record(state, self._ledger, run_id)
+        return masked_cause(state, run), run.reason is Reason.START_FAILED and bool(run.upstream)

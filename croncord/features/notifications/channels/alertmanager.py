@@ -16,6 +16,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.notifications.model import Channel, Delivery, Kind, Notice
 from croncord.domain.notifications.routing import channels_of
 from croncord.domain.notifications.text import circumstances, headline, link_to, output
+from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.features.notifications.alerts.active import (
     Labels,
@@ -28,6 +29,7 @@ from croncord.features.notifications.alerts.active import (
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.context import base_url, job_facts
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt, post_json
+from croncord.service.problems.masking import masked_notice
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
@@ -101,11 +103,17 @@ class Alertmanagers:
     """Runs on every node, so that a new leader knows what to resolve. Only the leader resends."""
 
     def __init__(
-        self, *, replica: Replica, clock: Clock, address_of: Callable[[Channel], Address]
+        self,
+        *,
+        replica: Replica,
+        clock: Clock,
+        address_of: Callable[[Channel], Address],
+        record_of: Callable[[str], Run | None],
     ) -> None:
         self._replica = replica
         self._clock = clock
         self._address_of = address_of
+        self._record_of = record_of
         self._destinations: dict[tuple[str, str], _Destination] = {}
         """By channel name and host."""
         self._no_quorum: Notice | None = None
@@ -245,7 +253,8 @@ class Alertmanagers:
             return await self._post(destination.channel, body)
 
     def _encode(self, labels: Labels, alert: _Alert, lifetime: timedelta) -> _Json:
-        notice, now = alert.notice, self._clock.now()
+        now = self._clock.now()
+        notice = masked_notice(self._replica.state, self._record_of, alert.notice)
         facts = job_facts(self._replica.state, notice)
         annotations = {
             "summary": headline(notice, facts),

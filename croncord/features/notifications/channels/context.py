@@ -16,6 +16,7 @@ from croncord.features.imports.crontab.origin import imported_from
 from croncord.net.addresses import is_wildcard
 from croncord.protocol.ports import LogKey, RunHistory, RunLogs
 from croncord.schedule.zones import zone_info
+from croncord.service.problems.masking import JobMask
 from croncord.state.notifications.alerts import EXCERPT_CHARACTERS
 from croncord.state.state import ClusterState
 
@@ -39,7 +40,7 @@ def job_facts(state: ClusterState, notice: Notice) -> JobFacts:
     job = state.jobs.get(notice.job_id)
     if job is None:
         return JobFacts()
-    facts = JobFacts(job.spec.owner, _description(job.spec))
+    facts = JobFacts(job.spec.owner, JobMask([job]).text(_description(job.spec)))
     with suppress(ScheduleError):  # time zone data can differ between nodes
         facts = facts._replace(zone=zone_info(job.spec.timezone))
     return facts

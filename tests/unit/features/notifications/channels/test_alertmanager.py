@@ -50,7 +50,10 @@ class Cluster:
     def start(self, name):
         seat = self.seats.setdefault(name, Seat(self.harness.replica, name))
         self.nodes[name] = Alertmanagers(
-            replica=seat, clock=self.harness.clock, address_of=lambda _: self.address
+            replica=seat,
+            clock=self.harness.clock,
+            address_of=lambda _: self.address,
+            record_of=lambda _: None,
         )
 
     def fail_over(self):

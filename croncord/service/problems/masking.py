@@ -1,0 +1,144 @@
+"""Masks a job's credentials in what its runs contribute to problems and notifications.
+
+Records and logs keep the text as it was printed. Masking it when it is read also covers runs of
+earlier releases, and changes nothing in the replicated state.
+"""
+
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.text import CUT_MARK
+from croncord.domain.runs.failure_cause import Cause, cause_of, error_of
+from croncord.domain.runs.record import Run
+from croncord.state.state import ClusterState
+from croncord.text.ansi import readable
+from croncord.text.credential_masking import CredentialMask
+from croncord.text.credentials import Credential, credentials_in_command, credentials_in_variable
+
+_SCANNED_CHARACTERS: Final = 64 * 1024
+"""Of a script, and of all variables together, because the event loop waits for the scan."""
+_CUT_FROM: Final = 500
+"""No shorter excerpt or detail has been cut to a limit."""
+
+
+class JobMask:
+    """Masks the credentials in these versions of a job, and in the variables of its run."""
+
+    def __init__(self, versions: Sequence[Job], run: Run | None = None) -> None:
+        found = [*_in_variables(tuple(run.environment.items()))] if run else []
+        for it in reversed(versions):
+            found += _in_spec(it.spec)
+        self._mask = CredentialMask(dict.fromkeys(found))
+        self._is_known = bool(versions)
+
+    def text(self, text: str, *, is_start_cut: bool = False, is_end_cut: bool = False) -> str:
+        def masked(words: str) -> str:
+            return self._mask.masked(words, is_start_cut=is_start_cut, is_end_cut=is_end_cut)
+
+        result = masked(text)
+        # Escape sequences can split a value, and every view removes them.
+        plain = readable(result)
+        if plain != result and (masked_plain := masked(plain)) != plain:
+            return masked_plain
+        return result
+
+    def printed(self, text: str) -> str:
+        """Mask what a script printed. Withhold it if the job's definition is no longer known."""
+        if not self._is_known:
+            return ""
+        if text.startswith(CUT_MARK):
+            return CUT_MARK + self.text(text.removeprefix(CUT_MARK), is_start_cut=True)
+        return self.text(text, is_start_cut=len(text) >= _CUT_FROM)
+
+    def detail(self, text: str) -> str:
+        *lines, last = text.split("\n")
+        masked_last = self.text(last, is_end_cut=len(text) >= _CUT_FROM)
+        return "\n".join([*map(self.text, lines), masked_last])
+
+    def work(self, text: str) -> str:
+        """Mask `Work.text`, which cuts the value of each parameter."""
+        return ", ".join(self.text(it, is_end_cut="=" in it) for it in text.split(", "))
+
+
+def mask_of_run(state: ClusterState, run: Run) -> JobMask:
+    version = state.job_version(run.job_id, run.job_version)
+    return JobMask([version] if version else [], run)
+
+
+def masked_cause(state: ClusterState, run: Run) -> Cause:
+    """Keep the ID, by which earlier releases have reported the problem."""
+    cause = cause_of(run)
+    if not cause.message:
+        return cause
+    mask = mask_of_run(state, run)
+    shown = replace(
+        run,
+        error=mask.printed(run.error),
+        excerpt="" if run.error else mask.printed(run.excerpt),
+        detail=mask.detail(run.detail),
+    )
+    return Cause(cause.id, error_of(shown))
+
+
+def masked_notice(
+    state: ClusterState, record_of: Callable[[str], Run | None], notice: Notice
+) -> Notice:
+    """Return a notification as every channel must get it."""
+    if notice.problems:
+        notice = replace(
+            notice, problems=tuple(_masked_change(state, it) for it in notice.problems)
+        )
+    if not notice.job_id or not (notice.excerpt or notice.error or notice.detail or notice.work):
+        return notice
+    run = state.run(notice.run_id) or record_of(notice.run_id)
+    mask = mask_of_run(state, run) if run else _mask_of_job(state, notice.job_id)
+    return replace(
+        notice,
+        excerpt=mask.printed(notice.excerpt),
+        error=mask.printed(notice.error),
+        detail=mask.detail(notice.detail),
+        work=mask.work(notice.work),
+    )
+
+
+def _masked_change(state: ClusterState, change: ProblemChange) -> ProblemChange:
+    """Earlier releases have stored the cause of a failure as it was printed."""
+    if not change.detail or not change.key.startswith("failure/"):
+        return change
+    return replace(change, detail=_mask_of_job(state, change.job_id).printed(change.detail))
+
+
+def _mask_of_job(state: ClusterState, job_id: str) -> JobMask:
+    """For text of an unknown run, which any retained version may have printed."""
+    return JobMask(state.versions.get(job_id, ()))
+
+
+def _in_spec(spec: JobSpec) -> Iterator[Credential]:
+    yield from _in_variables((*spec.environment.items(), *spec.default_parameter_values().items()))
+    arguments = shlex.join((*spec.container.command, *spec.container.args))
+    # An import can move the line's command into quotes or a here-document.
+    for command in filter(None, (spec.origin.line, arguments, spec.script)):
+        yield from _in_command(command[:_SCANNED_CHARACTERS])
+
+
+@lru_cache(maxsize=64)
+def _in_variables(variables: tuple[tuple[str, str], ...]) -> tuple[Credential, ...]:
+    found: list[Credential] = []
+    room = _SCANNED_CHARACTERS
+    for name, value in sorted(variables, key=lambda it: len(it[1])):
+        room -= len(value)
+        if room < 0:
+            break
+        found += credentials_in_variable(name, value)
+    return tuple(found)
+
+
+@lru_cache(maxsize=64)
+def _in_command(command: str) -> tuple[Credential, ...]:
+    return tuple(credentials_in_command(command))
