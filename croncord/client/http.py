@@ -36,6 +36,7 @@ ANSWER_SECONDS = 30
 PATIENCE_SECONDS = 10.0
 """How long 503 responses are retried: enough for several elections."""
 _PAUSE_SECONDS = 0.25
+_ANY_ENDPOINT = "/api/v1/nodes"
 _PAGE = 100
 _CHECK_BEFORE_RETRY = "Check whether the change was applied before you retry."
 _HELP_LINK = re.compile(r'<(/[\w/#%.~-]+)>; rel="help"')
@@ -163,6 +164,28 @@ class Transport:
                     raise problem
                 failures.append(problem)
         raise _summary(failures)
+
+    async def reaches_node(self) -> bool:
+        """Whether the first URL is that of a node. It gets no token. Raises Unreachable."""
+        url = self._urls[0]
+        anonymous = Transport(replace(self._connection, token="", local_token=""))
+        request = Request(method="GET", path=_ANY_ENDPOINT, query={})
+        deadline = time.monotonic() + self._patience_seconds
+        while True:
+            try:
+                answer = await anonymous._once(url, request)
+            except NotSent as e:
+                raise self._unreachable(url, e.cause) from e
+            except ResponseLost as e:
+                raise self._unreachable(url, e) from e
+            if "Croncord-Node" in answer.headers:
+                return True
+            # A proxy responds like this while its node restarts.
+            if answer.status not in (502, 503, 504):
+                return False
+            if time.monotonic() + _PAUSE_SECONDS > deadline:
+                raise self._error_of(request, answer)
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _call(self, request: Request, retry_unreachable_seconds: float = 0) -> Answer:
         begun = time.monotonic()

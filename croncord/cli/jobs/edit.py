@@ -22,6 +22,7 @@ from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.jobs.printing import print_saved
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.client.http import Transport
@@ -130,6 +131,8 @@ async def create_job(client: Transport, args: argparse.Namespace) -> None:
             "--command or --script is required",
             hint="Add `--command 'COMMAND'` for a command line, or `--script FILE` for a script.",
         )
+    if fields.get("heartbeat"):
+        await require_node_url(client, args, "Omit --url: this command prints the job's ping URL.")
     job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
     url = await _create_ping_url(client, job.value) if job.value.heartbeat else ""
     if url:
@@ -166,6 +169,9 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     fields, changes = fields_of(args), list_changes(args)
     if args.new_name is not None:
         fields["name"] = args.new_name
+    if args.command is None and "script" not in fields:
+        hint = "To make the job call a URL, use --command 'curl -fsS URL'."
+        await require_node_url(client, args, hint)
     job = await get_job(client, args.jobs[0])
     for remark in apply_list_changes(fields, job.json, changes):
         note(remark)

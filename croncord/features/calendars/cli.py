@@ -5,6 +5,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, echo, note, print_fields, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
 from croncord.cli.secret_input import read_value
@@ -186,6 +187,8 @@ async def import_file(client: Transport, args: argparse.Namespace) -> None:
 
 async def follow_url(client: Transport, args: argparse.Namespace) -> None:
     url = read_value(args.file, "URL: ").strip()
+    hint = "Omit --url and enter the calendar's URL at the prompt, or use --file."
+    await require_node_url(client, args, hint, subject=url)
     if not url:
         raise Invalid([FieldError("address", "is empty")])
     await _import(client, args, url=url)

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from croncord.cli.calling import connected
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
 from croncord.client.http import Transport
@@ -31,6 +32,8 @@ from croncord.schedule import zone_info
 from croncord.text.files import name_of, read_bytes
 
 Reader = Callable[..., list[Found]]
+
+_URL_HINT = "The import reads only the exported file. It does not call the old scheduler."
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -85,7 +88,7 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
     items = read_found(found, prefix=args.prefix, paused=args.paused, now=now, count=args.count)
     if args.dry_run:
         if args.url or os.environ.get("CRONCORD_URL"):
-            connected(lambda client, _: _check(client, items))(args)
+            connected(lambda client, _: _check(client, args, items))(args)
         else:
             note("note: to also check the jobs against a cluster, pass --url or set CRONCORD_URL")
         if args.json:
@@ -96,20 +99,21 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
             echo(steps.summary(items))
             print_cannot_run(items)
         return exit_code(items)
-    return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
+    return connected(lambda client, _: _create(client, args, items, differs))(args)
 
 
 async def _create(
-    client: Transport, items: list[ImportedJob], differs: str, *, as_json: bool
+    client: Transport, args: argparse.Namespace, items: list[ImportedJob], differs: str
 ) -> int:
+    await require_node_url(client, args, _URL_HINT)
     waiting = [item for item in items if item.waits]
     await _compare(client, items)
     await check_nodes(client, items)
     plan = await ImportPlan.make(client, items)
-    if not as_json:
+    if not args.json:
         steps.print_parsed_jobs(items, differs)
     status = await plan.apply()
-    if as_json:
+    if args.json:
         print_json([steps.as_json(item) for item in items])
     else:
         steps.print_outcome(items)
@@ -131,10 +135,11 @@ async def _compare(client: Transport, items: Sequence[ImportedJob]) -> None:
     compare(items, await current_jobs(client))
 
 
-async def _check(client: Transport, items: Sequence[ImportedJob]) -> None:
+async def _check(client: Transport, args: argparse.Namespace, items: Sequence[ImportedJob]) -> None:
     """Record the cluster's rejections and warnings in the items, without saving."""
     drafts = [copy(item) for item in items]
     try:
+        await require_node_url(client, args, _URL_HINT)
         await _compare(client, drafts)
         await check_nodes(client, drafts)
         await ImportPlan.make(client, drafts)

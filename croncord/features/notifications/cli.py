@@ -6,6 +6,7 @@ from typing import Any, get_args
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret_input import read_value
@@ -19,6 +20,10 @@ from croncord.features.notifications.doctor import warn_of_unreported_failures
 from croncord.operations import ReadInput
 
 _STATES = ("pending", "delivered", "dropped")
+_URL_HINT = (
+    "To set the channel's URL, omit --url and enter it at the prompt of `notification set-channel`, "
+    "or use --file. If the URL is not secret, you can use --address."
+)
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -201,6 +206,10 @@ async def set_channel(client: Transport, args: argparse.Namespace) -> None:
     url = args.address
     if args.file or ("url" in kind.needs and not url):
         url = read_value(args.file, "URL: ").strip()
+    if "url" in kind.needs:
+        await require_node_url(client, args, _URL_HINT, subject=url)
+    elif "url" in kind.takes:
+        await require_node_url(client, args, _URL_HINT, subject=url or None)
     key = ""
     if args.key_file or "key" in kind.needs:
         key = read_value(args.key_file, "Key: ").strip()
@@ -233,6 +242,7 @@ async def set_channel(client: Transport, args: argparse.Namespace) -> None:
 
 
 async def test_channel(client: Transport, args: argparse.Namespace) -> None:
+    await require_node_url(client, args, _URL_HINT)
     reply = await client.call(ops.TEST_CHANNEL, ops.ChannelRef(channel=args.name))
     print_reply(args, reply, _print_test_result)
 

@@ -5,6 +5,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.secret_input import read_value
@@ -142,6 +143,8 @@ def _add_oauth_options(verb: argparse.ArgumentParser) -> None:
 
 async def settings(client: Transport, args: argparse.Namespace) -> None:
     """Apply the given changes, if any, then print the settings."""
+    hint = "For the cluster heartbeat, use --heartbeat-file. For links in messages, use --link."
+    await require_node_url(client, args, hint)
     reply = await client.call(ops.GET_SETTINGS, ReadInput())
     if changes := _changes(args):
         definition = ops.SettingsDefinition(body=_merged(reply.json, changes))

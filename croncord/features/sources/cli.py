@@ -11,6 +11,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.jobs.checks import note_warnings
 from croncord.cli.jobs.plan_output import note_remarks, print_item
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, echo, note, print_fields, print_table
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, duration, entries, whole_number
 from croncord.cli.secret_input import read_value
@@ -151,6 +152,8 @@ def _add_sync(verbs: Verbs[Any]) -> None:
 
 
 async def set_source(client: Transport, args: argparse.Namespace) -> int:
+    hint = "For the URL of the git repository, use --repository."
+    await require_node_url(client, args, hint, subject=args.repository or None)
     query = ops.SourceQuery(source=args.source)
     fields = ops.SourceBody.__struct_fields__
     given = {it: value for it in fields if (value := getattr(args, it, None)) is not None}

@@ -6,6 +6,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_done
+from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
@@ -87,6 +88,11 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 async def create_webhook(client: Transport, args: argparse.Namespace) -> None:
     """Print a new URL and, below it, its shared secret if it has one."""
+    hint = (
+        "Omit --url: this command prints the webhook's URL. To send alerts to a URL, "
+        "use `croncord notification set-channel`."
+    )
+    await require_node_url(client, args, hint)
     purpose = "report" if args.report else "start"
     options = {
         "sender": args.sender,

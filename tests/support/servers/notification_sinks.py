@@ -54,7 +54,7 @@ def http_sink(*, port=0):
             self.end_headers()
             self.wfile.write(said)
 
-        do_GET = do_POST = _take  # noqa: N815  # names that the library looks for
+        do_GET = do_POST = do_PUT = _take  # noqa: N815  # names that the library looks for
 
         def log_message(self, *_):
             pass
