@@ -147,11 +147,11 @@ async def test_a_source_keeps_the_field_and_an_override_that_turned_it_off(backe
     assert state.jobs[job.id].spec.locks == ("db",)
 
 
-async def test_a_team_that_can_only_see_an_adopted_job_can_depend_on_it(backend):
+async def test_a_team_learns_of_unconfirmed_nodes_only_for_jobs_that_it_can_see(backend):
     await add_dump(backend, adopted=True)
     jobs, own = backend.services.jobs, Grant(role="operator", tags=("bi",), run_as=(ANY_USER,))
     team = Caller("user:bi", "viewer", "", grants=(own, Grant()))
-    await jobs.create(team, LOAD | {"tags": ["bi"]})
+    await jobs.create(ADMIN, LOAD | {"tags": ["bi"]})
     assert not (await jobs.get(team, "dump")).autonomous
     assert [it.nodes for it in (await jobs.unconfirmed(team, ReadInput())).items] == [["n2"]]
     limited = Caller("user:bi", "viewer", "", grants=(own,))
