@@ -22,6 +22,7 @@ SPLIT_FILES = {
         "plug_of_the_leader or lost_everything or removed_one_by_one or what_was_removed"
     ],
     "tests/rollout/test_rollout_adoption.py": ["[pip] or [role]"],
+    "tests/rollout/test_rollout_apt_upgrade.py": ["from_0_5"],
     "tests/rollout/test_rollout_autonomous.py": ["lost_quorum", "wrong_clocks", "local_release"],
     "tests/rollout/test_rollout_discovery.py": [
         "odd_files or came_back or each_conflict",
@@ -78,7 +79,7 @@ def files_of(suite, only_default=None):
 
 
 def guest_steps():
-    packages = "package package_13 package_0_5 package_0_5_13"
+    packages = "package package_13 package_0_5 package_0_5_13 latest_package latest_package_13"
     yield Step("guest/build", f"{PYTHON} -m tests.testbed.builds {packages}")
     for debian in (12, 13):
         for it in files_of("guest"):
@@ -124,7 +125,8 @@ STEPS = [
     *(Step(f"previous/{it}", f"{PREVIOUS} {it} {IN_PARALLEL}") for it in SUITES),
     *guest_steps(),
     Step(
-        "rollout/build", f"{PYTHON} -m tests.testbed.builds ansible package old_package package_0_5"
+        "rollout/build",
+        f"{PYTHON} -m tests.testbed.builds ansible package old_package package_0_5 latest_package",
     ),
     *files_of("rollout", {"rollout", "adoption", "apt-upgrade", "role-restore"}),
     *files_of("hosts"),

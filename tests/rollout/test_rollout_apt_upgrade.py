@@ -1,4 +1,4 @@
-"""A busy three-host cluster of 0.5.0 is upgraded with `apt install` alone.
+"""A busy three-host cluster of the latest release, or of 0.5.0, is upgraded with `apt install` alone.
 
 The fixture performs the upgrade. The tests judge it by what the scripts wrote and what the channels
 received, and run in the order in which they stand here.
@@ -17,7 +17,9 @@ from typing import NamedTuple
 
 import pytest
 
+from croncord.domain.feature_level import LEVEL
 from tests.support.manual import blocks
+from tests.support.releases import releases
 from tests.support.system import recorded_entries as recorded
 from tests.support.system.recorded_entries import now, records_of
 from tests.support.system.ssh_hosts import ENDED, Shell, wait_for
@@ -26,13 +28,20 @@ from tests.testbed import builds
 
 pytestmark = pytest.mark.slow
 
+LEVEL_OF_0_5 = 5
+OLD_RELEASES = {
+    "from_latest": (releases()[-1].level, builds.latest_package),
+    "from_0_5": (LEVEL_OF_0_5, builds.package_0_5),
+}
+"""The feature level and the package of each."""
 SECOND = timedelta(seconds=1)
 ON_TIME = 15 * SECOND
 """The longest delay of a start, not counting restarts."""
 DOWN_AFTER = 4 * SECOND
 """A node is down five seconds after its last report, which it sends every second."""
 NOTE = b"""#!/bin/sh
-echo "$1 $CRONCORD_NOMINAL_TIME $(date -u +%FT%T.%6NZ) $CRONCORD_RUN_ID $(id -un)" >>/var/lib/starts
+run=${CRONCORD_RUN_ID:-none}  # the service of an adopted timer has no run ID
+echo "$1 $CRONCORD_NOMINAL_TIME $(date -u +%FT%T.%6NZ) $run $(id -un)" >>/var/lib/starts
 """
 LONG = "echo before; until [ -e /var/lib/finish ]; do sleep 1; done; echo after"
 PERIODIC = {
@@ -76,7 +85,8 @@ class Restart(NamedTuple):
 class Cluster:
     """node1 and node2 run as root, which adoption needs. node3 runs as the package's user."""
 
-    def __init__(self, lab):
+    def __init__(self, lab, old_level):
+        self.old_level = old_level
         self.hosts = [Shell(lab, host) for host in lab.hosts]
         self.first, self.adopting = self.hosts[0], self.hosts[:2]
         self.entries, self.entry_jobs = [], {}
@@ -85,8 +95,8 @@ class Cluster:
         """When each phase began."""
         self.earlier_messages = {}
 
-    def install_old_release(self):
-        old, new = builds.package_0_5(), builds.package()
+    def install_old_release(self, old):
+        new = builds.package()
 
         def install(host):
             if host in self.adopting:
@@ -247,11 +257,15 @@ def due_of(run):
     return datetime.fromisoformat(run["nominal_time"])
 
 
-@pytest.fixture(scope="module")
-def old_cluster(lab):
-    cluster = Cluster(lab)
-    cluster.install_old_release()
-    cluster.phases["0.5.0"] = now()
+@pytest.fixture(scope="module", params=OLD_RELEASES)
+def old_cluster(request, lab):
+    level, package = OLD_RELEASES[request.param]
+    if Shell(lab, lab.hosts[0])("command -v croncord || true").stdout:  # of the previous parameter
+        lab.down()
+        lab.up(3)
+    cluster = Cluster(lab, level)
+    cluster.install_old_release(package())
+    cluster.phases["old release"] = now()
     in_parallel(lambda step: step(), [cluster.adopt, cluster.create_jobs])
     cluster.wait_for_periodic_runs()
     wait_for(lambda: len(cluster.starts("long")) == 3, 60, "the long runs")
@@ -265,12 +279,12 @@ def old_cluster(lab):
 def cluster(old_cluster):
     cluster, first = old_cluster, old_cluster.first
     status = get(first, "/api/v1/cluster")
-    assert status["level"]["agreed"] == 5
+    assert status["level"]["agreed"] == cluster.old_level
     for host in sorted(cluster.hosts, key=lambda it: it.name == status["leader"]):
         cluster.phases[f"upgrade of {host.name}"] = now()
         cluster.upgrade(host)
         cluster.wait_for_periodic_runs()
-    wait_for(lambda: cluster.feature_level() >= 6, 60, "feature level 6")
+    wait_for(lambda: cluster.feature_level() == LEVEL, 60, f"feature level {LEVEL}")
     cluster.phases["upgraded"] = now()
     # The periodic check of a host's entries leaves no trace unless one of them has changed.
     for host in cluster.adopting:
@@ -290,6 +304,8 @@ def histories(cluster):
 @pytest.fixture(scope="module")
 def missed_by_old_leader(cluster, histories):
     """The job of each run that is the accepted loss, by run ID."""
+    if cluster.old_level != LEVEL_OF_0_5:
+        return {}
     return {
         run["id"]: job
         for job in EVERY_NODE
@@ -407,10 +423,11 @@ def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_o
         assert datetime.fromisoformat(it["problem_since"]) < cluster.restarts[0].stopped_at
 
 
-def test_doctor_passes_and_warns_only_of_the_older_adoptions(cluster):
+def test_doctor_passes_and_warns_only_of_adoptions_by_0_5(cluster):
     cluster.first(f"croncord discover keep {shlex.join(cluster.canaries)} --yes")
     assert cluster.first.json("problem list") == []
     lines = cluster.first("croncord doctor").stdout.splitlines()
     # The hosts share this machine's disk.
-    (warning,) = [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
-    assert "adopted before the upgrade" in warning
+    warnings = [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
+    assert len(warnings) == (cluster.old_level == LEVEL_OF_0_5), warnings
+    assert all("adopted before the upgrade" in it for it in warnings)

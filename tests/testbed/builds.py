@@ -19,6 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests import ROOT
+from tests.support.releases import releases
 
 WORK = Path(os.environ.get("CRONCORD_TEST_WORK") or ROOT / "build/testbed").absolute()
 LOCK_FILE = ROOT / "constraints.txt"
@@ -129,6 +130,17 @@ def package_0_5() -> Path:
 @_replaceable
 def package_0_5_13() -> Path:
     return _only(_release("0.5-debian-13", COMMIT_0_5, 13), "*.deb")
+
+
+@_replaceable
+def latest_package() -> Path:
+    """The package of the latest release."""
+    return _only(_release("latest-debian-12", releases()[-1].commit, 12), "*.deb")
+
+
+@_replaceable
+def latest_package_13() -> Path:
+    return _only(_release("latest-debian-13", releases()[-1].commit, 13), "*.deb")
 
 
 @_replaceable
