@@ -34,6 +34,10 @@ from croncord.text.script_outputs import (
 MASKED: Final = STARS.decode()
 INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}
 ITEMS_INCOMPLETE: Final = "the node could not write to its disk, so items may be missing"
+PASSES_CREDENTIAL: Final = (
+    "an output or item seems to contain a credential of the host, which later runs can show "
+    "unmasked; use a secret instead"
+)
 
 _READ_BYTES: Final = 256 * 1024
 
@@ -141,6 +145,8 @@ class OutputRecorder:
         items, warnings = self._raw.items, self._masked.warnings
         if not items.error and items.values != self._masked.items.values:
             items.reject("an item contains a secret")
+        if self._has_credential([*raw.values.values(), *items.values]):
+            warnings = with_annotation(warnings, PASSES_CREDENTIAL)
         if not self._is_complete:
             items.reject(ITEMS_INCOMPLETE)
             rejected |= INCOMPLETE
@@ -164,6 +170,11 @@ class OutputRecorder:
             "items_error": items.error,
             "warnings": tuple(map(self._without_credentials, warnings)),
         }
+
+    def _has_credential(self, values: Iterable[str]) -> bool:
+        """Ignore a password that is an ordinary word, which a value may be too."""
+        text = "\n".join(values)
+        return any(it.search == "anywhere" and it.value in text for it in self._of_host)
 
     def _without_credentials(self, text: str) -> str:
         return self._host_mask.masked(text) if self._of_host else text

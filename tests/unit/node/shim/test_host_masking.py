@@ -5,7 +5,7 @@ import json
 import pytest
 
 from croncord.node.shim.host_masking import host_credentials, log_mask
-from croncord.node.shim.output_record import OutputRecorder
+from croncord.node.shim.output_record import PASSES_CREDENTIAL, OutputRecorder
 from croncord.protocol.log_frames import STDOUT
 
 HOST = {
@@ -49,6 +49,13 @@ def test_outputs_and_items_keep_their_values(secrets):
     assert json.loads(record["unmasked"]["db"]) == {"values": {"db": "backup"}, "secrets": []}
     assert (record["items"], record["items_error"]) == (["part-1", "backup"], "")
     assert (record["warnings"], [*record["rejected"]]) == (("bad ***",), ["***"])
+
+
+@pytest.mark.parametrize("line", [b"::item db:Zq7hunter2Wx", b"::output db=Zq7hunter2Wx"])
+def test_passing_on_a_credential_causes_a_warning(line):
+    record = record_of(line, ())
+    assert record["warnings"] == (PASSES_CREDENTIAL,)
+    assert (record["rejected"], record["items_error"]) == ({}, "")
 
 
 def test_declared_secret_still_voids_the_items():
