@@ -17,10 +17,10 @@ from croncord.features.imports.container_commands import CONTAINER_NOTE, contain
 from croncord.features.imports.crontab.origin import (
     ExistingJob,
     digest_of,
+    import_refusal,
     is_imported,
     name_conflict,
 )
-from croncord.features.imports.own_code import import_refusal
 from croncord.features.imports.source_job import Found
 from croncord.jobfiles.plan import ChangeKind, Difference, merged
 

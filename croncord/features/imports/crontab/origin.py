@@ -6,6 +6,7 @@ imported by release 0.1.0 record their origin only in the description.
 """
 
 import re
+import shlex
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -38,6 +39,11 @@ _OVERWRITTEN_BY_0_1: Final = frozenset(
 """The fields that release 0.1.0 overwrote on every import, even if they were edited."""
 _AS_0_1: Final = JobSpec(name="", script="", overlap="allow")
 """The values that release 0.1.0 left in the other fields."""
+CODE_FIELDS: Final = (
+    *("script", "environment", "parameters", "working_directory", "container", "umask"),
+)
+"""An editor of one of these fields can act as the job's user."""
+_DEFAULTS: Final = JobSpec(name="", script="")
 _DESCRIBED: Final = re.compile(r"From (?P<file>.+), line \d+: (?P<line>.*)", re.DOTALL)
 
 
@@ -274,6 +280,42 @@ def _edited_fields(now: JobSpec, wanted: JobSpec, fields: Sequence[str]) -> list
     }
     overwritten = _OVERWRITTEN_BY_0_1 - {"script"} if now.container.image else _OVERWRITTEN_BY_0_1
     return [name for name in changed if name not in overwritten | from_crontab]
+
+
+def own_code(spec: JobSpec, of_host: JobSpec) -> list[str]:
+    """Return the `CODE_FIELDS` in which a job has something that its host's definition lacks."""
+    found = []
+    for name in CODE_FIELDS:
+        value = getattr(spec, name)
+        if name == "environment":
+            is_own = not value.items() <= of_host.environment.items()
+        else:
+            is_own = value not in (getattr(of_host, name), getattr(_DEFAULTS, name))
+        if is_own:
+            found.append(name)
+    return found
+
+
+def import_refusal(now: JobSpec, updated: JobSpec, of_host: JobSpec) -> str:
+    """Return why a repeated import must not save `updated`; empty if it may.
+
+    Grants limit a job's user and labels. The import must not take an editor's code past either.
+    """
+    fields = own_code(updated, of_host)
+    if not fields:
+        return ""
+    edited = f"the job {now.name} has its own {', '.join(fields)}, which this import would"
+    name = shlex.quote(now.name)
+    review = f"review that with `croncord job show {name}` and `croncord job versions {name}`"
+    if updated.user != now.user:
+        user = updated.user or "the daemon's user"
+        edit = f"croncord job edit {name} --user {shlex.quote(updated.user)}"
+        return f"{edited} run as {user}; {review}, then undo the edit or run `{edit}`"
+    if not now.target.labels.items() <= updated.target.labels.items():
+        return (
+            f"{edited} run on other nodes; {review}, then undo the edit or change the job's target"
+        )
+    return ""
 
 
 def name_conflict(job: Mapping[str, Any]) -> str:

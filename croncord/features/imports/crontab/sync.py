@@ -18,6 +18,7 @@ from croncord.features.imports.crontab.origin import (
     JobsOfCrontabs,
     digest_of,
     free_name,
+    import_refusal,
     name_conflict,
     pairs,
     updated,
@@ -28,7 +29,6 @@ from croncord.features.imports.crontab.pam.settings import (
     with_limits,
     with_pam,
 )
-from croncord.features.imports.own_code import import_refusal
 from croncord.jobfiles.plan import JobChange, plan
 
 _ALL_GONE: Final = (

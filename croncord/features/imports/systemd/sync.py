@@ -17,12 +17,12 @@ from croncord.features.imports.crontab.origin import (
     ImportOrigin,
     field_digests,
     free_name,
+    import_refusal,
     name_conflict,
     updated,
 )
 from croncord.features.imports.crontab.sync import Jobs, planned_update
 from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob, next_runs
-from croncord.features.imports.own_code import import_refusal
 from croncord.features.imports.systemd.conversion import Timer
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS, starts_service
 

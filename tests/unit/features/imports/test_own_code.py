@@ -5,8 +5,7 @@ import json
 import pytest
 
 from croncord.domain.model import JobSpec
-from croncord.features.imports.crontab.origin import digest_of
-from croncord.features.imports.own_code import CODE_FIELDS
+from croncord.features.imports.crontab.origin import CODE_FIELDS, digest_of
 from tests.support.backend.services import ADMIN
 from tests.unit.features.imports.test_atomic_imports import imported
 
