@@ -1,6 +1,6 @@
 """What the pages of jobs say about adopted entries, and the page of a changed entry."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from aiohttp import web
 
@@ -71,9 +71,16 @@ class ChangePage:
             return see_other(f"{PATH}/requests/{adoption.request}")
         [item] = moves.items
         if item.result == "refused":
-            reason = "accept each difference first" if item.is_unconfirmed else item.reason
-            return await self.show(request, reason)
+            return await self.show(request, _refusal(item, post.getall("accept", ())))
         return see_other(f"/jobs/{job.id}", f"{done} {job.name}.")
+
+
+def _refusal(item: ops.PlannedMove, accepted: Iterable[object]) -> str:
+    if not item.is_unconfirmed:
+        return item.reason
+    if not item.kinds.issuperset(map(str, accepted)):
+        return "the job was edited after the preview; review the differences again"
+    return "accept each difference first"
 
 
 async def adoption_note(frame: Frame, request: web.Request, job: JobAnswer) -> Part | None:

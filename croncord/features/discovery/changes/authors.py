@@ -7,12 +7,12 @@ import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobSpec, Target
+from croncord.domain.node_model import Node
 from croncord.domain.runs.placement import matches
 from croncord.domain.source_model import SOURCE_ACTOR
 from croncord.features.discovery.adopted_jobs import is_edited
 from croncord.features.discovery.messages import Difference
-from croncord.features.imports.crontab.origin import digest_of
-from croncord.features.imports.own_code import CODE_FIELDS, own_code
+from croncord.features.imports.crontab.origin import CODE_FIELDS, digest_of, own_code
 from croncord.service import Caller, Services
 from croncord.service.auth.dependency_permissions import grant_holders
 from croncord.service.plans.source_rules import source_caller
@@ -37,7 +37,7 @@ class Part(NamedTuple):
 
 
 class Save(NamedTuple):
-    """The oldest retained version since which a part has had its current value."""
+    """The oldest retained version in which a part had its current value."""
 
     version: Job
     is_first: bool
@@ -62,13 +62,14 @@ class Authors:
     def of_false_origin(self, job: Job, user: str, node: str) -> str:
         """Return who saved the job's `origin`, if they cannot define a job for that user and node."""
         host = self._state.nodes.get(node)
-        if host is None or (job.spec.user == user and matches(job.spec.target, host)):
+        if host is None or _could_act_as(job.spec, user, host):
             return ""
-        author = self._author(self._save(job, Part("origin")).version)
+        version = self._save(job, Part("origin")).version
+        if _could_act_as(version.spec, user, host):
+            return ""
+        author = self._author(version)
         of_entry = replace(job.spec, user=user, target=Target(labels=host.labels), heartbeat=False)
-        if author is None or author.may_define(of_entry):
-            return ""
-        return author.name
+        return "" if author and author.may_define(of_entry) else version.updated_by
 
     def has_unconfirmed_code(self, job: Job) -> bool:
         """Whether the job has code of its own by an author who could not have chosen its user."""
@@ -93,8 +94,9 @@ class Authors:
 
     def _question(self, job: Job, user: str, parts: list[Part]) -> Difference:
         shown = user or "the daemon's user"
+        runs = "already runs" if user == job.spec.user else "would run"
         lines = [
-            f"the job {job.name} would run as {shown} with these parts, which are not from its host"
+            f"the job {job.name} {runs} as {shown} with these parts, which are not from its host"
         ]
         for part in parts:
             lines += self._described(job, part)
@@ -120,7 +122,7 @@ class Authors:
         version, is_first = self._save(job, part)
         if not is_first:
             return not self._has_limited_editor(job.spec)
-        if version.spec.user == job.spec.user:  # saving has checked that
+        if _needed_user(version.spec, job.spec.user):
             return True
         author = self._author(version)
         return author is not None and author.is_granted_user(job.spec)
@@ -130,14 +132,11 @@ class Authors:
         return not all(it.is_granted_user(spec) for it in editors)
 
     def _save(self, job: Job, part: Part) -> Save:
-        found, value = job, part.of(job.spec)
-        for version in reversed(self._state.versions.get(job.id, ())):
-            if version.version < found.version - 1:  # an active run keeps an older version
-                break
-            if part.of(version.spec) != value:
-                return Save(found, is_first=True)
-            found = version
-        return Save(found, is_first=found.version == 1)
+        versions, value = self._state.versions.get(job.id, ()), part.of(job.spec)
+        # Not the latest change of the part: restoring a version does not make an admin its author.
+        found = next((it for it in versions if part.of(it.spec) == value), job)
+        has_predecessor = any(it.version == found.version - 1 for it in versions)
+        return Save(found, is_first=found.version == 1 or has_predecessor)
 
     def _author(self, version: Job) -> Caller | None:
         """Return the account or source that saved a version; None if it no longer exists."""
@@ -146,6 +145,15 @@ class Authors:
             return self._services.access.maker(name, version.updated_at)
         source = SOURCES.of(self._state).get(name.removeprefix(SOURCE_ACTOR))
         return source_caller(source) if source else None
+
+
+def _needed_user(spec: JobSpec, user: str) -> bool:
+    """Whether saving the definition needed the right to that user, or a greater one."""
+    return not spec.heartbeat and spec.user in (user, "root", "")
+
+
+def _could_act_as(spec: JobSpec, user: str, node: Node) -> bool:
+    return _needed_user(spec, user) and matches(spec.target, node)
 
 
 def _as_confirmed(spec: JobSpec) -> JobSpec:

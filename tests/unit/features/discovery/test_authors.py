@@ -30,6 +30,7 @@ pytestmark = pytest.mark.heavy
 
 GRANT = Grant(role="operator", tags=("team-a",), run_as=("nobody",))
 EDITOR = Caller("user:eve", "viewer", "", grants=(GRANT,))
+GONE = Caller("user:gone", "viewer", "", grants=(GRANT,))
 JOB = "app-report"
 LINE = "0 3 * * * root report"
 FORGED = {
@@ -166,13 +167,27 @@ async def test_digests_of_the_command_are_no_proof_of_an_origin_either(host):
     assert (item.job, item.change) == (JOB, "create")
 
 
-async def test_an_origin_by_a_removed_account_needs_the_confirmation(host):
-    await host.backend.services.jobs.create(
-        Caller("user:gone", "viewer", "", grants=(GRANT,)), FORGED
-    )
+async def test_removing_the_author_does_not_make_a_false_origin_count(host):
+    await host.backend.services.jobs.create(GONE, FORGED)
     [item] = (await host.adopt()).items
-    assert (item.is_unconfirmed, spec(host, "scrub").user) == (True, "nobody")
-    assert "script, saved by user:gone" in item.differences[0].text
+    assert (item.job, item.change) == (JOB, "create")
+
+
+async def test_an_import_by_a_removed_account_counts_although_its_user_was_edited(host):
+    admin = Caller(GONE.name, "admin", "")
+    origin = FORGED["origin"] | {"imported": {"user": digest_of("root")}}
+    await host.backend.services.jobs.create(admin, FORGED | {"user": "root", "origin": origin})
+    await host.backend.services.jobs.patch(EDITOR, "scrub", {"user": "nobody"})
+    [item] = (await host.adopt()).items
+    assert (item.result, item.job, spec(host, "scrub").user) == ("started", "scrub", "nobody")
+
+
+async def test_an_origin_that_a_heartbeat_job_got_is_ignored(host):
+    fields = {"name": "scrub", "heartbeat": True, "tags": ["team-a"], "origin": FORGED["origin"]}
+    await host.backend.services.jobs.create(EDITOR, fields)
+    await host.backend.services.jobs.replace(EDITOR, "scrub", FORGED)
+    [item] = (await host.adopt()).items
+    assert (item.job, item.change) == (JOB, "create")
 
 
 async def test_an_editors_import_of_a_line_that_the_grant_allows_is_adopted(host):
@@ -275,11 +290,13 @@ async def test_doctor_does_not_name_an_admins_code(adopted):
     assert await named_by_doctor(adopted) == []
 
 
-async def test_replacing_the_editors_script_ends_the_warning(adopted):
+async def test_replacing_the_editors_script_ends_the_warning_until_it_is_restored(adopted):
     await edit(adopted, script="id\n")
     await take_root_without_confirmation(adopted)
     await edit(adopted, ADMIN, script="report\n")
     assert await named_by_doctor(adopted) == []
+    await adopted.backend.services.jobs.restore(ADMIN, JOB, 3)
+    assert await named_by_doctor(adopted) == [JOB]
 
 
 async def test_later_versions_do_not_hide_the_editors_code(adopted):
