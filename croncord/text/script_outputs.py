@@ -21,6 +21,11 @@ TOO_MANY_ITEMS: Final = f"the list has more than {ITEMS_MAX} items"
 NOTICES_MAX: Final = 20
 """Only the most recent annotations are kept."""
 NOTICE_CHARACTERS_MAX: Final = 500
+PASSES_CREDENTIAL: Final = (
+    "an output or item seems to contain a credential of the host, which the logs of later runs "
+    "do not mask; use a secret instead"
+)
+"""A stored warning. Members recognize it by its text, so never reword it."""
 
 _MARK: Final = b"::"
 _BOM: Final = "\ufeff"

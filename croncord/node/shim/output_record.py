@@ -22,6 +22,7 @@ from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
 from croncord.text.credential_masking import CredentialMask
 from croncord.text.credentials import CHARACTERS_MIN, Credential
 from croncord.text.script_outputs import (
+    PASSES_CREDENTIAL,
     REJECTED_MAX,
     UNNAMED,
     CommandLines,
@@ -34,10 +35,6 @@ from croncord.text.script_outputs import (
 MASKED: Final = STARS.decode()
 INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}
 ITEMS_INCOMPLETE: Final = "the node could not write to its disk, so items may be missing"
-PASSES_CREDENTIAL: Final = (
-    "an output or item seems to contain a credential of the host, which later runs can show "
-    "unmasked; use a secret instead"
-)
 
 _READ_BYTES: Final = 256 * 1024
 

@@ -5,7 +5,7 @@ earlier releases, and changes nothing in the replicated state.
 """
 
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -17,25 +17,32 @@ from croncord.domain.notifications.text import CUT_MARK
 from croncord.domain.runs.failure_cause import Cause, cause_of, error_of
 from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
+from croncord.state.workflows.upstream_runs import FindRun, upstream_ids
 from croncord.text.ansi import readable
 from croncord.text.credential_masking import CredentialMask
 from croncord.text.credentials import Credential, credentials_in_command, credentials_in_variable
+from croncord.text.script_outputs import PASSES_CREDENTIAL
 
 _SCANNED_CHARACTERS: Final = 64 * 1024
 """Of a script, and of all variables together, because the event loop waits for the scan."""
 _CUT_FROM: Final = 500
 """No shorter excerpt or detail has been cut to a limit."""
+_WITHHELD: Final = "(withheld, because an upstream run has passed on a credential of its host)"
 
 
 class JobMask:
-    """Masks the credentials in these versions of a job, and in the variables of its run."""
+    """Masks the credentials in these versions of a job, and in what its run was given."""
 
-    def __init__(self, versions: Sequence[Job], run: Run | None = None) -> None:
-        found = [*_in_variables(tuple(run.environment.items()))] if run else []
+    def __init__(
+        self, versions: Sequence[Job], given: Iterable[Credential] = (), *, withholds: bool = False
+    ) -> None:
+        """With `withholds`, the run was also given a credential whose value is not known here."""
+        found = [*given]
         for it in reversed(versions):
             found += _in_spec(it.spec)
         self._mask = CredentialMask(dict.fromkeys(found))
         self._is_known = bool(versions)
+        self._withholds = withholds
 
     def text(self, text: str, *, is_start_cut: bool = False, is_end_cut: bool = False) -> str:
         def masked(words: str) -> str:
@@ -50,8 +57,10 @@ class JobMask:
 
     def printed(self, text: str) -> str:
         """Mask what a script printed. Withhold it if the job's definition is no longer known."""
-        if not self._is_known:
+        if not self._is_known or not text:
             return ""
+        if self._withholds:
+            return _WITHHELD
         if text.startswith(CUT_MARK):
             return CUT_MARK + self.text(text.removeprefix(CUT_MARK), is_start_cut=True)
         return self.text(text, is_start_cut=len(text) >= _CUT_FROM)
@@ -66,17 +75,26 @@ class JobMask:
         return ", ".join(self.text(it, is_end_cut="=" in it) for it in text.split(", "))
 
 
-def mask_of_run(state: ClusterState, run: Run) -> JobMask:
-    version = state.job_version(run.job_id, run.job_version)
-    return JobMask([version] if version else [], run)
+def mask_of_run(state: ClusterState, record_of: FindRun, run: Run) -> JobMask:
+    """Upstream runs count too, because they pass on outputs, items and their errors."""
+    found = (state.run(it) or record_of(it) for it in upstream_ids(run))
+    upstream = [it for it in found if it is not None]
+    given = [*_in_variables(tuple(run.environment.items()))]
+    for key in dict.fromkeys((it.job_id, it.job_version) for it in upstream):
+        if version := state.job_version(*key):
+            given += _in_spec(version.spec)
+    withholds = any(PASSES_CREDENTIAL in it.messages.warnings for it in upstream)
+    if withholds and run.item:
+        given.append(Credential(run.item, "anywhere"))
+    own = state.job_version(run.job_id, run.job_version)
+    return JobMask([own] if own else [], given, withholds=withholds)
 
 
-def masked_cause(state: ClusterState, run: Run) -> Cause:
+def masked_cause(mask: JobMask, run: Run) -> Cause:
     """Keep the ID, by which earlier releases have reported the problem."""
     cause = cause_of(run)
     if not cause.message:
         return cause
-    mask = mask_of_run(state, run)
     shown = replace(
         run,
         error=mask.printed(run.error),
@@ -86,9 +104,7 @@ def masked_cause(state: ClusterState, run: Run) -> Cause:
     return Cause(cause.id, error_of(shown))
 
 
-def masked_notice(
-    state: ClusterState, record_of: Callable[[str], Run | None], notice: Notice
-) -> Notice:
+def masked_notice(state: ClusterState, record_of: FindRun, notice: Notice) -> Notice:
     """Return a notification as every channel must get it."""
     if notice.problems:
         notice = replace(
@@ -97,7 +113,7 @@ def masked_notice(
     if not notice.job_id or not (notice.excerpt or notice.error or notice.detail or notice.work):
         return notice
     run = state.run(notice.run_id) or record_of(notice.run_id)
-    mask = mask_of_run(state, run) if run else _mask_of_job(state, notice.job_id)
+    mask = mask_of_run(state, record_of, run) if run else mask_of_job(state, notice.job_id)
     return replace(
         notice,
         excerpt=mask.printed(notice.excerpt),
@@ -111,10 +127,10 @@ def _masked_change(state: ClusterState, change: ProblemChange) -> ProblemChange:
     """Earlier releases have stored the cause of a failure as it was printed."""
     if not change.detail or not change.key.startswith("failure/"):
         return change
-    return replace(change, detail=_mask_of_job(state, change.job_id).printed(change.detail))
+    return replace(change, detail=mask_of_job(state, change.job_id).printed(change.detail))
 
 
-def _mask_of_job(state: ClusterState, job_id: str) -> JobMask:
+def mask_of_job(state: ClusterState, job_id: str) -> JobMask:
     """For text of an unknown run, which any retained version may have printed."""
     return JobMask(state.versions.get(job_id, ()))
 

@@ -12,6 +12,7 @@ from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.domain.runs.status_style import reason_words
 from croncord.errors import NotFound
@@ -25,7 +26,7 @@ from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job, job_ids_with_tags
 from croncord.service.paging import page
-from croncord.service.problems.masking import mask_of_run, masked_cause
+from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run, masked_cause
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
 from croncord.state.failures.reading import failures_of, jobs_with_failures
@@ -188,7 +189,7 @@ class FailureService:
             reason=run.reason,
             exit_code=run.exit_code,
             detail="" if cause.message else self._detail(caller, run.id),
-            work=entry.work.text,
+            work=self._work(entry),
             business_date=str(entry.business_date) if entry.business_date else None,
             count=entry.count,
             first_failed_at=iso_utc(entry.since),
@@ -210,7 +211,18 @@ class FailureService:
         run = state.run(run_id) or self._ledger.get(run_id)
         if run is None or not run.detail:
             return ""
-        return mask_of_run(state, run).detail(redact_run(state, self._ledger, caller, run).detail)
+        return self._mask(run).detail(redact_run(state, self._ledger, caller, run).detail)
+
+    def _work(self, failure: OpenFailure) -> str:
+        text, run_id = failure.work.text, failure.run.id
+        if not text:
+            return ""
+        run = self._state_client.state.run(run_id) or self._ledger.get(run_id)
+        mask = self._mask(run) if run else mask_of_job(self._state_client.state, failure.job_id)
+        return mask.work(text)
+
+    def _mask(self, run: Run) -> JobMask:
+        return mask_of_run(self._state_client.state, self._ledger.get, run)
 
     def cannot_rerun(self, failure: OpenFailure, *, is_by_id: bool = False) -> str:
         """Return why a failure cannot be rerun; empty if it can."""
@@ -243,7 +255,7 @@ class FailureService:
             )
             if may_name_upstream and not sees_all(caller):
                 run = run_record(state, self._ledger, entry.id)
-                cause = masked_cause(state, redact_run(state, self._ledger, caller, run))
+                cause = masked_cause(self._mask(run), redact_run(state, self._ledger, caller, run))
         except NotFound:
             return unknown_cause(failure.job_id, entry.state)
         return cause
@@ -251,4 +263,5 @@ class FailureService:
     def _read_cause(self, run_id: str) -> tuple[Cause, bool]:
         state = self._state_client.state
         run = run_record(state, self._ledger, run_id)
-        return masked_cause(state, run), run.reason is Reason.START_FAILED and bool(run.upstream)
+        cause = masked_cause(self._mask(run), run)
+        return cause, run.reason is Reason.START_FAILED and bool(run.upstream)

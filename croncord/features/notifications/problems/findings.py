@@ -20,7 +20,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.status_style import reason_words
 from croncord.service.problems.kinds import KINDS, Problem, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
-from croncord.service.problems.masking import masked_cause
+from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.notifications.alerts import result_notice
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
@@ -111,7 +111,9 @@ class Findings:
             stamp, known = (problem.run_id, problem.summary), self._causes.get(problem.key)
             if known is None or known[0] != stamp:
                 run = state.run(problem.run_id) or self._record_of(problem.run_id)
-                known = self._causes[problem.key] = stamp, _cause(state, run) if run else cause
+                if run is not None:
+                    cause = _cause(mask_of_run(state, self._record_of, run), run)
+                known = self._causes[problem.key] = stamp, cause
             cause = known[1]
         elif problem.kind == "channel":  # only admins may see its response
             cause = Cause("", "")
@@ -183,12 +185,12 @@ def _nodes_ending(state: ClusterState, known: ProblemChange, names: list[str]) -
     return replace(known, name=nodes_problem(known.key, names, None).name, summary=summary)
 
 
-def _cause(state: ClusterState, run: Run) -> Cause:
+def _cause(mask: JobMask, run: Run) -> Cause:
     if run.delegated_to and run.reason is Reason.LATE:
         return Cause("late on its node", "its node did not start the run in time")
     if run.state == "lost" and run.reason is Reason.NODE_DOWN:
         return Cause(NODES, "its node became unreachable during the run")
-    cause = _SHARED_CAUSES.get(run.reason) or masked_cause(state, run)
+    cause = _SHARED_CAUSES.get(run.reason) or masked_cause(mask, run)
     ending = f"exit code {run.exit_code}" if run.exit_code else reason_words(run.reason)
     return Cause(cause.id, cause.message or ending)
 

@@ -6,10 +6,12 @@ import pytest
 
 from croncord.domain.notifications.model import Notice, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK, payload
+from croncord.domain.runs.record import Messages
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.problems import ProblemsQuery
 from croncord.service.problems.masking import masked_notice
 from croncord.text.error_line import shortened
+from croncord.text.script_outputs import PASSES_CREDENTIAL
 from tests.support.backend.services import ADMIN
 
 AT = datetime(2027, 7, 1, 12, tzinfo=UTC)
@@ -42,6 +44,29 @@ async def test_lists_mask_the_error_also_after_an_edit(backend, field):
     assert await problem_details(backend) == ["FATAL: wrong password ***"]
     (failure,) = (await backend.services.failures.list(ADMIN, FailuresQuery())).items
     assert failure.message == "FATAL: wrong password ***"
+
+
+@pytest.mark.parametrize(
+    ("variables", "warnings", "shown"),
+    [(VARIABLES, (), "cannot load ***"), ({}, (PASSES_CREDENTIAL,), "(withheld, because")],
+    ids=["of the upstream job", "of its host"],
+)
+async def test_a_credential_in_an_item_is_masked_downstream(backend, variables, warnings, shown):
+    await backend.job("list", environment=variables)
+    job = await backend.job(after=[{"job": "list"}], for_each={"from": "list"})
+    first = await backend.run("list")
+    await backend.launch(first.id)
+    await backend.finish(first.id, messages=Messages(items=(PASSWORD,), warnings=warnings))
+    (run,) = backend.replica.state.runs_of_job(job.id)
+    await backend.launch(run.id)
+    error = f"cannot load {PASSWORD}"
+    await backend.finish(run.id, "failed", error=error)
+
+    (failure,) = (await backend.services.failures.list(ADMIN, FailuresQuery())).items
+    notice = sent(backend, job_id=job.id, run_id=run.id, error=error, work=f"item {PASSWORD}")
+    assert (failure.work, notice.work) == ("item ***", "item ***")
+    for text in (failure.message, notice.error, *await problem_details(backend)):
+        assert text.startswith(shown)
 
 
 async def test_error_of_a_version_that_is_no_longer_kept_is_withheld(backend):

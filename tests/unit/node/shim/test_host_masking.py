@@ -5,8 +5,9 @@ import json
 import pytest
 
 from croncord.node.shim.host_masking import host_credentials, log_mask
-from croncord.node.shim.output_record import PASSES_CREDENTIAL, OutputRecorder
+from croncord.node.shim.output_record import OutputRecorder
 from croncord.protocol.log_frames import STDOUT
+from croncord.text.script_outputs import PASSES_CREDENTIAL
 
 HOST = {
     "PGPASSWORD": "backup",
