@@ -145,6 +145,35 @@ def test_passwords_of_a_crontab_reach_no_channel_or_problem_list(tmp_path):
         assert any("notifications mask it" in it for it in item["warnings"])
 
 
+@pytest.mark.parametrize("variable", ["API_TOKEN", "DB_PASSWORD"])
+def test_a_credential_that_a_run_passes_on_reaches_no_channel_or_problem_list(tmp_path, variable):
+    first = {
+        "name": "list",
+        "script": f"echo ::item ${variable}; echo ::output value=${variable}",
+        "environment": {"DB_PASSWORD": "Li7hunter2St"},
+        "run_like": "cron",
+    }
+    each = {
+        "name": "each",
+        "script": "echo cannot load $CRONCORD_ITEM with $CRONCORD_OUTPUT_value >&2; exit 1",
+        "after": [{"job": "list"}],
+        "for_each": {"from": "list"},
+    }
+
+    def alerted_channels():
+        paths = [path for _, path, _, body in [*sink.requests] if b"each" in body]
+        return {kind for kind in CHANNELS if any(kind in it for it in paths)}
+
+    with http_sink() as sink, host_and_node(tmp_path) as node:
+        add_channels(node, sink)
+        node.post(f"{API}/jobs", first)
+        node.post(f"{API}/jobs", each)
+        assert run(node, "list")["state"] == "succeeded"
+        wait_for(lambda: alerted_channels() == set(CHANNELS), what="an alert in each channel")
+        shown = [*problem_lists(node), *(body.decode() for *_, body in sink.requests)]
+        assert [it for it in shown if "hunter2" in it or HOST_TOKEN in it] == []
+
+
 def test_failure_and_queued_alerts_of_release_0_6_are_masked_after_the_upgrade(tmp_path):
     release = next(it for it in releases() if it.level == 6)
     with http_sink() as sink, host_and_node(tmp_path, release) as node:
