@@ -150,9 +150,8 @@ class AdoptionPlan:
         """Return the job that was imported from the entry when that had another schedule."""
         imported = self._imported
         for job in imported.remaining(node, entry, taken):
-            if adopted_jobs.has_same_command(job, wanted) and imported.is_credible(
-                job, node, entry
-            ):
+            has_same_command = adopted_jobs.has_same_command(job, wanted)
+            if has_same_command and imported.is_credible(job, node, entry):
                 return job
         return None
 

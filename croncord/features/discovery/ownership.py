@@ -1,4 +1,4 @@
-"""Pairs a host's entries with adoptions and imported jobs, and finds conflicts. Pure."""
+"""Pairs a host's entries with adoptions and imported jobs, and finds conflicts."""
 
 from collections import defaultdict
 from collections.abc import Iterator

@@ -68,12 +68,12 @@ def require_variables(
 
 def require_same_user(state: ClusterState, job: Job, run: Run) -> None:
     """Raise Conflict if repeating the run would give its requester's variables another Unix user."""
-    names = ungranted_variables(state, run, job.spec)
     own = state.job_version(job.id, run.job_version)
+    if own is not None and own.spec.user == job.spec.user:
+        return
+    names = ungranted_variables(state, run, job.spec)
     if own is None:  # an editor can push the version, and so its user, out of the history
         names = [it for it in names if can_run_code(it)]
-    elif own.spec.user == job.spec.user:
-        return
     if names:
         raise Conflict(
             f"cannot repeat run {run.id} with the variable {join_names(names)} from "

@@ -208,7 +208,7 @@ class FailureService:
 
     def _detail(self, caller: Caller, run_id: str) -> str:
         state = self._state_client.state
-        run = state.run(run_id) or self._ledger.get(run_id)
+        run = self._record(run_id)
         if run is None or not run.detail:
             return ""
         return self._mask(run).detail(redact_run(state, self._ledger, caller, run).detail)
@@ -217,9 +217,12 @@ class FailureService:
         text, run_id = failure.work.text, failure.run.id
         if not text:
             return ""
-        run = self._state_client.state.run(run_id) or self._ledger.get(run_id)
+        run = self._record(run_id)
         mask = self._mask(run) if run else mask_of_job(self._state_client.state, failure.job_id)
         return mask.work(text)
+
+    def _record(self, run_id: str) -> Run | None:
+        return self._state_client.state.run(run_id) or self._ledger.get(run_id)
 
     def _mask(self, run: Run) -> JobMask:
         return mask_of_run(self._state_client.state, self._ledger.get, run)
@@ -233,7 +236,7 @@ class FailureService:
             )
         state = self._state_client.state
         job = state.jobs.get(failure.job_id)
-        run = state.run(failure.run.id) or self._ledger.get(failure.run.id)
+        run = self._record(failure.run.id)
         if (job and job.spec.heartbeat) or (run and run.trigger is Trigger.ELSEWHERE):
             return "The job runs outside CronCord. Run it again there, or acknowledge this."
         if not is_by_id and may_be_reported(state, failure):
