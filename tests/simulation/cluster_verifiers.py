@@ -218,12 +218,12 @@ def reasons_are_true(scenario) -> Found:
             misfire = scenario.world.account.first_definition_of(run).misfire
             if misfire.policy == "skip" or late > misfire.window_seconds:
                 yield "late", f"caught up against {misfire}: {told(run)}"
-        elif run.trigger is Trigger.SCHEDULE and run.state not in _NEVER_RAN:  # noqa: SIM102 - reads best
+        elif run.trigger is Trigger.SCHEDULE and run.state not in _NEVER_RAN:
             if late > LATE_AFTER_SECONDS + 0.001:
                 yield "late", f"decided {late:.1f} s late as if in time: {told(run)}"
 
 
-def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0912 - one case per reason
+def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0912 - one case per reason
     row, command = verdict.row, verdict.command
     job = verdict.job
     spec = scenario.world.account.definition_of(row)

@@ -299,7 +299,7 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     )
 
 
-def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | None:  # noqa: PLR0911 - one for each cause
+def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | None:
     """Return the clause and the setting for an end that its reason alone would misdescribe."""
     if run.variant == "nothing_after_failure":  # the detail explains it
         return "", "exit_codes.nothing"

@@ -30,7 +30,7 @@ from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
 
-def waits_for(  # noqa: PLR0911 - one for each gate
+def waits_for(
     state: ClusterState,
     run: Run,
     now: datetime,

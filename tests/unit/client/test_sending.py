@@ -185,7 +185,7 @@ async def test_a_refusal_ends_an_upload_that_the_server_does_not_read():
 async def test_a_form_arrives_with_its_files(aiohttp_server, tmp_path, is_pipe):
     async def receive(request):
         async for part in await request.multipart():
-            received.append((part.name, part.filename, await part.read()))  # noqa: PERF401
+            received.append((part.name, part.filename, await part.read()))
         assert (request.content_length is None) == is_pipe
         return web.Response()
 

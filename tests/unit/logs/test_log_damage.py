@@ -67,7 +67,7 @@ async def test_a_reader_gets_what_is_sound_and_is_told_of_the_gap(tmp_path, chan
 
         async def read():
             async for chunk in store.read(KEY):
-                chunks.append(chunk)  # noqa: PERF401 - what came before the error counts
+                chunks.append(chunk)
 
         with pytest.raises(StoreError, match="corrupted"):
             await read()

@@ -44,7 +44,7 @@ INSTANTS = [NOON, at(-60), at(0.001), at(59), at(60), at(61), at(120), at(1e6), 
 NAMES = ["a", "b", "c", "id-a", "id-b", "id-c", "n1", "n2", "n3", "lunch", "b1", "db", "x=1", ""]
 
 
-def strategy_for(kind, words, fields):  # noqa: PLR0911  # one line per kind of type
+def strategy_for(kind, words, fields):  # one line per kind of type
     """Return a strategy for a type as commands use it; words are tried where text is wanted."""
     while typing.get_origin(kind) is typing.Annotated:
         kind = typing.get_args(kind)[0]
