@@ -16,7 +16,7 @@ from croncord.node.autonomous.ports import LocalHost
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.delegations.reports import EXCESS_MAX, JobReport, ReportRuns
-from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster.loop import simulate
 from tests.support.backend.volatile_store import VolatileStore
 from tests.support.builders import Cluster, at, node
 

@@ -33,7 +33,7 @@ def scenes(level: int) -> Iterator[Journal]:
 
 def stories() -> Iterator[Journal]:
     """Yield the committed commands of simulated clusters. Older releases cannot run this simulation."""
-    from tests.simulation.cluster_scenario import plan_of, run_scenario  # noqa: PLC0415
+    from tests.simulation.cluster.scenario import plan_of, run_scenario  # noqa: PLC0415
 
     logging.disable()  # what fails on purpose is no news
     for seed in SEEDS:

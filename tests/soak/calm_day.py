@@ -24,8 +24,8 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import JobSpec
 from croncord.state.jobs import PutJob
 from croncord.state.requests import AppliedRequests
-from tests.simulation.cluster_loop import simulate
-from tests.simulation.cluster_world import SimulatedNode, World
+from tests.simulation.cluster.loop import simulate
+from tests.simulation.cluster.world import SimulatedNode, World
 
 PERIODS_MINUTES = (1, 2, 5, 10, 20)
 

@@ -20,7 +20,7 @@ from croncord.service.cluster.worker_queues import (
     StartBurst,
 )
 from croncord.state.apply import apply
-from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster.loop import simulate
 from tests.support.builders import Cluster
 
 BATCH, YIELD_SECONDS = RESULTS

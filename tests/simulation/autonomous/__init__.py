@@ -1,0 +1,1 @@
+"""Autonomous jobs on nodes that lose their cluster."""

@@ -1,0 +1,1 @@
+"""Rollouts, joins, waits, backfills and business dates."""

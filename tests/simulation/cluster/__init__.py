@@ -1,0 +1,1 @@
+"""A simulated cluster with faults, on which most other simulations build."""

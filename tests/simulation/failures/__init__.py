@@ -1,0 +1,1 @@
+"""Failures, their repair and their notifications."""

@@ -1,0 +1,1 @@
+"""The consensus engine with simulated networks and disks."""

@@ -1,0 +1,1 @@
+"""Workflows with locks, backfills, reruns and pauses."""
