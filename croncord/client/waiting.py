@@ -10,8 +10,7 @@ import msgspec
 from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
-from croncord.domain.runs.outcome import describe_states
-from croncord.domain.runs.status import worst_state
+from croncord.domain.runs.status import describe_states, worst_state
 from croncord.operations import Operation
 from croncord.operations.runs import (
     GET_RUN,

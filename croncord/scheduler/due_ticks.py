@@ -10,7 +10,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import business_date, day_start
-from croncord.domain.runs.outcome import conditions
+from croncord.domain.runs.status import conditions
 from croncord.scheduler.misfire import Lateness, caught_up, ticks_with_rows
 from croncord.scheduler.placement import Placer
 from croncord.state.notifications.deadlines import UNMET_MAX

@@ -14,10 +14,9 @@ from types import MappingProxyType
 from markupsafe import Markup
 
 from croncord.domain.runs import status_style
-from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.status import BROKEN_STATES as BROKEN_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES as UNSUCCESSFUL_STATES  # noqa: PLC0414 - for templates
-from croncord.domain.runs.status import shown_state
+from croncord.domain.runs.status import shown_state, state_words
 from croncord.operations.jobs import JobAnswer, LastRun
 from croncord.operations.runs import RunView
 from croncord.schedule import zone_info

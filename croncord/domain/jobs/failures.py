@@ -17,10 +17,9 @@ from croncord.domain.feature_level import since as since_level
 from croncord.domain.jobs.result import Acknowledgment, RunEntry, was_never_due
 from croncord.domain.model import AHEAD, Job, JobSpec, Value
 from croncord.domain.runs.gates import may_be_for_the_past
-from croncord.domain.runs.outcome import describe_runs, state_words
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import status
+from croncord.domain.runs.status import describe_runs, state_words, status
 from croncord.text.format import plural
 
 JOB_MAX: Final = 2000

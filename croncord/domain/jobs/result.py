@@ -17,10 +17,15 @@ from croncord.domain.feature_level import since
 from croncord.domain.jobs.eligibility import EligibilityTables, is_expected
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.lifecycle import MaybeReason, RunState
-from croncord.domain.runs.outcome import counted_runs, describe_runs
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import FAILURE_STATES, status, worst_state
+from croncord.domain.runs.status import (
+    FAILURE_STATES,
+    counted_runs,
+    describe_runs,
+    status,
+    worst_state,
+)
 
 
 class RunEntry(Value, frozen=True, kw_only=True, array_like=True):

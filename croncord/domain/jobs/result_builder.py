@@ -13,9 +13,8 @@ from croncord.domain.jobs.eligibility import EligibilityTables
 from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope, was_never_due
 from croncord.domain.model import Job
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, slots_above
 from croncord.domain.runs.status import status
-from croncord.domain.runs.superseding import slots_above
 
 _Key = TypeVar("_Key")
 

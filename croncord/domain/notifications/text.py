@@ -20,7 +20,7 @@ from croncord.domain.notifications.problem_text import (
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
-from croncord.domain.runs.outcome import state_words
+from croncord.domain.runs.status import state_words
 from croncord.domain.runs.status_style import reason_words
 from croncord.text.ansi import readable
 from croncord.text.format import plural

@@ -1,13 +1,15 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """The outcome of a run, of a job's runs on all nodes, and of a workflow run. Pure.
 
 Success means that everything that had to run did run and succeeded. `croncord.domain.jobs.result`
 applies the same rules to a job.
+
+These outcomes are derived from run records on request, and are not part of the replicated state.
+The rules that commands apply too, such as `meets_condition`, are in `croncord.domain.runs.status`.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from graphlib import TopologicalSorter
-from typing import Final, Literal, NamedTuple, Protocol, TypeVar
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,12 +18,17 @@ from croncord.domain.runs.group_verdict import tally_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import (
+    HAS_RUN,
     UNSUCCESSFUL_STATES,
     WITHOUT_WORK,
     Result,
-    shown_state,
+    conditions,
+    counted_runs,
+    describe_runs,
+    meets_condition,
+    rank_of,
+    state_words,
     status,
-    worst_state,
 )
 from croncord.domain.runs.superseding import current_runs, outdated_runs, still_needed
 from croncord.text.format import plural
@@ -29,78 +36,6 @@ from croncord.text.format import plural
 WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
 StepResult = Literal["open", "success", "failure", "skipped", "nothing", "not_needed", "not_run"]
 """`not_needed`: its condition was not met. `not_run`: it had to run and has no run."""
-
-_SUCCESS_WORDS: Final = {
-    "warning": "succeeded with a warning",
-    "nothing_to_do": "had nothing to do",
-}
-
-
-def state_words(state: str, reason: str | None) -> str:
-    """Return, for example, "timed out" or "had nothing to do"."""
-    return _SUCCESS_WORDS.get(shown_state(state, reason), state.replace("_", " "))
-
-
-class NodeRun(Protocol):
-    """A run, or the short form in which a job's result stores it."""
-
-    @property
-    def state(self) -> RunState:
-        """See `Run`."""
-
-    @property
-    def reason(self) -> Reason | None:
-        """See `Run`."""
-
-    @property
-    def target(self) -> str:
-        """See `Run`."""
-
-    @property
-    def shard_count(self) -> int:
-        """See `Run`."""
-
-    @property
-    def node_left(self) -> bool:
-        """See `Run`."""
-
-
-R = TypeVar("R", bound=NodeRun)
-
-
-def counted_runs(runs: Collection[R]) -> list[R]:
-    """Return the runs without the exempt ones, unless there are no others."""
-    counted = [run for run in runs if status(run).job != "exempt"]
-    return counted or [run for run in runs if not run.node_left] or [*runs]
-
-
-def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
-    """Describe one run per node, as in "failed on 1 of 4 nodes".
-
-    Pass the total as `nodes` if some runs are not in `states`.
-    """
-    state, total = worst_state(states), max(len(states), nodes)
-    word = state.replace("_", " ")
-    count = sum(it is state for it in states)
-    return word if total == 1 else f"{word} on {count} of {total} nodes"
-
-
-def describe_runs(runs: Collection[NodeRun]) -> str:
-    """Describe one or more runs of a job by the worst of them."""
-    counted = counted_runs(runs)
-    states = [run.state for run in counted]
-    worst = min(counted, key=_rank)
-    if status(worst).shown in _SUCCESS_WORDS:
-        words, count = (
-            state_words(worst.state, worst.reason),
-            sum(run.reason is worst.reason for run in counted),
-        )
-        return words if len(counted) == 1 else f"{words} in {count} of {len(counted)} runs"
-    if len({run.target for run in counted}) == len(states):
-        left = len(runs) - len(counted)
-        return describe_states(states, max(run.shard_count for run in runs) - left)
-    state = worst_state(states)
-    return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"
 
 
 class GroupOutcome(NamedTuple):
@@ -166,14 +101,14 @@ def _group(current: Sequence[Run]) -> GroupOutcome:
     for run in current:
         by_group.setdefault(run.group, []).append(run)
     deciding = [run for runs in by_group.values() for run in _without_tolerated(runs)]
-    return GroupOutcome(min(reversed(counted_runs(deciding)), key=_rank), tuple(current))
+    return GroupOutcome(min(reversed(counted_runs(deciding)), key=rank_of), tuple(current))
 
 
 def _without_tolerated(runs: list[Run]) -> list[Run]:
     """Replace a finished run group whose failures are tolerated by one success with a warning."""
     if not runs[0].group or any(it.is_open for it in runs) or tally_of(runs).verdict != "tolerated":
         return runs
-    return [replace(max(runs, key=_rank), reason=Reason.WARNING, variant="")]
+    return [replace(max(runs, key=rank_of), reason=Reason.WARNING, variant="")]
 
 
 def member_order(run: Run) -> tuple[bool, bool, bool, int]:
@@ -181,10 +116,6 @@ def member_order(run: Run) -> tuple[bool, bool, bool, int]:
     is_running = run.state is RunState.RUNNING
     is_notable = run.state is RunState.SKIPPED or run.reason is Reason.WARNING
     return run.state not in UNSUCCESSFUL_STATES, not is_running, not is_notable, run.shard_index
-
-
-def _rank(run: NodeRun) -> int:
-    return status(run).rank
 
 
 class StepOutcome(NamedTuple):
@@ -360,7 +291,7 @@ def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcom
 
 def _cause_order(step: StepOutcome) -> tuple[int, bool]:
     """Return a sort key: a warning, then an exit code, which stops a join where an empty list does not."""
-    return _rank(step.group.run) if step.group else 0, step.passed_on == "empty"
+    return rank_of(step.group.run) if step.group else 0, step.passed_on == "empty"
 
 
 def _has_newer_work(upstream: Sequence[Run], runs: Sequence[Run]) -> bool:
@@ -458,30 +389,12 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
 
 
 _ABSENT: Final = ("skipped", "not_run")
-_RAN: Final = ("success", "failure", "nothing", "empty")
 _IDLE: Final = frozenset({"nothing", "not_needed"})
-
-
-def meets_condition(
-    wanted: Collection[str], result: StepResult | Result, *, is_cleanup_due: bool = False
-) -> bool:
-    """Return whether an upstream job's result starts a job; see `conditions` and `Run.needs_cleanup`."""
-    if result == "not_needed":
-        return is_cleanup_due and "always" in wanted
-    return result in _RAN and ("always" in wanted or result in wanted)
 
 
 def _starts(wanted: Collection[str], upstream: StepOutcome) -> bool:
     is_cleanup_due = upstream.group is not None and upstream.group.run.needs_cleanup
     return meets_condition(wanted, upstream.passed_on, is_cleanup_due=is_cleanup_due)
-
-
-def conditions(job: Job) -> dict[str, set[str]]:
-    """Return, for each upstream job by name, the results that start this job."""
-    found: dict[str, set[str]] = {}
-    for entry in job.spec.after:
-        found.setdefault(entry.job, set()).add(entry.on)
-    return found
 
 
 def needs_a_failure(job: Job, handlers: Collection[str] = ()) -> bool:
@@ -497,7 +410,7 @@ def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:
         name: earlier[name].result
         for name, on in conditions(job).items()
         if name in earlier
-        and earlier[name].result in _RAN
+        and earlier[name].result in HAS_RUN
         and not meets_condition(on, earlier[name].result)
         and not (is_join and earlier[name].passed_on == "empty" and "success" in on)
     }

@@ -1,10 +1,12 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Run records and run IDs."""
+"""Run records, their slots and run IDs."""
 
 import base64
 import hashlib
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Annotated, Final, Literal
+from itertools import accumulate
+from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 
@@ -576,6 +578,38 @@ class WorkflowState(Value, frozen=True, kw_only=True):
     """Ids of the joins that wait only because a step further upstream is active."""
     unmerged: Annotated[int, since(5)] = 0
     """The number of per-node results that are not in `ends` yet; see `UNMERGED_ENDS`."""
+
+
+T = TypeVar("T")
+
+
+def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
+    """Return the last item of each slot, in the given order.
+
+    A slot also stands for the more specific ones, `a` for `a/n1` and `a/n2`: a step that is skipped
+    has one run record, and its rerun has one per node.
+    """
+    later: set[str] = set()
+    above_later: set[str] = set()
+    kept: list[T] = []
+    for item in reversed(ordered):
+        slot = slot_of(item)
+        above = slots_above(slot)
+        if slot not in later and slot not in above_later and later.isdisjoint(above):
+            kept.append(item)
+        later.add(slot)
+        above_later.update(above)
+    return kept[::-1]
+
+
+def slots_above(slot: str) -> list[str]:
+    """Return the slots that include this one: `a` and `a/n1` for `a/n1/n2`."""
+    return list(accumulate(slot.split("/")[:-1], "{}/{}".format))
+
+
+def slots_overlap(first: str, second: str) -> bool:
+    """Return whether two slots are the same, or one includes the other."""
+    return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
 
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -1,14 +1,15 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The table that says what each state and reason of a run means.
+"""The table that says what each state and reason of a run means, and what commands derive from it.
 
 Look a run up here instead of testing its state. `croncord.domain.runs.status_style` has the labels
 and colors. A change to a released row needs a `Rule`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple, Protocol, get_args
+from typing import Final, Literal, NamedTuple, Protocol, TypeVar, get_args
 
+from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 
@@ -16,6 +17,8 @@ Result = Literal["failure", "skipped", "success", "nothing", "not_needed", "empt
 """`nothing`: it ran and had nothing to do. `not_needed`: it did not run, because of such a run.
 Both stop a join. `empty`: it has an empty list or follows one, which does not."""
 WITHOUT_WORK: Final = frozenset({"nothing", "not_needed", "empty"})
+HAS_RUN: Final = frozenset({"success", "failure", "nothing", "empty"})
+"""The results after which a job with the condition `always` starts."""
 MemberResult = Literal[
     "failed", "killed", "missed", "stopped", "skipped", "absent", "left", "succeeded", "nothing"
 ]
@@ -117,6 +120,10 @@ def status(run: HasStatus) -> Status:
     return status_of(run.state, variant or run.reason)
 
 
+def rank_of(run: HasStatus) -> int:
+    return status(run).rank
+
+
 def shown_state(state: str, reason: str | None) -> str:
     """Return the key of a run's style. A state without a row, such as `incomplete`, is its own key."""
     if (state, reason) == ("pending", "unreported"):  # it is in no queue
@@ -141,3 +148,96 @@ FAILURE_STATES: Final = states_where(lambda it: it.job == "failure")
 """The same without killed runs: a user has decided those."""
 BROKEN_STATES: Final = states_where(lambda it: it.broke != "no")
 """The same without missed runs: no script has started for those."""
+
+
+def conditions(job: Job) -> dict[str, set[str]]:
+    """Return, for each upstream job by name, the results that start this job."""
+    found: dict[str, set[str]] = {}
+    for entry in job.spec.after:
+        found.setdefault(entry.job, set()).add(entry.on)
+    return found
+
+
+def meets_condition(
+    wanted: Collection[str],
+    result: Result | Literal["open", "not_run"],
+    *,
+    is_cleanup_due: bool = False,
+) -> bool:
+    """Return whether an upstream job's result starts a job; see `conditions` and `Run.needs_cleanup`."""
+    if result == "not_needed":
+        return is_cleanup_due and "always" in wanted
+    return result in HAS_RUN and ("always" in wanted or result in wanted)
+
+
+_SUCCESS_WORDS: Final = {
+    "warning": "succeeded with a warning",
+    "nothing_to_do": "had nothing to do",
+}
+
+
+def state_words(state: str, reason: str | None) -> str:
+    """Return, for example, "timed out" or "had nothing to do"."""
+    return _SUCCESS_WORDS.get(shown_state(state, reason), state.replace("_", " "))
+
+
+class NodeRun(Protocol):
+    """A run, or the short form in which a job's result stores it."""
+
+    @property
+    def state(self) -> RunState:
+        """See `Run`."""
+
+    @property
+    def reason(self) -> Reason | None:
+        """See `Run`."""
+
+    @property
+    def target(self) -> str:
+        """See `Run`."""
+
+    @property
+    def shard_count(self) -> int:
+        """See `Run`."""
+
+    @property
+    def node_left(self) -> bool:
+        """See `Run`."""
+
+
+R = TypeVar("R", bound=NodeRun)
+
+
+def counted_runs(runs: Collection[R]) -> list[R]:
+    """Return the runs without the exempt ones, unless there are no others."""
+    counted = [run for run in runs if status(run).job != "exempt"]
+    return counted or [run for run in runs if not run.node_left] or [*runs]
+
+
+def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
+    """Describe one run per node, as in "failed on 1 of 4 nodes".
+
+    Pass the total as `nodes` if some runs are not in `states`.
+    """
+    state, total = worst_state(states), max(len(states), nodes)
+    word = state.replace("_", " ")
+    count = sum(it is state for it in states)
+    return word if total == 1 else f"{word} on {count} of {total} nodes"
+
+
+def describe_runs(runs: Collection[NodeRun]) -> str:
+    """Describe one or more runs of a job by the worst of them."""
+    counted = counted_runs(runs)
+    states = [run.state for run in counted]
+    worst = min(counted, key=rank_of)
+    if status(worst).shown in _SUCCESS_WORDS:
+        words, count = (
+            state_words(worst.state, worst.reason),
+            sum(run.reason is worst.reason for run in counted),
+        )
+        return words if len(counted) == 1 else f"{words} in {count} of {len(counted)} runs"
+    if len({run.target for run in counted}) == len(states):
+        left = len(runs) - len(counted)
+        return describe_states(states, max(run.shard_count for run in runs) - left)
+    state = worst_state(states)
+    return f"{state.replace('_', ' ')} in {states.count(state)} of {len(states)} runs"

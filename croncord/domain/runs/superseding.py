@@ -1,18 +1,15 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Which runs of a workflow run still count after reruns. Pure.
 
 Run ids sort by nominal time and then by a digest, so they say nothing about the order of events.
+
+This is not part of the replicated state: the service sends what it finds here with the command.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
-from itertools import accumulate
-from typing import TypeVar
 
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, newest_in_slots, slots_overlap
 from croncord.domain.runs.status import status
-
-T = TypeVar("T")
 
 
 def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
@@ -135,35 +132,6 @@ def _newest(ordered: Sequence[Run]) -> list[Run]:
     }
     current = {"", *groups.values()}
     return [run for run in newest_in_slots(ordered, slot_of) if run.group in current]
-
-
-def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
-    """Return the last item of each slot, in the given order.
-
-    A slot also stands for the more specific ones, `a` for `a/n1` and `a/n2`: a step that is skipped
-    has one run record, and its rerun has one per node.
-    """
-    later: set[str] = set()
-    above_later: set[str] = set()
-    kept: list[T] = []
-    for item in reversed(ordered):
-        slot = slot_of(item)
-        above = slots_above(slot)
-        if slot not in later and slot not in above_later and later.isdisjoint(above):
-            kept.append(item)
-        later.add(slot)
-        above_later.update(above)
-    return kept[::-1]
-
-
-def slots_above(slot: str) -> list[str]:
-    """Return the slots that include this one: `a` and `a/n1` for `a/n1/n2`."""
-    return list(accumulate(slot.split("/")[:-1], "{}/{}".format))
-
-
-def slots_overlap(first: str, second: str) -> bool:
-    """Return whether two slots are the same, or one includes the other."""
-    return f"{first}/".startswith(f"{second}/") or f"{second}/".startswith(f"{first}/")
 
 
 def still_needed(runs: Collection[Run], owed: Collection[str]) -> set[str]:

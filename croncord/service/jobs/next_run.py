@@ -7,8 +7,8 @@ from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import Job, join_names
 from croncord.domain.runs.explanation import RULES, Step, actor, span, when
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.outcome import conditions
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import conditions
 from croncord.operations.jobs import NextView, PlacementView
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Requirements

@@ -12,8 +12,9 @@ from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.result import JobResult
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import describe_states, group_outcome
+from croncord.domain.runs.outcome import group_outcome
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import describe_states
 from croncord.operations import Json
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import (

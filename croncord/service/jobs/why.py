@@ -14,9 +14,10 @@ from croncord.domain.model import Job, timing
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
 from croncord.domain.runs.gates import QUEUE_MAX
 from croncord.domain.runs.lifecycle import Reason, Trigger
-from croncord.domain.runs.outcome import member_order, state_words
+from croncord.domain.runs.outcome import member_order
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.start_window import is_missed_time
+from croncord.domain.runs.status import state_words
 from croncord.domain.runs.superseding import current_runs
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery

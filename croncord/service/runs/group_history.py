@@ -6,9 +6,8 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.group_verdict import has_changed_node, member_result, tally_of
-from croncord.domain.runs.outcome import counted_runs
 from croncord.domain.runs.record import Handover, Run
-from croncord.domain.runs.status import status
+from croncord.domain.runs.status import counted_runs, status
 from croncord.domain.runs.superseding import current_runs
 from croncord.errors import Conflict
 from croncord.state.groups.handover import combined, handover_of, member_handover

@@ -6,8 +6,8 @@ from typing import NamedTuple
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import wait_text, when
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import state_words
 from croncord.domain.runs.wait import AwaitedDay, Condition
 from croncord.operations.runs import ConditionView, WaitView
 from croncord.protocol.vitals import NodeReport

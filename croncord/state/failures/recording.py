@@ -23,9 +23,8 @@ from croncord.domain.notifications.alert_rules import is_reported_drop
 from croncord.domain.runs.error_pattern import failure_digest
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, slots_overlap
 from croncord.domain.runs.status import status
-from croncord.domain.runs.superseding import slots_overlap
 from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
 from croncord.state.failures.reading import (

@@ -16,10 +16,9 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.outcome import conditions, meets_condition
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Handover, Inherited, Run, Variant, run_id
-from croncord.domain.runs.status import WITHOUT_WORK, Result, status
+from croncord.domain.runs.status import WITHOUT_WORK, Result, conditions, meets_condition, status
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import admit, new_run, skipped

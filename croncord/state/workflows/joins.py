@@ -12,10 +12,23 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
-from croncord.domain.runs.outcome import conditions, meets_condition
-from croncord.domain.runs.record import Inherited, Run, StepEnd, UpstreamResult, WorkflowState
-from croncord.domain.runs.status import RESULTS_WORST_FIRST, WITHOUT_WORK, Result, status
-from croncord.domain.runs.superseding import newest_in_slots, slots_overlap
+from croncord.domain.runs.record import (
+    Inherited,
+    Run,
+    StepEnd,
+    UpstreamResult,
+    WorkflowState,
+    newest_in_slots,
+    slots_overlap,
+)
+from croncord.domain.runs.status import (
+    RESULTS_WORST_FIRST,
+    WITHOUT_WORK,
+    Result,
+    conditions,
+    meets_condition,
+    status,
+)
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.state import ClusterState, FeatureTable

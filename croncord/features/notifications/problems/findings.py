@@ -15,8 +15,8 @@ from croncord.domain.notifications.text import LATE_UPSTREAM
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.failure_cause import Cause
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import state_words
 from croncord.domain.runs.status_style import reason_words
 from croncord.service.problems.kinds import KINDS, Problem, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.domain.runs.record import newest_in_slots
 from croncord.domain.runs.status import status_of
 from croncord.domain.runs.summary import RunSummary, summary_of
-from croncord.domain.runs.superseding import newest_in_slots
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.jobs.views import run_stamp

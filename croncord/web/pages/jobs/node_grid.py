@@ -5,9 +5,9 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Run, newest_in_slots
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES, worst_state
-from croncord.domain.runs.superseding import event_order, newest_in_slots
+from croncord.domain.runs.superseding import event_order
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
 from croncord.service.lookup import find_job
