@@ -11,6 +11,7 @@ from croncord.domain.notifications.incidents import problem_key
 from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS, Problem
 from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.notifications.incidents import standing_alerts
+from croncord.state.notifications.open_alerts import jobs_that_may_have_alerts
 from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.state import ClusterState
 
@@ -20,20 +21,10 @@ class ProblemList:
 
     def __init__(self) -> None:
         self._of_jobs: dict[str, tuple[object, list[Problem]]] = {}
-        self._definitions = object()
-        self._paused: list[str] = []
 
     def job_ids(self, state: ClusterState) -> list[str]:
         """Return the jobs for which `of_job` may find something, those with new failures first."""
-        if self._definitions is not state.definitions_stamp:
-            self._definitions = state.definitions_stamp
-            self._paused = [it.id for it in state.jobs.values() if it.is_auto_paused]
-        watched = (
-            job_id
-            for job_id, it in state.watches.items()
-            if it.trouble or it.is_late or it.long_runs or it.deadlines or it.missed_deadline
-        )
-        found = dict.fromkeys((*jobs_with_failures(state), *self._paused, *watched))
+        found = dict.fromkeys((*jobs_with_failures(state), *jobs_that_may_have_alerts(state)))
         for job_id in self._of_jobs.keys() - found.keys():
             del self._of_jobs[job_id]
         return [it for it in found if it in state.jobs]

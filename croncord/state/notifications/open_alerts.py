@@ -22,6 +22,38 @@ def has_open_alert(state: ClusterState, job: Job, now: datetime) -> bool:
     return any(it != "too_long" or job.id in state.failures.counts for it in watch.trouble.values())
 
 
+def jobs_that_may_have_alerts(state: ClusterState) -> list[str]:
+    """Return the IDs of all jobs for which `has_open_alert` or `recorded_alerts` may find one."""
+    watched = (
+        job_id
+        for job_id, it in state.watches.items()
+        if it.trouble or it.is_late or it.long_runs or it.deadlines or it.missed_deadline
+    )
+    return list(dict.fromkeys((*_auto_paused_jobs(state), *watched)))
+
+
+def _auto_paused_jobs(state: ClusterState) -> list[str]:
+    """Return their IDs. A successful manual run clears the `Watch`, but the job stays paused."""
+    found = {it for it in state.paused_jobs if state.jobs[it].is_auto_paused}
+    if not found:
+        return []
+    return [it for it in state.jobs if it in found]  # the order of a set differs between nodes
+
+
+def recorded_alerts(job: Job, watch: Watch) -> set[str]:
+    """Return the kinds of the job's alerts, also of those that no longer apply."""
+    kinds = set(watch.trouble.values())
+    if "missed" in kinds and job.failures:  # a missed run replaces the entry of an earlier failure
+        kinds.add("failure")
+    if job.is_auto_paused:
+        kinds.add("failure")
+    if watch.is_late:
+        kinds.add("late")
+    if watch.long_runs or watch.deadlines:
+        kinds.add("too_long")
+    return kinds
+
+
 def overdue_run(state: ClusterState, job: Job, now: datetime) -> tuple[datetime, str] | None:
     """Return since when a run has taken too long, and its ID. An external run has none yet."""
     watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds

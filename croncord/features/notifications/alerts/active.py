@@ -14,7 +14,7 @@ from croncord.domain.notifications.routing import kinds_of
 from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.notifications.incidents import standing_alerts
-from croncord.state.notifications.open_alerts import has_open_alert
+from croncord.state.notifications.open_alerts import has_open_alert, recorded_alerts
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.state import ClusterState
 
@@ -91,22 +91,17 @@ def job_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]
         yield alert_notice(state, adoption, now)
     if job.id in state.jobs:
         yield from _run_alerts(state, job, now)
+        yield from _approval_alerts(state, job, now)
 
 
 def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]:
-    watch = state.watches.get(job.id, Watch())
-    kinds = set(watch.trouble.values())
-    if "missed" in kinds and job.failures:  # a missed run replaces the entry of an earlier failure
-        kinds.add("failure")
-    if job.is_auto_paused:
-        kinds.add("failure")
-    if watch.is_late:
-        kinds.add("late")
-    if watch.long_runs or watch.deadlines:
-        kinds.add("too_long")
     has_ended = state.has(Rule.PROBLEM_REPORTS) and not has_open_alert(state, job, now)
-    for kind in () if has_ended or is_muted(state, job) else kinds_of(job, state.notify_rule):
-        if kind in kinds:
+    if has_ended or is_muted(state, job):
+        return
+    watch = state.watches.get(job.id, Watch())
+    recorded = recorded_alerts(job, watch)
+    for kind in kinds_of(job, state.notify_rule):
+        if kind in recorded:
             yield Notice(
                 kind="late" if kind == "too_long" else kind,  # its text needs a run or a deadline
                 at=now,
@@ -115,7 +110,12 @@ def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice
                 failures=job.failures,
                 since=watch.since,
             )
-    for run in () if job.spec.notify.muted else state.runs_of_job(job.id):
+
+
+def _approval_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]:
+    if job.spec.notify.muted:
+        return
+    for run in state.runs_of_job(job.id):
         if run.awaits_approval:
             yield Notice(kind="approval", at=now, job_id=job.id, job=job.name, run_id=run.id)
 
