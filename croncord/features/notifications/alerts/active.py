@@ -14,7 +14,11 @@ from croncord.domain.notifications.routing import kinds_of
 from croncord.state.adoptions.alerts import alert_notice, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.notifications.incidents import standing_alerts
-from croncord.state.notifications.open_alerts import has_open_alert, recorded_alerts
+from croncord.state.notifications.open_alerts import (
+    has_open_alert,
+    jobs_that_may_have_alerts,
+    recorded_alerts,
+)
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.state import ClusterState
 
@@ -76,12 +80,7 @@ def jobs_with_alerts(state: ClusterState) -> set[str]:
     """Return the IDs of the jobs for which `job_alerts` may return an alert."""
     waiting = {run.job_id for run in state.open_runs.values() if run.awaits_approval}
     adopting = {key for key, it in ADOPTIONS.of(state).items() if it.alert}
-    watched = {
-        job_id
-        for job_id, watch in state.watches.items()
-        if watch.trouble or watch.is_late or watch.long_runs or watch.deadlines
-    }
-    return waiting | adopting | watched
+    return {*waiting, *adopting, *jobs_that_may_have_alerts(state)}
 
 
 def job_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notice]:

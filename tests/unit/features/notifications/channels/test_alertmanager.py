@@ -17,7 +17,7 @@ from croncord.features.notifications.channels.alertmanager import (
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.state.cluster.nodes import PutNode
-from croncord.state.jobs import DeleteJob
+from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications.channels import DeleteChannel, SetNotifySettings
 from croncord.state.notifications.node_alerts import RaiseNodeAlert, RecoverNodes
 from croncord.state.notifications.timed_alerts import RaiseAlarms
@@ -192,6 +192,22 @@ async def test_a_restarted_node_fires_from_the_state_alone(failing, harness):
     failing.alerts.clear()
     assert await failing.resend() == [FAILED]
     assert failing.firing()[0]["annotations"] == {"summary": "job failed"}
+
+
+async def test_a_restarted_node_fires_for_a_job_that_stays_paused_after_a_success(cluster, harness):
+    await harness.job("job", pause_after_failures=1)
+    await harness.fails()
+    await cluster.succeeds()
+    assert await cluster.deliver() == [FAILED]
+    cluster.start("n1")
+    assert await cluster.resend(LIFETIME.total_seconds()) == [FAILED]
+    await harness.do(PauseJob(at=harness.clock.now(), job_id="id-job", paused=False))
+    assert await cluster.resend() == []
+
+
+async def test_a_job_that_a_user_has_paused_fires_no_alert(cluster, harness):
+    await harness.do(PauseJob(at=NOON, by="user:ada", job_id="id-job", paused=True))
+    assert await cluster.resend() == []
 
 
 async def test_a_restarted_node_resolves_an_alert_that_it_does_not_remember(failing):
