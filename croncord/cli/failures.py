@@ -10,7 +10,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
-from croncord.domain.runs.status_style import reason_words
+from croncord.domain.reasons import reason_words
 from croncord.errors import ConfigError, NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops

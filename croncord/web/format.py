@@ -13,7 +13,7 @@ from types import MappingProxyType
 
 from markupsafe import Markup
 
-from croncord.domain.runs import status_style
+from croncord.domain.reasons import REASONS
 from croncord.domain.runs.status import BROKEN_STATES as BROKEN_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES as UNSUCCESSFUL_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import shown_state, state_words
@@ -41,53 +41,6 @@ NOTICES = MappingProxyType(
         "warning": "Warnings",
         "success": "Every successful run",
         "output": "Output of every run",
-    }
-)
-
-REASONS = MappingProxyType(
-    {
-        "overlap": "the previous run was still active",
-        "unreported": "its node has not reported it",
-        "file_replaced": "its file was replaced",
-        "wait_expired": "the wait expired",
-        "rollout_stopped": "the rollout stopped",
-        "rollout_held": "a node that the rollout has changed is down",
-        "cluster_delay": "the cluster was late with the previous run",
-        "paused": "the job was paused",
-        "cluster_paused": "the cluster was paused",
-        "calendar": "blocked by a calendar",
-        "outside_dates": "outside the job's start and end dates",
-        "dst_gap": "a daylight saving change skipped that time",
-        "dst_repeat": "a daylight saving change repeated that time",
-        "lock_held": "another run held the lock",
-        "no_quorum": status_style.reason_words("no_quorum"),
-        "dependency_failed": "an upstream job did not succeed",
-        "warning": "succeeded with a warning",
-        "nothing_to_do": "there was nothing to do",
-        "limit_memory": "memory limit exceeded",
-        "limit_processes": "process limit exceeded",
-        "restored": "the cluster was restored from a backup",
-        "clock_set_back": "the clock was set back, so the job was rescheduled",
-        "runner_killed": "the run's supervisor process was killed",
-        "queue_full": "too many runs were already queued",
-        "replaced": "replaced by a newer run",
-        "late": "too late to start",
-        "no_target": "no node in the job's target could run it",
-        "no_capacity": "all matching nodes were at capacity",
-        "node_down": "the node was unavailable",
-        "host_off": "the host was off",
-        "node_left": "the ephemeral worker left the cluster",
-        "node_restarted": "the node restarted and lost track of the run",
-        "node_stopped": "the node shut down and terminated the script",
-        "start_failed": "the script could not be started",
-        "limit_log": "log size limit exceeded",
-        "limit_unsupported": "no matching node supports CPU limits",
-        "requested": "stopped on request",
-        "timeout": "timeout exceeded",
-        "expired": "the approval request expired",
-        "refused": "the approval request was rejected",
-        "permission_revoked": "the requester was no longer allowed to run the job",
-        "deleted": "the job was deleted",
     }
 )
 
@@ -159,7 +112,9 @@ def extent(state: str, summary: str) -> str:
 
 def reason_words(reason: str | None) -> str:
     """Return a reason as a lowercase clause; empty for None."""
-    return REASONS.get(reason, reason.replace("_", " ")) if reason else ""
+    if not reason:
+        return ""
+    return REASONS[reason].label if reason in REASONS else reason.replace("_", " ")
 
 
 def hold_words(run: RunView) -> str:

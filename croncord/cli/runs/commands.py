@@ -41,9 +41,9 @@ from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
+from croncord.domain.reasons import reason_words
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.runs.status import FAILURE_STATES, UNSUCCESSFUL_STATES, shown_state
-from croncord.domain.runs.status_style import reason_words
 from croncord.errors import Conflict
 from croncord.operations import Json
 from croncord.operations.run_context import GET_RUN_CONTEXT, ImageChange

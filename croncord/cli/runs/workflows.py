@@ -8,7 +8,7 @@ from croncord.cli.output import Column, echo, note, print_json, print_table, sta
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import watch
-from croncord.domain.runs.status_style import reason_words
+from croncord.domain.reasons import reason_words
 from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
 
 

@@ -17,11 +17,11 @@ from croncord.domain.notifications.problem_text import (
     problem_lines,
     summary_headline,
 )
+from croncord.domain.reasons import REASONS, reason_words
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.status import state_words
-from croncord.domain.runs.status_style import reason_words
 from croncord.text.ansi import readable
 from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
@@ -61,24 +61,6 @@ _RUN_OF = {
     "ping": "ping",
 }
 """By `Notice.source`; all others are scheduled runs."""
-LATE_UPSTREAM = "the result of its upstream run came too late"
-_DROPPED_BECAUSE = {
-    "overlap": "another run of the job was still active",
-    "file_replaced": "its file was replaced",
-    "wait_expired": "the wait for other jobs or files expired",
-    "rollout_stopped": "the rollout stopped",
-    "cluster_delay": "the cluster was late with the previous run",
-    "queue_full": "the job's queue was full",
-    "lock_held": "a lock was not free",
-    "replaced": "a newer run replaced it",
-    "paused": "the job was paused",
-    "cluster_paused": "the cluster was paused",
-    "calendar": "a calendar blocked it",
-    "outside_dates": "it was outside the job's start and end dates",
-    "permission_revoked": "its requester is no longer allowed to run the job",
-    "expired": "it expired before it could start",
-    "dependency_failed": LATE_UPSTREAM,
-}
 _BROADCAST_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 """Mentions that notify a whole channel in chats that do not require `<!channel>`."""
 
@@ -406,10 +388,11 @@ def _missed(job: str, notice: Notice) -> str:
     run = _RUN_OF.get(notice.source, "scheduled run")
     if notice.state not in ("skipped", "killed"):
         return f"{job} missed a {run}{_because(notice)}"
-    cause = _DROPPED_BECAUSE.get(notice.reason)
-    return f"a {run} of {job} was {notice.state}" + (
-        f" because {cause}" if cause else _because(notice)
-    )
+    dropped = f"a {run} of {job} was {notice.state}"
+    info = REASONS.get(notice.reason)
+    if info and info.dropped_because:
+        return f"{dropped} because {info.dropped_because}"
+    return dropped + _because(notice)
 
 
 def _is_repeating_skip(notice: Notice) -> bool:

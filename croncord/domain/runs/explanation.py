@@ -1,6 +1,7 @@
 """Explanation of a run record as a timeline of decisions, actors and rules.
 
-Every state and reason has a sentence here. `croncord.service.jobs.why` looks up the record.
+The sentences of the reasons are in `croncord.domain.reasons`. `croncord.service.jobs.why` looks up
+the record.
 """
 
 from collections.abc import Callable, Iterator
@@ -10,12 +11,12 @@ from types import MappingProxyType
 import msgspec
 
 from croncord.domain.model import JobSpec
+from croncord.domain.reasons import REASONS
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.gates import is_for_boot_or_join
 from croncord.domain.runs.lifecycle import HANDOVER, WITHOUT_NODE, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
 from croncord.domain.runs.start_window import catch_up_host, is_missed_time
-from croncord.domain.runs.status_style import reason_words
 from croncord.domain.runs.wait import Condition, Wait
 from croncord.schedule import zone_info
 
@@ -48,6 +49,21 @@ def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
         timeline += _attempt(attempt, spec)
     timeline += _current_attempt(run, spec)
     return timeline
+
+
+def explain_reason(reason: Reason, spec: JobSpec | None) -> str:
+    """Return a reason's explanation, with the details that the job definition adds."""
+    text = REASONS[reason].explanation
+    match reason:
+        case Reason.LATE | Reason.NO_QUORUM:
+            return f"{text}; {_misfire(spec)}"
+        case Reason.REPLACED if spec and spec.overlap == "replace":
+            return f"{text}, because the concurrency policy is replace"
+        case Reason.START_FAILED if spec and spec.container.image:
+            return "the container could not be started"
+        case Reason.TIMEOUT if spec and spec.timeout_seconds is not None:
+            return f"{text} of {span(spec.timeout_seconds)}"
+    return text
 
 
 def when(instant: datetime) -> str:
@@ -212,7 +228,7 @@ def _attempt(attempt: Attempt, spec: JobSpec | None) -> Iterator[Step]:
         text = f"{number}: {attempt.node} accepted the run."
         yield Step(at=attempt.claimed_at, text=text, node=attempt.node)
     ended = _ending(attempt.state, attempt.exit_code, attempt.signal)
-    why = f": {REASONS[attempt.reason](spec)}" if attempt.reason else ""
+    why = f": {explain_reason(attempt.reason, spec)}" if attempt.reason else ""
     rule = "delivery" if attempt.state is RunState.LOST else "retries"
     yield Step(
         at=attempt.finished_at,
@@ -244,7 +260,7 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
         yield Step(at=run.started_at, text=f"{text}.", node=run.node)
     if run.reconnected is not None:
         text = f"{run.node} was unreachable, so the run was marked as lost."
-        yield Step(at=run.reconnected.lost_at, text=text, rule=RULES[Reason.NODE_DOWN])
+        yield Step(at=run.reconnected.lost_at, text=text, rule=_rule(Reason.NODE_DOWN))
         text = (
             f"{run.node} reconnected and reported the run's status, so the run is no longer lost."
         )
@@ -262,7 +278,7 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
 
 
 def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
-    reason = f": {REASONS[run.reason](spec)}" if run.reason else ""
+    reason = f": {explain_reason(run.reason, spec)}" if run.reason else ""
     detail = f" ({run.detail})" if run.detail else ""
     if run.state is RunState.RUNNING:
         return Step(at=None, text=f"The run is in progress on {run.node}.", node=run.node)
@@ -373,7 +389,7 @@ def _node(by: str) -> str | None:
 
 
 def _rule(reason: Reason | None) -> str | None:
-    return RULES.get(reason) if reason is not None else None
+    return REASONS[reason].rule if reason is not None else None
 
 
 def _misfire(spec: JobSpec | None) -> str:
@@ -391,133 +407,3 @@ def _misfire(spec: JobSpec | None) -> str:
         )
     most = f"the newest {misfire.max_runs} " if misfire.max_runs else ""
     return f"the misfire policy is run_all, so only {most}missed runs {within} are caught up"
-
-
-Sentence = Callable[[JobSpec | None], str]
-
-
-def _plain(text: str) -> Sentence:
-    return lambda _spec: text
-
-
-REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
-    {
-        Reason.OVERLAP: _plain(
-            "the previous run was still active, and the concurrency policy is skip"
-        ),
-        Reason.FILE_REPLACED: _plain("its file was replaced after work on it had begun"),
-        Reason.WAIT_EXPIRED: _plain("the wait for other jobs or files expired"),
-        Reason.ROLLOUT_STOPPED: _plain("the rollout stopped; `croncord run continue` resumes it"),
-        Reason.ROLLOUT_HELD: _plain("a node that the rollout has changed is down"),
-        Reason.CLUSTER_DELAY: _plain(
-            "the cluster was late with the previous run, and this one could not wait any longer"
-        ),
-        Reason.PAUSED: _plain("the job was paused"),
-        Reason.CLUSTER_PAUSED: _plain("the cluster was paused"),
-        Reason.CALENDAR: _plain("a calendar of the job does not allow this time"),
-        Reason.OUTSIDE_DATES: _plain("the time is outside the job's start and end dates"),
-        Reason.DST_GAP: _plain("a daylight saving change skipped this time"),
-        Reason.DST_REPEAT: _plain(
-            "a daylight saving change repeated this time, and only the first occurrence counts"
-        ),
-        Reason.QUEUE_FULL: _plain("the job already had the maximum number of queued runs"),
-        Reason.LOCK_HELD: _plain("the job could not get a lock that it needs"),
-        Reason.REPLACED: lambda spec: (
-            "a newer run replaced it"
-            + (
-                ", because the concurrency policy is replace"
-                if spec and spec.overlap == "replace"
-                else ""
-            )
-        ),
-        Reason.LATE: lambda spec: f"the scheduler processed the run too late; {_misfire(spec)}",
-        Reason.NO_QUORUM: lambda spec: (
-            f"{reason_words(Reason.NO_QUORUM)}, at the scheduled time; {_misfire(spec)}"
-        ),
-        Reason.NO_TARGET: _plain("no node of the cluster matches the job's target"),
-        Reason.NO_CAPACITY: _plain(
-            "every matching node was at its run limit, or low on memory, disk or processes"
-        ),
-        Reason.NODE_DOWN: _plain("its node was unavailable"),
-        Reason.UNREPORTED: _plain("its node has not reported whether it started the script"),
-        Reason.HOST_OFF: _plain("its host was off at the scheduled time, so it is not caught up"),
-        Reason.NODE_LEFT: _plain(
-            "its ephemeral worker left before it started; the runs on the other nodes decide the result"
-        ),
-        Reason.NODE_RESTARTED: _plain("its node restarted and could not determine the result"),
-        Reason.NODE_STOPPED: _plain("its node shut down and terminated the script"),
-        Reason.START_FAILED: lambda spec: (
-            f"the {'container' if spec and spec.container.image else 'script'} could not be started"
-        ),
-        Reason.DEPENDENCY_FAILED: _plain("an upstream job did not succeed"),
-        Reason.WARNING: _plain("the job counts this exit code as a warning"),
-        Reason.NOTHING_TO_DO: _plain(
-            "there was nothing to do, so jobs that depend on its success do not start"
-        ),
-        Reason.LIMIT_MEMORY: _plain("it ran out of memory"),
-        Reason.LIMIT_PROCESSES: _plain("it exceeded its process limit"),
-        Reason.RUNNER_KILLED: _plain("the process that supervised the script was killed"),
-        Reason.LIMIT_LOG: _plain("it exceeded its log size limit"),
-        Reason.LIMIT_UNSUPPORTED: _plain(
-            "no matching node can use cgroups, which limits.cpu_percent requires"
-        ),
-        Reason.REQUESTED: _plain("a user asked to stop it"),
-        Reason.TIMEOUT: lambda spec: (
-            "it exceeded its timeout"
-            if spec is None or spec.timeout_seconds is None
-            else f"it exceeded its timeout of {span(spec.timeout_seconds)}"
-        ),
-        Reason.EXPIRED: _plain("it was not approved in time"),
-        Reason.REFUSED: _plain("its approval request was rejected"),
-        Reason.PERMISSION_REVOKED: _plain("its requester was no longer allowed to run the job"),
-        Reason.DELETED: _plain("the job was deleted"),
-        Reason.RESTORED: _plain(
-            "the cluster was restored from a backup, and a restore does not start runs from the past"
-        ),
-        Reason.CLOCK_SET_BACK: _plain(
-            "the clock was set back, and the next scheduled time was recalculated"
-        ),
-    }
-)
-
-RULES: MappingProxyType[Reason, str] = MappingProxyType(
-    {
-        Reason.OVERLAP: "overlap",
-        Reason.FILE_REPLACED: "wait_for",
-        Reason.WAIT_EXPIRED: "wait_until",
-        Reason.ROLLOUT_STOPPED: "rollout",
-        Reason.ROLLOUT_HELD: "rollout",
-        Reason.CLUSTER_DELAY: "cluster delay",
-        Reason.PAUSED: "paused",
-        Reason.CLUSTER_PAUSED: "cluster pause",
-        Reason.CALENDAR: "calendars",
-        Reason.OUTSIDE_DATES: "start_at and end_at",
-        Reason.DST_GAP: "dst",
-        Reason.DST_REPEAT: "dst",
-        Reason.QUEUE_FULL: "overlap",
-        Reason.LOCK_HELD: "locks",
-        Reason.REPLACED: "overlap",
-        Reason.LATE: "misfire",
-        Reason.NO_QUORUM: "misfire",
-        Reason.NO_TARGET: "target",
-        Reason.NO_CAPACITY: "node capacity",
-        Reason.NODE_DOWN: "node availability",
-        Reason.UNREPORTED: "autonomous",
-        Reason.HOST_OFF: "misfire.if_host_was_up",
-        Reason.NODE_LEFT: "ephemeral worker",
-        Reason.NODE_RESTARTED: "delivery",
-        Reason.NODE_STOPPED: "shutdown_wait_seconds",
-        Reason.DEPENDENCY_FAILED: "after",
-        Reason.WARNING: "exit_codes.warning",
-        Reason.NOTHING_TO_DO: "exit_codes.nothing",
-        Reason.LIMIT_MEMORY: "limits.memory_bytes",
-        Reason.LIMIT_PROCESSES: "limits.processes",
-        Reason.LIMIT_LOG: "limits.log_bytes",
-        Reason.LIMIT_UNSUPPORTED: "limits.cpu_percent",
-        Reason.TIMEOUT: "timeout_seconds",
-        Reason.EXPIRED: "approver",
-        Reason.REFUSED: "approver",
-        Reason.RESTORED: "restore",
-        Reason.CLOCK_SET_BACK: "clock",
-    }
-)

@@ -54,12 +54,3 @@ def look(state: str) -> Style:
     return STYLES.get(state) or Style(
         state.replace("_", " ").capitalize(), "info", "mute", "", "line"
     )
-
-
-def reason_words(reason: str | None) -> str:
-    """Return a run's reason as text. A single node that was off also records `no_quorum`."""
-    if reason == "no_quorum":
-        return "the cluster was not running, or had no leader"
-    if reason == "unreported":
-        return "its node has not reported it"
-    return (reason or "").replace("_", " ")

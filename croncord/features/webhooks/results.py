@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from croncord.domain.runs.explanation import REASONS
+from croncord.domain.runs.explanation import explain_reason
 from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.runs.record import Run
 from croncord.operations.webhooks import NodeResult, RunOutcome, StepState
@@ -64,10 +64,10 @@ def _summary(state: ClusterState, group: GroupOutcome) -> str:
     if run.is_waiting:
         return "waiting for other jobs or files"
     if run.is_held and run.reason is not None:
-        return f"held: {REASONS[run.reason](job.spec)}"
+        return f"held: {explain_reason(run.reason, job.spec)}"
     if run.is_open or run.group or run.reason is None:
         return group.text
-    return f"{group.text}: {REASONS[run.reason](job.spec)}"
+    return f"{group.text}: {explain_reason(run.reason, job.spec)}"
 
 
 def _step(step: StepOutcome) -> StepState:

@@ -5,7 +5,8 @@ from datetime import datetime
 
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import Job, join_names
-from croncord.domain.runs.explanation import RULES, Step, actor, span, when
+from croncord.domain.reasons import REASONS
+from croncord.domain.runs.explanation import Step, actor, span, when
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import conditions
@@ -143,7 +144,7 @@ def _rules(
     if state.paused:
         yield _plain("The cluster is paused.", "cluster pause")
     elif obstacle := node_obstacle(state, job, leader, node_reports):
-        yield _plain(obstacle.sentence, RULES[obstacle.reason])
+        yield _plain(obstacle.sentence, REASONS[obstacle.reason].rule)
 
 
 def _external_status(state: ClusterState, job: Job) -> Iterator[Step]:

@@ -11,7 +11,8 @@ from croncord.domain.jobs.after_end import after_end_delay, is_from_schedule
 from croncord.domain.jobs.business_day_text import explain_day, explain_time
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, timing
-from croncord.domain.runs.explanation import RULES, Step, explain_run, when
+from croncord.domain.reasons import REASONS
+from croncord.domain.runs.explanation import Step, explain_run, when
 from croncord.domain.runs.gates import QUEUE_MAX
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.outcome import member_order
@@ -255,7 +256,7 @@ class _Explainer:
         """Explain a local time that a clock change skipped or repeated."""
         reason = Reason(change.reason)
         rows = [run for run in self._near.rows if run.nominal_time == change.instant]
-        rule = f"{RULES[reason]} {self._job.spec.dst}"
+        rule = f"{REASONS[reason].rule} {self._job.spec.dst}"
         explanation = [Step(at=change.instant, text=change.sentence(), rule=rule)]
         for run in _explained(rows) if change.reason == "dst_gap" else ():
             explanation += self._run_steps(run)

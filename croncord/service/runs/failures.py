@@ -10,11 +10,11 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
+from croncord.domain.reasons import reason_words
 from croncord.domain.runs.failure_cause import Cause, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
-from croncord.domain.runs.status_style import reason_words
 from croncord.errors import NotFound
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory

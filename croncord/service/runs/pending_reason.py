@@ -5,8 +5,8 @@ from datetime import datetime
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
+from croncord.domain.reasons import REASONS
 from croncord.domain.runs.explanation import (
-    RULES,
     Step,
     approver,
     hold_text,
@@ -54,7 +54,9 @@ def waits_for(
         text += f", and {hold_text(run)}" if run.is_held else ""
         return _step(run, f"is {text}", rule="wait_for")
     if run.is_held and run.reason is not None:
-        return _step(run, hold_text(run) + _blackout_end(state, run, now), rule=RULES[run.reason])
+        return _step(
+            run, hold_text(run) + _blackout_end(state, run, now), rule=REASONS[run.reason].rule
+        )
     if step := _in_group(state, run, now):
         return step
     if run.node is not None:
@@ -157,7 +159,7 @@ def _blocked(
     # A full node may be full with the run that this one waits for.
     if found is None or (other_run and found.reason is Reason.NO_CAPACITY):
         return other_run
-    return _step(run, f"is waiting: {found.text}", node=run.node, rule=RULES[found.reason])
+    return _step(run, f"is waiting: {found.text}", node=run.node, rule=REASONS[found.reason].rule)
 
 
 def _step(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:

@@ -16,10 +16,10 @@ from croncord.domain.notifications.anomalies import seconds_of
 from croncord.domain.notifications.model import Unmet, Watch
 from croncord.domain.notifications.routing import needs_deadline_alert
 from croncord.domain.notifications.sla_deadline import deadline
+from croncord.domain.reasons import reason_words
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status_style import reason_words
 from croncord.errors import ScheduleError
 from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.notifications.alerts import Deadline, MissedDeadline

@@ -11,13 +11,12 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.model import Notice, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import alert_kind, channels_of
-from croncord.domain.notifications.text import LATE_UPSTREAM
+from croncord.domain.reasons import REASONS, reason_words
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.failure_cause import Cause
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import state_words
-from croncord.domain.runs.status_style import reason_words
 from croncord.service.problems.kinds import KINDS, Problem, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
@@ -38,7 +37,9 @@ _SHARED_CAUSES: Final[Mapping[str | None, Cause]] = {
     Reason.UNREPORTED: Cause(NODES, "its node did not report the run"),
     Reason.NO_QUORUM: Cause(OUTAGE, reason_words(Reason.NO_QUORUM)),
     Reason.LATE: Cause(OUTAGE, "the cluster did not start the run in time"),
-    Reason.DEPENDENCY_FAILED: Cause("late upstream", LATE_UPSTREAM),
+    Reason.DEPENDENCY_FAILED: Cause(
+        "late upstream", REASONS[Reason.DEPENDENCY_FAILED].dropped_because
+    ),
 }
 _ENDED_ALERTS: Final = {
     "late": "was late",

@@ -1,10 +1,9 @@
 import pytest
 
+from croncord.domain.reasons import REASONS
 from croncord.domain.runs.explanation import (
     _DUE,
     _ENDINGS,
-    REASONS,
-    RULES,
     actor,
     explain_run,
     span,
@@ -17,7 +16,6 @@ def test_every_reason_trigger_and_state_has_its_words():
     assert set(REASONS) == set(Reason)
     assert set(_DUE) == set(Trigger)
     assert set(_ENDINGS) == set(RunState)
-    assert set(RULES) <= set(Reason)
 
 
 def test_a_story_can_be_told_without_the_definition_that_a_run_pinned():

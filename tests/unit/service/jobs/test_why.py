@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from croncord.domain.calendars import read_calendar
 from croncord.domain.model import Dependency, Limits, Misfire, Retries, Rollout, Target
-from croncord.domain.runs.explanation import REASONS, explain_run
+from croncord.domain.runs.explanation import explain_reason, explain_run
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service.runs.pending_reason import waits_for
 from croncord.state.calendars import PutCalendar
@@ -129,7 +129,8 @@ def test_every_reason_has_a_test_that_names_it():
 async def reason_told(cluster, reason, rule, when=NOON + timedelta(seconds=60), job="job"):
     told = await cluster.why(when, job)
     assert told.reason == reason
-    assert REASONS[Reason(reason)](None).split(";")[0].split(" passed")[0][:20] in text_of(told)
+    explanation = explain_reason(Reason(reason), None)
+    assert explanation.split(";")[0].split(" passed")[0][:20] in text_of(told)
     assert rule in rules_of(told)
     return told
 
