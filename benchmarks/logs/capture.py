@@ -3,7 +3,7 @@
     python benchmarks/logs/capture.py [--megabytes 100] [--rounds 3] [--directory /var/tmp]
 
 One script that prints all of it, then a hundred at once that print a hundredth each; from the start of
-the first to the last output sealed in the store, or to the files being on the disk. Both ways run in
+the first to the last output closed in the store, or to the files being on the disk. Both ways run in
 turn; the ratio is that of the medians.
 """
 
@@ -33,7 +33,7 @@ def script(size: int) -> bytes:
 
 
 async def under_shims(root: Path, size: int, jobs: int) -> float:
-    """Seconds until the output of so many runs is sealed in the store; each must have all of it."""
+    """Seconds until the output of so many runs is closed in the store; each must have all of it."""
     store = await LogStore.start(root / "logs")
     runner = ProcessRunner(root / "runs", store, SystemClock())
     await runner.start()

@@ -61,7 +61,7 @@ class Nowhere:
         return offset + len(frames)
 
     async def close(self, key: LogKey) -> LogInfo:
-        """Say that it is sealed."""
+        """Report that the log is closed."""
         del key
         return LogInfo(complete=True)
 
@@ -136,7 +136,7 @@ async def bare(count: int, place: Path) -> Cost:
 
 
 async def under_shim(way: str, count: int, place: Path, logs: object) -> Cost:
-    """Run under a shim, to the sealed output and the removed directory."""
+    """Run under a shim, to the closed output and the removed directory."""
     runner = ProcessRunner(place / "runs", logs, SystemClock())  # type: ignore[arg-type]  # Nowhere
     await runner.start()
     try:

@@ -30,9 +30,9 @@ from croncord.logs.output.blocks import DamagedError, decode_block, decode_heade
 from croncord.logs.output.days import BLOCKS
 from croncord.logs.output.disk import (
     JOURNAL,
+    OPEN_ROWS,
     ROWS,
     SETTINGS,
-    UNSEALED,
     row_value,
     row_values,
     unpack_inline,
@@ -53,7 +53,7 @@ from croncord.storage.truncation import has_used_pages, is_short
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
 """Read rate of a scrub in compressed bytes. It costs about 5% of a core."""
-INDEX_TABLES: Final = (JOURNAL, ROWS, UNSEALED, SETTINGS)
+INDEX_TABLES: Final = (JOURNAL, ROWS, OPEN_ROWS, SETTINGS)
 OUTPUT: Final = "output"
 
 _ROWS_AT_ONCE = 500
@@ -143,8 +143,8 @@ def _is_intact(blocks: Store | None, raw_key: bytes, value: bytes, limiter: "_Pa
 
 
 def _covers(row: LogRow, end: int) -> bool:
-    """Check that the blocks have the expected length; an unsealed log may have any length."""
-    return end == row.size if row.sealed else True
+    """Check that the blocks have the expected length; an open log may have any length."""
+    return end == row.size if row.closed else True
 
 
 def _verify_blocks(blocks: Store, raw_key: bytes, limiter: "_Pace") -> int:

@@ -98,10 +98,10 @@ class LogStore:
         return await self.local.append(key, offset, frames, may_drop=True)
 
     async def close(self, key: LogKey) -> LogInfo:
-        return await self.local.seal(key)
+        return await self.local.close_log(key)
 
     async def reopen_recovered(self, key: LogKey) -> None:
-        """Unseal the local copy if it lacks the end frame."""
+        """Reopen the local copy if it lacks the end frame."""
         status = self.status(key)
         if status is not None and not status.info.complete:
             await self.local.reopen(key)
@@ -111,7 +111,7 @@ class LogStore:
         self.local.rest(key, lost_writer=True)
 
     def status(self, key: LogKey) -> LogStatus | None:
-        """Return the status of the local copy, if any. `complete` means sealed."""
+        """Return the status of the local copy, if any. `complete` means closed."""
         try:
             return self.local.status(key)
         except Invalid:
@@ -137,7 +137,7 @@ class LogStore:
         return await framed_prefix_sha256(self.local, key, size)
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Return the frames of small sealed logs; None for large, unsealed or missing ones."""
+        """Return the frames of small closed logs; None for large, open or missing ones."""
         return await self.local.whole(keys)
 
     async def absence(self, key: LogKey, closed: LogInfo, holders: Sequence[str]) -> Absence | None:
@@ -270,7 +270,7 @@ class LogStore:
         return lambda offset: peers.log_stream(address, key, offset=offset, follow=False)
 
     def _is_current(self, key: LogKey) -> bool:
-        """Check whether the local copy is sealed or receiving live data."""
+        """Check whether the local copy is closed or receiving live data."""
         try:
             live = self.local.live(key)
             if live is not None:
@@ -278,7 +278,7 @@ class LogStore:
             row = self.local.row(key)
         except Invalid:
             return False
-        return row is not None and row.sealed
+        return row is not None and row.closed
 
     def _reachable(self, holders: Sequence[str]) -> Iterator[tuple[Peers, str]]:
         for name in holders:

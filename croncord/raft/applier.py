@@ -18,7 +18,7 @@ from croncord.state.apply import apply
 from croncord.state.audit import audit_entries, chained
 from croncord.state.command import Command
 from croncord.state.commands import decode_command
-from croncord.state.envelope import unseal
+from croncord.state.envelope import unwrap
 from croncord.state.image import Restored, encode_image
 from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.port import AppliedListener
@@ -107,7 +107,7 @@ class Applier:
     ) -> None:
         """Apply a committed entry. Raises Unappliable if this node must stop."""
         try:
-            request_id, body = unseal(entry)
+            request_id, body = unwrap(entry)
             command = decode_command(body)
         except ValueError as error:
             raise Unappliable(

@@ -29,7 +29,7 @@ from croncord.raft.wakeup import WakeupSocket
 from croncord.raft.wire.transport import WireTransport
 from croncord.state.cluster.roster import Roster, disk_name
 from croncord.state.commands import decode_command
-from croncord.state.envelope import unseal
+from croncord.state.envelope import unwrap
 from croncord.state.image import Restored
 from croncord.state.port import DisconnectedNode, RaftPeer, ReplicaStatus
 from croncord.state.runs.manual import TriggerRun
@@ -492,7 +492,7 @@ class EngineThread:
     def acceptable(self, entry: bytes) -> bool:
         """Check whether to append a forwarded proposal. `TriggerRun` goes via the loop instead."""
         try:
-            command = decode_command(unseal(entry)[1])
+            command = decode_command(unwrap(entry)[1])
         except ValueError as error:
             _log.warning("rejected a Raft proposal from another node: %s", error)
             return False

@@ -20,7 +20,7 @@ from croncord.raft.snapshotfile import SNAPSHOT_MISSING, check_snapshot, read_sn
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.roster import disk_name
 from croncord.state.commands import decode_command
-from croncord.state.envelope import unseal
+from croncord.state.envelope import unwrap
 from croncord.state.image import decode_image, decode_nodes
 from croncord.state.port import AppliedListener
 from croncord.state.state import ClusterState
@@ -94,7 +94,7 @@ def membership_of(data_dir: Path) -> StoredMembership:
         nodes: dict[str, Node] = {it.name: it for it in stored}
         for entry, _index, _term in journal.entries:
             if entry.startswith(REGULAR):
-                command = decode_command(unseal(entry[len(REGULAR) :])[1])
+                command = decode_command(unwrap(entry[len(REGULAR) :])[1])
                 if isinstance(command, PutNode):
                     nodes[command.node.name] = command.node
         disk, voters = disk_name(journal.identity), _voters(data_dir, journal)

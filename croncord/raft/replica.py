@@ -36,7 +36,7 @@ from croncord.state.cluster.feature_level import check_level
 from croncord.state.cluster.roster import roster_of
 from croncord.state.command import Command
 from croncord.state.commands import encode_command
-from croncord.state.envelope import REQUEST_ID_BYTES, seal
+from croncord.state.envelope import REQUEST_ID_BYTES, wrap
 from croncord.state.image import decode_image
 from croncord.state.port import (
     AppliedListener,
@@ -203,7 +203,7 @@ class RaftReplica:
         self._check_running()
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
-        entry = seal(request_id, encode_command(command))
+        entry = wrap(request_id, encode_command(command))
         loop, future = asyncio.get_running_loop(), self._applier.expect(request_id, type(command))
         proposal = Proposal(
             request_id,
@@ -350,7 +350,7 @@ class RaftReplica:
         if not isinstance(command, TriggerRun) or not self._engine.is_free(own):
             return None
         following = self._what_follows(command)
-        entries = tuple(seal(os.urandom(REQUEST_ID_BYTES), encode_command(it)) for it in following)
+        entries = tuple(wrap(os.urandom(REQUEST_ID_BYTES), encode_command(it)) for it in following)
         node = next((it.node for it in following if isinstance(it, ClaimRuns)), "")
         return FollowUp(entries, own + 1, node) if entries else None
 

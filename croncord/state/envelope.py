@@ -16,14 +16,14 @@ _PREFIX = b"\x93\x01\xc4\x10"
 """Array of three, version 1, 16 bytes follow. Lets the engine find the ID without decoding."""
 
 
-def seal(request_id: bytes, command: bytes) -> bytes:
+def wrap(request_id: bytes, command: bytes) -> bytes:
     """Wrap an encoded command in an envelope."""
     if len(request_id) != REQUEST_ID_BYTES:
         raise ValueError("a request id has 16 bytes")
     return _encoder.encode((VERSION, request_id, command))
 
 
-def unseal(entry: bytes) -> tuple[bytes, bytes]:
+def unwrap(entry: bytes) -> tuple[bytes, bytes]:
     """Return the request ID and command bytes. Raises ValueError for an invalid entry."""
     version, request_id, command = _decoder.decode(entry)
     if version != VERSION or len(request_id) != REQUEST_ID_BYTES:

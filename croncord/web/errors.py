@@ -32,7 +32,7 @@ _FIELD_CHARACTERS_MAX = 300
 _TITLES = {405: "Method not allowed", 415: "Unsupported media type"}
 
 
-class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ProblemDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An error response (RFC 9457).
 
     `detail` describes the error, and `hint` suggests a fix. With status 422, `errors` lists the
@@ -54,7 +54,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return error_link(self.type.removeprefix(_type("")), self.errors)
 
 
-ErrorPage = Callable[[web.Request, Problem], Awaitable[web.StreamResponse]]
+ErrorPage = Callable[[web.Request, ProblemDetails], Awaitable[web.StreamResponse]]
 """Renders a problem as an HTML page."""
 
 
@@ -67,10 +67,10 @@ class UnsupportedMedia(CronCordError):
     exit_code = 2
 
 
-def problem_of(error: Exception) -> Problem:
+def problem_of(error: Exception) -> ProblemDetails:
     """Convert an exception to a problem. An unexpected one is logged with an error ID."""
     if isinstance(error, CronCordError):
-        return Problem(
+        return ProblemDetails(
             type=_type(error.kind),
             title=error.title,
             status=error.status,
@@ -90,7 +90,7 @@ def problem_of(error: Exception) -> Problem:
         )
     number = secrets.token_hex(4)
     _log.exception("internal error %s", number, exc_info=error)
-    return Problem(
+    return ProblemDetails(
         type=_type("internal"),
         title="Internal error",
         status=500,
@@ -104,7 +104,7 @@ def _shortened(text: str, limit: int = _MESSAGE_CHARACTERS_MAX) -> str:
     return text if len(text) <= limit else f"{text[: limit // 2]}…{text[-limit // 2 :]}"
 
 
-def _of_aiohttp(error: web.HTTPException) -> Problem:
+def _of_aiohttp(error: web.HTTPException) -> ProblemDetails:
     if isinstance(error, web.HTTPNotFound):
         return problem_of(NotFound("no page or endpoint exists at this URL"))
     if isinstance(error, web.HTTPRequestEntityTooLarge):
@@ -118,10 +118,10 @@ def _of_aiohttp(error: web.HTTPException) -> Problem:
         detail = f"method {error.method} is not allowed for this URL"
         hint = f"Allowed methods: {', '.join(sorted(error.allowed_methods))}."
         title = _TITLES[405]
-        return Problem(
+        return ProblemDetails(
             type=_type("method-not-allowed"), title=title, status=405, detail=detail, hint=hint
         )
-    return Problem(
+    return ProblemDetails(
         type=_type("http"), title=error.reason, status=error.status, detail=detail, hint=""
     )
 
@@ -148,7 +148,7 @@ async def answer(
     return response
 
 
-def _headers(error: Exception, problem: Problem) -> dict[str, str]:
+def _headers(error: Exception, problem: ProblemDetails) -> dict[str, str]:
     headers: dict[str, Any] = {}
     if problem.status in _WITH_RETRY_AFTER:
         headers["Retry-After"] = str(getattr(error, "retry_after_seconds", _RETRY_AFTER_SECONDS))

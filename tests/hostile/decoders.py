@@ -46,7 +46,7 @@ with _instrumented:
     from croncord.state.apply import apply
     from croncord.state.cluster.settings import InitCluster
     from croncord.state.commands import decode_command, encode_command
-    from croncord.state.envelope import request_id_of, seal, unseal
+    from croncord.state.envelope import request_id_of, unwrap, wrap
     from croncord.state.image import decode_image
     from croncord.state.jobs import PauseJob, PutJob
     from croncord.state.runs.manual import TriggerRun
@@ -80,7 +80,7 @@ def command(data: bytes) -> None:
 
 def entry(data: bytes) -> None:
     request_id_of(data)
-    unseal(data)
+    unwrap(data)
 
 
 def handshake_hello(data: bytes) -> None:
@@ -209,7 +209,7 @@ ICAL = (
 )
 TARGETS = {
     "command": Target(command, BAD, SEED_COMMANDS),
-    "entry": Target(entry, BAD, (seal(b"r" * 16, SEED_COMMANDS[1]),)),
+    "entry": Target(entry, BAD, (wrap(b"r" * 16, SEED_COMMANDS[1]),)),
     "image": Target(image, BAD, (POPULATED,)),
     "hello": Target(handshake_hello, (handshake.HandshakeError,), (HELLO,)),
     "message": Target(

@@ -42,12 +42,12 @@ async def store_at(path, **options):
         await store.stop()
 
 
-async def write(store, key, *pieces, seal=True):
+async def write(store, key, *pieces, close=True):
     """Write an output from its start, piece by piece."""
     at = await store.open(key, started_at=NOMINAL)
     for piece in pieces:
         at = await store.append(key, at, piece)
-    return await store.close(key) if seal else None
+    return await store.close(key) if close else None
 
 
 async def framed(store, key, offset=0):

@@ -32,7 +32,7 @@ from croncord.state.state import ClusterState
 
 PARTS: Final = ("raft", "ledger", "logs", "audit")
 """The subdirectories that a restore creates."""
-_SEALS_AT_ONCE: Final = 200
+_CLOSES_AT_ONCE: Final = 200
 
 _rows = msgspec.msgpack.Decoder(list[Run])
 _entries = msgspec.msgpack.Decoder(list[AuditEntry])
@@ -113,7 +113,7 @@ class Unpacking:
         self._data_dir = data_dir
         self._name = name
         self._output_bytes = output_bytes
-        self._sealing: set[asyncio.Task[object]] = set()
+        self._closing: set[asyncio.Task[object]] = set()
         self._is_log_kept = False
 
     async def open(self) -> None:
@@ -152,13 +152,13 @@ class Unpacking:
             elif frame.totals:
                 await self._write_totals(_totals.decode(frame.totals))
             elif frame.kind == "rows":
-                await self._sealed()
+                await self._wait_until_closed()
                 rows = map(self._corrected, _rows.decode(frame.body))
                 await self.keep([on_disk_of(row, self._name, self.holds) for row in rows])
             elif frame.kind == "audit":
                 self._audit.put(_entries.decode(frame.body))
                 await self._audit.flush()
-        await self._sealed()
+        await self._wait_until_closed()
 
     async def forget_other_copies(self) -> int:
         """Remove the replicas of kept records whose logs are not here. Return how many there are.
@@ -193,9 +193,9 @@ class Unpacking:
         if piece.data:
             await local.append(key, piece.offset, piece.data, may_drop=False)
         if piece.is_last:
-            self._sealing.add(asyncio.create_task(local.seal(key)))
-            if len(self._sealing) >= _SEALS_AT_ONCE:
-                await self._sealed()
+            self._closing.add(asyncio.create_task(local.close_log(key)))
+            if len(self._closing) >= _CLOSES_AT_ONCE:
+                await self._wait_until_closed()
 
     async def _begin_log(self, key: LogKey, started_ms: int) -> bool:
         """Start an empty log. Return False if the kept logs have a complete and intact copy."""
@@ -207,10 +207,10 @@ class Unpacking:
         await self._logs.local.begin(key, started_ms=started_ms)
         return True
 
-    async def _sealed(self) -> None:
+    async def _wait_until_closed(self) -> None:
         """Wait until the closed logs are on disk. Many logs share one commit."""
-        while self._sealing:
-            done, self._sealing = self._sealing, set()
+        while self._closing:
+            done, self._closing = self._closing, set()
             await asyncio.gather(*done)
 
     async def keep(self, rows: Sequence[Run]) -> None:

@@ -54,7 +54,7 @@ class Tally:
         return self._digest.hexdigest()
 
     def growing(self) -> LogInfo:
-        """Return the counts of an unsealed log, without a digest."""
+        """Return the counts of an open log, without a digest."""
         return LogInfo(bytes=self.bytes, lines=self.lines, truncated_bytes=self.truncated_bytes)
 
     def final(self) -> LogInfo:

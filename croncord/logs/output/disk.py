@@ -3,8 +3,8 @@
 Tables of the index:
 
 - `jrn`: sequence -> the data received during one commit window
-- `run`: log key -> row of a sealed log, with the whole log inline if it is small
-- `act`: log key -> row of an unsealed log
+- `run`: log key -> row of a closed log, with the whole log inline if it is small
+- `act`: log key -> row of an open log
 - `cfg`: name -> format version, next journal sequence, days that have blocks
 
 A day's `blocks` table maps log key and offset to about 128 KiB of compressed frames.
@@ -49,7 +49,7 @@ from croncord.storage.disk_reserve import DELETION_BYTES, Reserve
 
 JOURNAL: Final = "jrn"
 ROWS: Final = "run"
-UNSEALED: Final = "act"
+OPEN_ROWS: Final = "act"
 SETTINGS: Final = "cfg"
 FORMAT: Final = b"1"
 INLINE_BYTES_MAX: Final = 1024
@@ -95,14 +95,14 @@ class Disk:
         self.days = Days(root)
         self.reserve = Reserve(root, DELETION_BYTES)
         self.reserve.take()
-        self.index = Store(root / "index", [JOURNAL, ROWS, UNSEALED, SETTINGS])
+        self.index = Store(root / "index", [JOURNAL, ROWS, OPEN_ROWS, SETTINGS])
         with self.index.read() as reading:
             found = reading.get(SETTINGS, b"format")
         if found is None:
             with self.index.write() as writing:
                 writing.put(SETTINGS, b"format", FORMAT)
         elif found == FORMAT:
-            self._move_unsealed()
+            self._move_open_rows()
         elif found != FORMAT:
             self.index.close()
             hint = (
@@ -113,14 +113,14 @@ class Disk:
                 hint=hint,
             )
 
-    def _move_unsealed(self) -> None:
-        """Migrate the unsealed rows that the first version stored among the sealed ones."""
+    def _move_open_rows(self) -> None:
+        """Migrate the open rows that the first version stored among the closed ones."""
         with self.index.read() as reading:
-            left = [key for key, row in reading.from_key(UNSEALED, _NOTHING) if not row]
+            left = [key for key, row in reading.from_key(OPEN_ROWS, _NOTHING) if not row]
         if left:
             with self.index.write() as writing:
                 for raw_key in left:
-                    writing.put(UNSEALED, raw_key, writing.get(ROWS, raw_key) or _NOTHING)
+                    writing.put(OPEN_ROWS, raw_key, writing.get(ROWS, raw_key) or _NOTHING)
                     writing.delete(ROWS, raw_key)
 
     def write(self, batch: Batch) -> None:
@@ -152,11 +152,11 @@ class Disk:
         with self.index.write() as index:
             for raw_key in (*batch.deleted, *batch.forgotten):
                 index.delete(ROWS, raw_key)
-                index.delete(UNSEALED, raw_key)
+                index.delete(OPEN_ROWS, raw_key)
             # Insert rows in key order and in their final table. Rows that arrive out of order or
             # grow split pages in the middle, which leaves them half empty.
             for raw_key, row in sorted(batch.rows, key=lambda item: item[0]):
-                table, other = (ROWS, UNSEALED) if row.sealed else (UNSEALED, ROWS)
+                table, other = (ROWS, OPEN_ROWS) if row.closed else (OPEN_ROWS, ROWS)
                 index.put(table, raw_key, pack_row(row))
                 index.delete(other, raw_key)
             for day in {_DAY + day_of(raw_key).encode() for raw_key, _ in batch.blocks}:
@@ -232,10 +232,10 @@ class Disk:
         with self.index.read() as reading:
             return [row_value(reading, raw_key) for raw_key in raw_keys]
 
-    def unsealed(self) -> list[bytes]:
-        """Return the keys of the unsealed logs."""
+    def open_logs(self) -> list[bytes]:
+        """Return the keys of the open logs."""
         with self.index.read() as reading:
-            return [key for key, _ in reading.from_key(UNSEALED, _NOTHING)]
+            return [key for key, _ in reading.from_key(OPEN_ROWS, _NOTHING)]
 
     def has_blocks(self, raw_key: bytes) -> bool:
         """Check whether a log has any blocks, intact or not."""
@@ -324,7 +324,7 @@ class Disk:
             offset += len(data)
         return offset
 
-    def count_sealed(self) -> int:
+    def count_closed(self) -> int:
         with self.index.read() as reading:
             return reading.count(ROWS)
 
@@ -365,13 +365,13 @@ class Disk:
 
 
 def row_value(reading: Reading, raw_key: bytes) -> bytes | None:
-    """Return a log's packed row, sealed or not."""
-    return reading.get(ROWS, raw_key) or reading.get(UNSEALED, raw_key) or None
+    """Return a log's packed row, closed or not."""
+    return reading.get(ROWS, raw_key) or reading.get(OPEN_ROWS, raw_key) or None
 
 
 def row_values(reading: Reading, first: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield keys and packed rows in order, sealed or not, starting at `first`."""
-    return merge(reading.from_key(ROWS, first), reading.from_key(UNSEALED, first))
+    """Yield keys and packed rows in order, closed or not, starting at `first`."""
+    return merge(reading.from_key(ROWS, first), reading.from_key(OPEN_ROWS, first))
 
 
 def _commit_nothing(store: Store, table: str) -> None:

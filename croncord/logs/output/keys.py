@@ -37,11 +37,11 @@ class LogRow(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     started_ms: int
     journal_from: int
     """Journal entries below this sequence belong to a deleted log with the same key."""
-    sealed: bool = False
+    closed: bool = False
     size: int = 0
-    """Size including frame headers; set when the log is sealed."""
+    """Size including frame headers; set when the log is closed."""
     source_end: int = 0
-    """The writer's next source offset; set when the log is sealed."""
+    """The writer's next source offset; set when the log is closed."""
     info: LogInfo = LogInfo()
     inline: bytes = b""
     """The whole log, compressed, if it is small."""

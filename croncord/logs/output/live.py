@@ -36,7 +36,7 @@ class LiveLog:
         self.tail_since: float | None = None
         """Event loop time at which the oldest byte of the tail arrived."""
         self.finished = False
-        """Whether the log is sealed or about to be."""
+        """Whether the log is closed or about to be."""
         self.resting = False
         """Whether the log is idle and is evicted from memory with the next commit."""
         self.behind = False
@@ -195,5 +195,5 @@ class LiveLog:
         self._changed = asyncio.Event()
 
     async def change(self) -> None:
-        """Wait until the log grows, is sealed or is evicted."""
+        """Wait until the log grows, is closed or is evicted."""
         await self._changed.wait()

@@ -25,7 +25,7 @@ class _Cut(NamedTuple):
     log: LiveLog
     blocks_end: Position
     is_last: bool
-    is_sealed: bool
+    is_closed: bool
     output_bytes: int
 
 
@@ -68,7 +68,7 @@ class LiveLogs:
             self._rows[log.raw_key] = log.row
 
     def add_whole(self, log: LiveLog) -> None:
-        """Register a complete log and seal it with the next commit."""
+        """Register a complete log and close it with the next commit."""
         self.add(log, is_new=True)
         log.finish()
         self.unwritten_bytes += log.end
@@ -82,7 +82,7 @@ class LiveLogs:
             log.tail_since = self._now()
 
     def finish(self, log: LiveLog) -> None:
-        """Close a log and seal it with the next commit."""
+        """End a log, and close it with the next commit."""
         before = log.end
         log.finish()
         self.unwritten_bytes += log.end - before
@@ -97,7 +97,7 @@ class LiveLogs:
             log.announce()
 
     def cut_back(self, raw_key: bytes, row: LogRow, offset: int) -> None:
-        """Truncate a sealed log at `offset` with the next commit."""
+        """Truncate a closed log at `offset` with the next commit."""
         self._cuts.append((raw_key, offset))
         self._rows[raw_key] = LogRow(started_ms=row.started_ms, journal_from=self._sequence)
 
@@ -152,7 +152,7 @@ class LiveLogs:
             new = log.hand_over()
             cut, rest, end = self._cut(log)
             if log.finished:
-                rows[log.raw_key] = _sealed_row(log)
+                rows[log.raw_key] = _closed_row(log)
             blocks += [(log.raw_key, block) for block in cut]
             to_journal = rest if cut else new
             if to_journal and not log.finished:
@@ -204,11 +204,11 @@ class LiveLogs:
         """Free memory after the in-flight batch has been committed."""
         self.unwritten_bytes -= self._in_flight_bytes
         self._in_flight_bytes = 0
-        for log, end, is_last, is_sealed, output_bytes in self._in_flight:
+        for log, end, is_last, is_closed, output_bytes in self._in_flight:
             log.forget_before(end)
             log.durable_bytes = output_bytes
-            # A log sealed while the batch was in flight is sealed on disk only by the next batch.
-            is_settled = log.end == log.handed_over and log.finished == is_sealed
+            # A log closed while the batch was in flight is closed on disk only by the next batch.
+            is_settled = log.end == log.handed_over and log.finished == is_closed
             if is_last and log.is_ending and is_settled:
                 if self._logs.get(log.raw_key) is log:
                     del self._logs[log.raw_key]
@@ -221,11 +221,11 @@ def _fits_row(log: LiveLog) -> bool:
     return log.finished and log.blocks_end.offset == 0 and log.end <= INLINE_BYTES_MAX
 
 
-def _sealed_row(log: LiveLog) -> LogRow:
+def _closed_row(log: LiveLog) -> LogRow:
     inline = b"".join([chunk.data for chunk in log.tail]) if _fits_row(log) else b""
     return msgspec.structs.replace(
         log.row,
-        sealed=True,
+        closed=True,
         size=log.end,
         source_end=log.source_end,
         info=log.tally.final(),

@@ -1,6 +1,6 @@
 """The logs on this node, written by its own runs or copied from other nodes.
 
-This is the write side: begin, append, seal and delete. `HeldLogs` is the read side.
+This is the write side: begin, append, close and delete. `HeldLogs` is the read side.
 """
 
 import asyncio
@@ -30,8 +30,8 @@ from croncord.protocol.ports import LogKey, LogStatus
 
 ROOM_BYTES: Final = 32 * 1024 * 1024
 """Write buffer limit. Beyond it, producers wait, or data is dropped if disk writes are failing."""
-SEAL_PATIENCE_SECONDS: Final = 10.0
-"""Sealing returns after this long even if disk writes are still failing."""
+CLOSE_PATIENCE_SECONDS: Final = 10.0
+"""Closing returns after this long even if disk writes are still failing."""
 
 DELETED_AT_ONCE: Final = 200
 """Logs deleted per commit, which takes about a millisecond."""
@@ -136,7 +136,7 @@ class LocalLogs(HeldLogs):
         return delete
 
     async def close(self) -> None:
-        """Flush and close the store. Unsealed logs can be continued after the next open."""
+        """Flush and close the store. Logs that are still open can be continued later."""
         self.closing = True
         self._live.announce()
         self._housekeeping.cancel()
@@ -175,7 +175,7 @@ class LocalLogs(HeldLogs):
             live = self._live.get(raw_key)
             if live is None:
                 row = self._row(raw_key)
-                if row is not None and row.sealed:
+                if row is not None and row.closed:
                     return row.source_end
                 if row is not None and row.fenced and not (is_own or repairs):
                     raise _fenced(key)
@@ -217,17 +217,17 @@ class LocalLogs(HeldLogs):
 
         Waits while the disk cannot keep up. If the disk budget is used up, or writes fail and the
         buffer is full, the data is dropped and counted; without `may_drop`, StoreError is raised
-        instead. Raises Conflict if earlier bytes are missing or the log is sealed, and NotFound if
+        instead. Raises Conflict if earlier bytes are missing or the log is closed, and NotFound if
         it was not begun.
         """
-        if source:  # a log that arrives whole is sealed before a commit can find it open
+        if source:  # a log that arrives whole is closed before a commit can find it open
             await checkpoint()  # producers append in a loop that rarely has to wait
         while self._live.unwritten_bytes > self._room_bytes and self.failure is None:
             self._writer.kick()
             await asyncio.sleep(_ROOM_POLL_SECONDS)
         live = self._live.get(pack(key))
         if live is None:
-            return self._append_to_sealed(key, source, data)
+            return self._append_to_closed(key, source, data)
         shortage = self._shortage()
         if shortage and not may_drop:
             hint = "Free up disk space, or raise the log storage limit (--output-bytes)."
@@ -255,18 +255,18 @@ class LocalLogs(HeldLogs):
         """Log bytes dropped for lack of disk space since startup."""
         return self._live.dropped_bytes
 
-    def _append_to_sealed(self, key: LogKey, source: int, data: bytes) -> int:
+    def _append_to_closed(self, key: LogKey, source: int, data: bytes) -> int:
         row = self.row(key)
-        if row is None or not row.sealed:
+        if row is None or not row.closed:
             raise NotFound(f"log {key} is not open", hint="Open the log first.")
         if source + len(data) > row.source_end:
             raise Conflict(f"log {key} is closed", hint="Nothing can be appended to a closed log.")
         return row.source_end
 
-    async def seal(self, key: LogKey) -> LogInfo:
+    async def close_log(self, key: LogKey) -> LogInfo:
         """Finalize a log; return its counts and digest once it is on disk.
 
-        If disk writes fail for `SEAL_PATIENCE_SECONDS`, it returns anyway; the data stays in memory
+        If disk writes fail for `CLOSE_PATIENCE_SECONDS`, it returns anyway; the data stays in memory
         and is retried. Raises NotFound if the log was never begun.
         """
         raw_key = pack(key)
@@ -275,10 +275,10 @@ class LocalLogs(HeldLogs):
             row = self._row(raw_key)
             if row is None:
                 raise NotFound(f"log {key} does not exist", hint="Open the log first.")
-            if row.sealed:
+            if row.closed:
                 return row.info
             await self.begin(key)
-            return await self.seal(key)
+            return await self.close_log(key)
         if not live.finished:
             self._live.finish(live)
         info = live.tally.final()
@@ -315,7 +315,7 @@ class LocalLogs(HeldLogs):
 
     async def _flush_with_timeout(self, what: str, spacing_seconds: float = 0.0) -> None:
         try:
-            async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
+            async with asyncio.timeout(CLOSE_PATIENCE_SECONDS):
                 await self._writer.flush(spacing_seconds)
         except (TimeoutError, StoreError):
             _log.error(
@@ -351,7 +351,7 @@ class LocalLogs(HeldLogs):
         if raw_key in self._damage:
             raise DamagedError(f"this node's copy of log {key} is corrupted", hint=DAMAGED_HINT)
         row = self._row(raw_key)
-        if self._live.get(raw_key) is None and row is not None and row.sealed:
+        if self._live.get(raw_key) is None and row is not None and row.closed:
             return LogStatus(
                 size=row.size, complete=True, info=row.info, durable_bytes=row.info.bytes
             )
@@ -368,17 +368,17 @@ class LocalLogs(HeldLogs):
         live.announce()
         size, info = live.end, live.tally.final()
         try:
-            async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
+            async with asyncio.timeout(CLOSE_PATIENCE_SECONDS):
                 await self._writer.flush()
         except TimeoutError:
             raise self.failure or StoreError("timed out writing to disk") from None
         return LogStatus(size=size, complete=False, info=info, durable_bytes=info.bytes)
 
     async def reopen(self, key: LogKey) -> None:
-        """Unseal a log, keeping its data, because a longer version exists."""
+        """Reopen a log, keeping its data, because a longer version exists."""
         raw_key = pack(key)
         row = self._row(raw_key)
-        if self._live.get(raw_key) is not None or row is None or not row.sealed:
+        if self._live.get(raw_key) is not None or row is None or not row.closed:
             return
         data = unpack_inline(row)
         if not data:
@@ -456,7 +456,7 @@ class LocalLogs(HeldLogs):
         """Truncate a corrupted log to its intact prefix, so that it can be continued."""
         raw_key = pack(key)
         row = self._row(raw_key)
-        if self._live.get(raw_key) is None and row is not None and row.sealed:
+        if self._live.get(raw_key) is None and row is not None and row.closed:
             size = 0 if row.inline else row.size
             intact_bytes = await self.in_thread(lambda: self._disk.first_damage(raw_key, size))
             _log.info("log %s is intact up to byte %d of %d", key, intact_bytes, row.size)

@@ -36,7 +36,7 @@ def read_blocks(disk: Disk, raw_key: bytes, offset: int) -> bytes:
 
 
 def _read_whole(disk: Disk, raw_keys: Sequence[bytes]) -> tuple[dict[bytes, bytes], list[bytes]]:
-    """Return the sealed logs that fit in a bundle, and the keys of corrupted ones."""
+    """Return the closed logs that fit in a bundle, and the keys of corrupted ones."""
     found, damaged, room = {}, [], BUNDLE_BYTES
     for raw_key, packed in zip(raw_keys, disk.packed_rows(raw_keys), strict=True):
         try:
@@ -171,9 +171,9 @@ class HeldLogs:
     def _status_on_disk(self, raw_key: bytes, row: LogRow | None) -> LogStatus | None:
         if row is None:
             return None
-        if row.sealed:
-            sealed, durable = row.info, row.info.bytes
-            return LogStatus(size=row.size, complete=True, info=sealed, durable_bytes=durable)
+        if row.closed:
+            closed, durable = row.info, row.info.bytes
+            return LogStatus(size=row.size, complete=True, info=closed, durable_bytes=durable)
         try:
             held = self._disk.blocks_end(raw_key)
         except DamagedError:
@@ -183,20 +183,20 @@ class HeldLogs:
         return LogStatus(size=held.offset, complete=False, info=info, durable_bytes=held.bytes)
 
     def final_info(self, key: LogKey) -> LogInfo:
-        """Return the metadata that the log would have if it were sealed now."""
+        """Return the metadata that the log would have if it were closed now."""
         live = self._live.get(pack(key))
         if live is not None:
             return live.tally.final()
         row = self.row(key)
         return LogInfo() if row is None else row.info
 
-    def unsealed(self) -> list[LogKey]:
-        """Return this node's unsealed logs, oldest first."""
-        return [unpack(raw_key) for raw_key in self._disk.unsealed()]
+    def open_logs(self) -> list[LogKey]:
+        """Return this node's open logs, oldest first."""
+        return [unpack(raw_key) for raw_key in self._disk.open_logs()]
 
     def count_whole(self) -> int:
-        """Return the number of sealed logs."""
-        return self._disk.count_sealed()
+        """Return the number of closed logs."""
+        return self._disk.count_closed()
 
     async def piece(self, key: LogKey, offset: int) -> bytes:
         """Return about `READ_BYTES` of complete frames from `offset`; empty at the end.
@@ -231,7 +231,7 @@ class HeldLogs:
         row = self._row(raw_key)
         if row is None:
             return False
-        if row.sealed:
+        if row.closed:
             return not row.inline and offset < row.size
         return offset < self._disk.blocks_end(raw_key).offset
 
@@ -277,7 +277,7 @@ class HeldLogs:
             return None
 
     async def whole(self, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Return the contents of each small, sealed log, and None for the others."""
+        """Return the contents of each small, closed log, and None for the others."""
         raw_keys = [pack(key) for key in keys]
         found, damaged = await self.in_thread(lambda: _read_whole(self._disk, raw_keys))
         for raw_key in damaged:
@@ -308,10 +308,10 @@ class HeldLogs:
         return self._damage.keys
 
     async def check(self, key: LogKey) -> None:
-        """Read a sealed log in full and record any corruption."""
+        """Read a closed log in full and record any corruption."""
         raw_key = pack(key)
         row = self._row(raw_key)
-        if row is None or not row.sealed or row.inline or self._live.get(raw_key) is not None:
+        if row is None or not row.closed or row.inline or self._live.get(raw_key) is not None:
             return
         if await self.in_thread(lambda: self._disk.first_damage(raw_key, row.size)) < row.size:
             self._damage.note(raw_key)

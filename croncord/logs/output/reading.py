@@ -25,7 +25,7 @@ _CHUNK_BYTES = 64 * 1024
 async def local_frames(
     logs: LocalLogs, key: LogKey, *, offset: int, follow: bool
 ) -> AsyncIterator[bytes]:
-    """Yield complete frames of the local copy from `offset`; with `follow`, until sealed.
+    """Yield complete frames of the local copy from `offset`; with `follow`, until closed.
 
     No transaction stays open while the caller works, and a slow caller holds only one piece. Raises
     NotFound if there is no copy, Unreachable when following a copy that is no longer updated, and

@@ -29,7 +29,7 @@ def recover(disk: Disk) -> None:
         if raw_key not in rows:
             rows[raw_key], starts[raw_key] = _found(disk, raw_key)
         row = rows[raw_key]
-        if row is None or row.sealed or sequence < row.journal_from:
+        if row is None or row.closed or sequence < row.journal_from:
             continue
         chunks = tails.setdefault(raw_key, [])
         end = chunks[-1].end if chunks else starts[raw_key].offset

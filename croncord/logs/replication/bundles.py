@@ -34,7 +34,7 @@ _log = logging.getLogger(__name__)
 
 class _Queued(NamedTuple):
     copy_request: CopyRequest
-    sealed: LogInfo
+    closed: LogInfo
 
 
 class Bundles:
@@ -57,17 +57,17 @@ class Bundles:
         """The logs that have been received and wait for their commit."""
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def take(self, key: LogKey, copy_request: CopyRequest, sealed: LogInfo | None) -> bool:
+    def take(self, key: LogKey, copy_request: CopyRequest, closed: LogInfo | None) -> bool:
         """Queue a log for a batch if it is eligible; return whether it is.
 
-        `sealed` describes the complete log. The writer reports it before the run's end is committed.
+        `closed` describes the complete log. The writer reports it before the run's end is committed.
         """
-        if sealed is None or not _is_small(sealed) or not copy_request.sources:
+        if closed is None or not _is_small(closed) or not copy_request.sources:
             return False
         if key in self._storing:
-            self._storing[key] = _Queued(copy_request, sealed)
+            self._storing[key] = _Queued(copy_request, closed)
             return True
-        self._enqueue(copy_request.sources[0], key, _Queued(copy_request, sealed))
+        self._enqueue(copy_request.sources[0], key, _Queued(copy_request, closed))
         return True
 
     def _enqueue(self, name: str, key: LogKey, queued: _Queued) -> None:
@@ -143,7 +143,7 @@ class Bundles:
             sources = queued.copy_request.sources
             if output := outputs.get(key):
                 self._storing[key] = queued
-                received[key] = output, queued.sealed
+                received[key] = output, queued.closed
             elif key in outputs and queued.copy_request.closed is not None and name != sources[-1]:
                 # A worker that has changed its member uploads to another one than planned.
                 self._enqueue(sources[sources.index(name) + 1], key, queued)
@@ -159,23 +159,23 @@ class Bundles:
             held = await self._local.take_whole(received, spacing_seconds)
         except CronCordError as error:
             _log.info("could not store a batch of %d run logs: %s", len(received), error)
-        for key, (_, sealed) in received.items():
+        for key, (_, closed) in received.items():
             latest = self._storing.pop(key, None)
-            if latest is not None and not (key in held and is_same_output(sealed, latest.sealed)):
+            if latest is not None and not (key in held and is_same_output(closed, latest.closed)):
                 self._one_by_one(key, latest.copy_request)
 
 
 def _next_batch(queue: Mapping[LogKey, _Queued]) -> list[LogKey]:
     keys, room = [], BUNDLE_BYTES // 2  # the rest is for frame headers
     for key, queued in islice(queue.items(), AT_ONCE):
-        room -= queued.sealed.bytes
+        room -= queued.closed.bytes
         if room < 0:
             break
         keys.append(key)
     return keys
 
 
-def _is_small(sealed: LogInfo) -> bool:
+def _is_small(closed: LogInfo) -> bool:
     """Check whether the log is small and was closed by its writer."""
-    is_closed = sealed.complete and bool(sealed.sha256) and not sealed.recovered
-    return is_closed and sealed.bytes <= SMALL_BYTES
+    is_closed = closed.complete and bool(closed.sha256) and not closed.recovered
+    return is_closed and closed.bytes <= SMALL_BYTES

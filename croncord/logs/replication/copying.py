@@ -166,7 +166,7 @@ class Copying:
         return is_same_output(status.info, copy_request.closed)
 
     async def _follow(self, address: str, *, follow: bool) -> bool:
-        """Stream the log; return True if the source is sealed and the digests match."""
+        """Stream the log; return True if the source is closed and the digests match."""
         await self._unless_changed(self._take(address, follow=follow))
         # The stream ended, so the run's result is about to be committed. It includes the digest,
         # which saves a request to the source.
@@ -177,7 +177,7 @@ class Copying:
         status = await self._reach.peers.log_status(address, self.key)
         if status is None or not status.complete:
             return False
-        return await self._seal_if(status.info)
+        return await self._close_if(status.info)
 
     async def _complete(self, address: str, closed: LogInfo) -> bool:
         """Fetch the rest of a finished log; return True if it has the committed digest.
@@ -192,12 +192,12 @@ class Copying:
             await self._local.cut_back(self.key)
         local_status = self._local.status(self.key)
         if local_status is None or not (local_status.complete or self._is_stuck):
-            if local_status is not None and await self._seal_if(closed):
+            if local_status is not None and await self._close_if(closed):
                 return True
             self._is_stuck = True
             await self._take(address, follow=False)
             self._is_stuck = False
-            if await self._seal_if(closed):
+            if await self._close_if(closed):
                 return True
         remote_status = await self._reach.peers.log_status(address, self.key)
         if (
@@ -209,7 +209,7 @@ class Copying:
         closed = remote_status.info
         local_status = self._local.status(self.key)
         if local_status is not None and await self._is_prefix(address, local_status.size):
-            await self._local.reopen(self.key)  # more was committed after it was sealed here
+            await self._local.reopen(self.key)  # more was committed after it was closed here
         else:
             _log.warning(
                 "this node's copy of the log of run %s differs from the cluster's version; copying it again",
@@ -218,14 +218,14 @@ class Copying:
             await self._local.delete([self.key])
         self._is_stuck = False
         await self._take(address, follow=False)
-        return await self._seal_if(closed)
+        return await self._close_if(closed)
 
     async def _is_prefix(self, address: str, size: int) -> bool:
         theirs = await self._reach.peers.log_prefix_sha256(address, self.key, size)
         return theirs == await framed_prefix_sha256(self._local, self.key, size)
 
     async def _close_here(self, closed: LogInfo) -> bool:
-        """Seal a recovered log without fetching if the local copy matches the committed one."""
+        """Close a recovered log without fetching if the local copy matches the committed one."""
         local_status = self._local.status(self.key)
         held_bytes = 0 if local_status is None else local_status.info.bytes
         if not closed.recovered or held_bytes != closed.bytes:
@@ -233,7 +233,7 @@ class Copying:
         if self._local.is_damaged(self.key) or (local_status is not None and local_status.complete):
             return False
         await self._local.begin(self.key, behind=True, repairs=True)
-        return await self._seal_if(closed)
+        return await self._close_if(closed)
 
     async def _take(self, address: str, *, follow: bool) -> None:
         if self.copy_request.again:
@@ -281,8 +281,8 @@ class Copying:
             if not working.cancelled():
                 working.exception()
 
-    async def _seal_if(self, wanted: LogInfo) -> bool:
+    async def _close_if(self, wanted: LogInfo) -> bool:
         if not is_same_output(self._local.final_info(self.key), wanted):
             return False
-        await self._local.seal(self.key)
+        await self._local.close_log(self.key)
         return True

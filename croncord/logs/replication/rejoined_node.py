@@ -27,7 +27,7 @@ from croncord.state.runs.logs import CloseLogs, LogClosure
 
 LOOK_SECONDS: Final = 2.0
 TAKE_UP_SECONDS: Final = 20.0
-"""Time after startup in which this node adopts its runs, and ingests and seals their logs."""
+"""Time after startup in which this node adopts its runs, and ingests and closes their logs."""
 
 _log = logging.getLogger(__name__)
 
@@ -94,7 +94,7 @@ class RejoinReconciler:
             if self._clock.monotonic() < self._taken_up_at:
                 return
             await self._local.begin(key, is_own=True)
-            await self._local.seal(key)
+            await self._local.close_log(key)
             status = self._local.status(key)
         if status is not None and await self._goes_beyond(key, status.info, state):
             await self._propose(key, state, status.info)

@@ -2,7 +2,7 @@
 
 - `want(key, sources, closed=None)`: the run is active. Follow the first source once it has data,
   and fall back to the others if it does not respond.
-- `want(key, sources, closed=info)`: the run has ended. Fetch the rest, verify the digest and seal
+- `want(key, sources, closed=info)`: the run has ended. Fetch the rest, verify the digest and close
   the copy. Small logs are fetched in batches.
 - `drop(key)`: stop copying and keep the stored data.
 
@@ -90,8 +90,8 @@ class Replicator:
         else:
             self._fetch(key, copy_request, closed)
 
-    def _fetch(self, key: LogKey, copy_request: CopyRequest, sealed: LogInfo | None) -> None:
-        if self._is_copied(key) or not self._bundles.take(key, copy_request, sealed):
+    def _fetch(self, key: LogKey, copy_request: CopyRequest, closed: LogInfo | None) -> None:
+        if self._is_copied(key) or not self._bundles.take(key, copy_request, closed):
             self._copy(key, copy_request)
 
     def _is_copied(self, key: LogKey) -> bool:

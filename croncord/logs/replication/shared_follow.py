@@ -30,7 +30,7 @@ class Upstream:
         self._shared: dict[_Place, _Shared] = {}
 
     async def follow(self, address: str, key: LogKey, offset: int) -> AsyncIterator[bytes]:
-        """Yield the frames of a node's copy from `offset` until it is sealed.
+        """Yield the frames of a node's copy from `offset` until it is closed.
 
         Raises NotFound or Unreachable, the latter also if the reader is too slow.
         """

@@ -3,7 +3,7 @@
 A run that is claimed ahead of time or waits on a busy node has no log yet, so a log is followed
 only once its writer reports that it has started. In a burst, most runs end almost at once and their
 logs are fetched in batches. A run is then followed only if it has printed something and is still
-active half a second later. A log that is already sealed joins a batch, even if the run's end is not
+active half a second later. A log that is already closed joins a batch, even if the run's end is not
 committed yet.
 """
 
@@ -44,7 +44,7 @@ class StartPoller:
     ) -> None:
         """`begun` is called when a log is ready to copy, or its writer does not respond.
 
-        Its last argument describes the log if it is sealed.
+        Its last argument describes the log if it is closed.
         """
         self._reach = reach
         self._begun = begun

@@ -72,7 +72,7 @@ class Survey:
         self._saved_at = clock.monotonic()
         self._rechecked_at: dict[Absence, float] = {}
         self._members_up: set[str] = set()
-        self._unfinished = {key.run_id for key in local.unsealed()}
+        self._unfinished = {key.run_id for key in local.open_logs()}
         """Runs to check again when none of their logs is being copied."""
         if self._saved is not None:
             self._unfinished |= self._saved.unfinished
@@ -278,7 +278,7 @@ class Survey:
     def _needs_source(self, need: MissingCopy) -> bool:
         """Check whether another node is needed.
 
-        A partial or recovered log may just need sealing.
+        A partial or recovered log may just need closing.
         """
         has_digest = bool(need.closed.sha256)
         return has_digest and not need.closed.recovered and self._local.status(need.key) is None

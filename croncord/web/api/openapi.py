@@ -18,7 +18,7 @@ from croncord.domain.model import JobSpec
 from croncord.operations import NO_CONTENT, AnyOperation, Input, Json, Operation, job_definition
 from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoints, json_response
 from croncord.web.api.job_form import JSON_PART
-from croncord.web.errors import Problem
+from croncord.web.errors import ProblemDetails
 from croncord.web.forms import MULTIPART
 
 _REF = "#/components/schemas/{name}"
@@ -26,6 +26,8 @@ CHANGE = "JobChange"
 """Name of the schema for a job merge patch, which has no required fields or defaults."""
 DESIRED = "DesiredJob"
 """Name of the schema for a job in a plan."""
+PROBLEM = "Problem"
+"""Name of the schema for `ProblemDetails`. Generated clients depend on it."""
 _IDEMPOTENCY_KEY = {
     "name": "Idempotency-Key",
     "in": "header",
@@ -56,7 +58,8 @@ def with_openapi(endpoints: Endpoints) -> Endpoints:
 def describe(operations: Collection[AnyOperation]) -> Json:
     types = _types(operations)
     _, components = msgspec.json.schema_components(types, ref_template=_REF)
-    components = dict(components)
+    problem = components.pop(ProblemDetails.__name__) | {"title": PROBLEM}
+    components = {PROBLEM: problem, **components}
     fields = components["JobSpec"]["properties"]
     fields["schedule"] = one_or_many(fields["schedule"])
     components["JobSpec"]["required"].remove("script")
@@ -147,7 +150,7 @@ def _patch_of(schema: Json, components: Json) -> Json:
 
 
 def _types(operations: Iterable[AnyOperation]) -> list[Any]:
-    found: list[Any] = [Problem, JobSpec]
+    found: list[Any] = [ProblemDetails, JobSpec]
     for operation in operations:
         for kind in (operation.body, operation.output):
             if kind not in (None, NO_CONTENT, bytes) and kind not in found:
@@ -168,7 +171,9 @@ def _operation(operation: AnyOperation) -> Json:
             },
             "default": {
                 "description": "Error",
-                "content": {"application/problem+json": {"schema": _schema(Problem)}},
+                "content": {
+                    "application/problem+json": {"schema": {"$ref": _REF.format(name=PROBLEM)}}
+                },
             },
         },
     }

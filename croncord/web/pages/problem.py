@@ -10,7 +10,7 @@ from croncord.errors import CronCordError, NotFound
 from croncord.service.lookup import DeletedJobs
 from croncord.web.app_keys import is_refresh
 from croncord.web.bodies.budget import NoRoom
-from croncord.web.errors import Problem, answer
+from croncord.web.errors import ProblemDetails, answer
 from croncord.web.forms import form_of, starts_run
 from croncord.web.pages.auth.resubmit import LACKS, carried_from, kept_in_page
 from croncord.web.pages.auth.sign_in_form import show_sign_in
@@ -21,7 +21,7 @@ from croncord.web.query import local_path
 _KEPT_BYTES_MAX = 64 * 1024
 
 
-async def render_error(request: web.Request, problem: Problem) -> web.StreamResponse:
+async def render_error(request: web.Request, problem: ProblemDetails) -> web.StreamResponse:
     """Show an error page. An unauthenticated user is sent to sign in and returns afterwards."""
     frame = request.app[FRAME]
     if problem.status == web.HTTPUnauthorized.status_code:

@@ -16,7 +16,7 @@ from croncord.state.cluster.clock import RescheduleJobs
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import decode_command
-from croncord.state.envelope import unseal
+from croncord.state.envelope import unwrap
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.requests import AppliedRequests
 from croncord.state.runs.claims import ClaimRuns
@@ -147,7 +147,7 @@ class Account:
         self.entries[index] = entry
         self.index = index
         if entry.kind == "command":
-            request_id, body = unseal(entry.data)
+            request_id, body = unwrap(entry.data)
             if self._requests.note(request_id):
                 self._apply(index, request_id, decode_command(body))
         self._digests[index] = self.state.digest()

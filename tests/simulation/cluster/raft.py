@@ -13,7 +13,7 @@ from collections.abc import Callable
 from croncord.errors import NoLeader, OutcomeUnknown
 from croncord.raft.applier import Applier
 from croncord.state.commands import encode_command
-from croncord.state.envelope import seal
+from croncord.state.envelope import wrap
 from croncord.state.image import decode_image
 from croncord.state.port import AppliedListener, FollowUpPlanner, ReplicaStatus, no_follow_ups
 from croncord.state.state import ClusterState
@@ -114,7 +114,7 @@ class Member:
     async def propose(self, command, *, timeout_seconds=5.0, request_id=None, own_term=0):
         assert not own_term
         request_id = self._rng.randbytes(16) if request_id is None else request_id
-        proposal = Proposal(seal(request_id, encode_command(command)))
+        proposal = Proposal(wrap(request_id, encode_command(command)))
         future = self._applier.expect(request_id, type(command))
         ticket = id(proposal)
         self._waiting[ticket] = proposal

@@ -5,7 +5,7 @@ import hashlib
 from collections.abc import Iterator
 
 from croncord.state.commands import decode_command, encode_command
-from croncord.state.envelope import REQUEST_ID_BYTES, seal, unseal
+from croncord.state.envelope import REQUEST_ID_BYTES, unwrap, wrap
 from croncord.state.port import FollowUpPlanner
 from croncord.state.runs.manual import TriggerRun
 
@@ -23,8 +23,8 @@ def answer(future: asyncio.Future[int], index: int) -> None:
 
 def sequel_of(entry: bytes, what_follows: FollowUpPlanner) -> Iterator[bytes]:
     """Yield the entries that a leader puts behind that one in the same breath."""
-    own_id, body = unseal(entry)
+    own_id, body = unwrap(entry)
     command = decode_command(body)
     for following in what_follows(command) if isinstance(command, TriggerRun) else ():
         own_id = hashlib.blake2b(own_id, digest_size=REQUEST_ID_BYTES).digest()
-        yield seal(own_id, encode_command(following))
+        yield wrap(own_id, encode_command(following))

@@ -21,7 +21,7 @@ from croncord.raft.engine.proposals import Proposal
 from croncord.raft.engine.pysyncobj_base import LEADER, NO_OP
 from croncord.raft.wire import messages
 from croncord.state.cluster.roster import disk_name
-from croncord.state.envelope import seal, unseal
+from croncord.state.envelope import unwrap, wrap
 from croncord.state.requests import AppliedRequests
 from tests.simulation.raft.disk import SimDisk, SimLog, SimSnapshots
 from tests.simulation.raft.faults import Faults
@@ -154,7 +154,7 @@ class SimNode:
 
     def committed(self, index, term, entry):
         self.world.note_committed(self, index, term, entry)
-        request, command = unseal(entry)
+        request, command = unwrap(entry)
         self.index = index
         if self._requests.note(request):
             self.ops.append(command.decode())
@@ -184,7 +184,7 @@ class SimNode:
     def propose(self, command, own_term=0):
         request = self.world.rng.randbytes(16)
         self.mine[request] = command
-        self.engine.submit(Proposal(request, seal(request, command.encode()), term=own_term))
+        self.engine.submit(Proposal(request, wrap(request, command.encode()), term=own_term))
 
 
 class World(Faults):

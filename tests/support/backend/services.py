@@ -227,7 +227,7 @@ class Backend:
     async def finish(
         self, run_id, state="succeeded", *, attempt=1, node="n1", took=timedelta(), **fields
     ):
-        """Seal the output and report the end."""
+        """Close the log and report the end."""
         info = await self.logs.close(LogKey(run_id, attempt))
         at = self.clock.now()
         result = RunResult(

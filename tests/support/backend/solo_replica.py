@@ -21,7 +21,7 @@ from croncord.raft.snapshotfile import SnapshotFiles, SnapshotMeta
 from croncord.state.cluster.feature_level import check_level
 from croncord.state.command import Command
 from croncord.state.commands import encode_command
-from croncord.state.envelope import REQUEST_ID_BYTES, seal
+from croncord.state.envelope import REQUEST_ID_BYTES, wrap
 from croncord.state.image import decode_image
 from croncord.state.port import AppliedListener, FollowUpPlanner, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
@@ -164,7 +164,7 @@ class SoloReplica:
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
         future = self._applier.expect(request_id, type(command))
-        self._queue.append(REGULAR + seal(request_id, encode_command(command)))
+        self._queue.append(REGULAR + wrap(request_id, encode_command(command)))
         if self._directory is None:
             self._append()
             self._apply_to(self._log.last_index)

@@ -70,7 +70,7 @@ async def test_a_start_on_a_full_disk_serves_what_is_there_and_deletes(small_dis
     async with store_at(small_disk / "logs") as store:
         await write(store, OLD, *noise(1, 40), end())
     store = await full_store(small_disk)
-    await write(store, KEY, *noise(2, 2), seal=False)
+    await write(store, KEY, *noise(2, 2), close=False)
     await store.local.flush()
     journal = store.local.disk.journal()
     assert journal

@@ -37,11 +37,11 @@ KEY = a_key()
 @pytest.mark.parametrize(
     "size", [0, 1, 30, 3000, 20000], ids=["empty", "one line", "inline", "block", "blocks"]
 )
-async def test_an_output_of_any_size_is_the_same_live_sealed_and_after_a_restart(tmp_path, size):
+async def test_an_output_of_any_size_is_the_same_live_closed_and_after_a_restart(tmp_path, size):
     data = numbered(size) + end(size)
     lines = b"".join(frame.payload for frame in decode_frames(numbered(size))[0])
     async with store_at(tmp_path) as store:
-        await write(store, KEY, data, seal=False)
+        await write(store, KEY, data, close=False)
         assert await framed(store, KEY) == data
         info = await store.close(KEY)
         assert await framed(store, KEY) == data
@@ -62,9 +62,9 @@ async def test_an_output_that_was_cut_off_goes_on_after_a_restart(tmp_path):
     data = numbered(20000) + end()
     middle = len(numbered(10000))
     async with store_at(tmp_path) as store:
-        await write(store, KEY, data[:middle], seal=False)
+        await write(store, KEY, data[:middle], close=False)
     async with store_at(tmp_path) as store:
-        assert store.local.unsealed() == [KEY]
+        assert store.local.open_logs() == [KEY]
         status = store.status(KEY)
         assert (status.size, status.complete) == (middle, False)
         assert status.info.lines == 10000
@@ -73,13 +73,13 @@ async def test_an_output_that_was_cut_off_goes_on_after_a_restart(tmp_path):
         await store.append(KEY, 0, data)
         info = await store.close(KEY)
         assert await framed(store, KEY) == data
-        assert store.local.unsealed() == []
+        assert store.local.open_logs() == []
     assert info.lines == 20000
     payload = b"".join(frame.payload for frame in decode_frames(data)[0] if frame.stream != 9)
     assert info.sha256 == hashlib.sha256(payload).hexdigest()
 
 
-async def test_a_sealed_output_can_be_opened_and_fed_again_without_harm(tmp_path):
+async def test_a_closed_output_can_be_opened_and_fed_again_without_harm(tmp_path):
     data = numbered(3) + end()
     async with store_at(tmp_path) as store:
         info = await write(store, KEY, data)
@@ -90,7 +90,7 @@ async def test_a_sealed_output_can_be_opened_and_fed_again_without_harm(tmp_path
             await store.append(KEY, len(data), out("more"))
 
 
-async def test_an_output_without_an_end_frame_is_sealed_as_incomplete(tmp_path):
+async def test_an_output_without_an_end_frame_is_closed_as_incomplete(tmp_path):
     async with store_at(tmp_path) as store:
         info = await write(store, KEY, out("half"))
         assert not info.complete
@@ -139,12 +139,12 @@ async def test_chunks_tell_stream_time_and_where_to_go_on(tmp_path):
         assert await text(store, KEY, offset=len(data) + 50) == b""
 
 
-@pytest.mark.parametrize("is_sealed", [False, True])
+@pytest.mark.parametrize("is_closed", [False, True])
 @pytest.mark.parametrize("count", [10, 12000])
-async def test_the_last_lines_can_be_found_without_reading_all(tmp_path, count, is_sealed):
+async def test_the_last_lines_can_be_found_without_reading_all(tmp_path, count, is_closed):
     data = numbered(count)
     async with store_at(tmp_path) as store:
-        await write(store, KEY, data, end(), seal=is_sealed)
+        await write(store, KEY, data, end(), close=is_closed)
         for lines in (0, 1, 7, 3000, count, count + 1):
             offset = await store.tail_offset(KEY, lines)
             tail = await text(store, KEY, offset=offset)
@@ -208,10 +208,10 @@ async def test_deleting_forgets_the_output_and_its_blocks_but_not_its_neighbours
 
 async def test_an_output_deleted_and_written_anew_holds_only_the_new_bytes(tmp_path):
     async with store_at(tmp_path) as store:
-        await write(store, KEY, numbered(10), seal=False)
+        await write(store, KEY, numbered(10), close=False)
         await store.local.flush()
         await store.delete([KEY])
-        await write(store, KEY, out("new\n"), seal=False)
+        await write(store, KEY, out("new\n"), close=False)
     async with store_at(tmp_path) as store:
         assert await text(store, KEY) == b"new\n"
 
@@ -253,7 +253,7 @@ async def test_a_directory_of_another_format_is_refused_with_advice(tmp_path):
 
 feeds = st.lists(
     st.tuples(st.integers(-400, 40), st.integers(0, 900))
-    | st.sampled_from(["flush", "restart", "read", "seal"]),
+    | st.sampled_from(["flush", "restart", "read", "close"]),
     max_size=30,
 )
 
@@ -269,7 +269,7 @@ def test_whatever_is_fed_and_however_often_it_restarts_the_bytes_are_the_models(
 
     async def play(path):
         held = taken = 0
-        sealed = False
+        closed = False
         store = await LogStore.start(path)
         await store.open(KEY, started_at=NOMINAL)
         for feed in feeds:
@@ -282,14 +282,14 @@ def test_whatever_is_fed_and_however_often_it_restarts_the_bytes_are_the_models(
                 assert taken == held
             elif feed == "read":
                 assert await framed(store, KEY) == source[:held]
-            elif feed == "seal":
+            elif feed == "close":
                 await store.close(KEY)
-                sealed, taken = True, held
+                closed, taken = True, held
             else:
                 offset = max(0, taken + feed[0])
                 piece = source[offset : offset + feed[1]]
                 is_known = offset + len(piece) <= taken
-                if offset > taken or (sealed and not is_known):
+                if offset > taken or (closed and not is_known):
                     with pytest.raises(Conflict):
                         await store.append(KEY, offset, piece)
                     continue

@@ -14,7 +14,7 @@ from croncord.state import requests as requests_module
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
-from croncord.state.envelope import request_id_of, seal, unseal
+from croncord.state.envelope import request_id_of, unwrap, wrap
 from croncord.state.image import decode_image
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
@@ -32,7 +32,7 @@ def request(number):
 def entry(number, name=None):
     spec = JobSpec(name=name or f"job {number}", script="true")
     command = PutJob(at=AT, job_id=f"j{number}", spec=spec, next_due=None)
-    return seal(request(number), encode_command(command))
+    return wrap(request(number), encode_command(command))
 
 
 async def test_who_proposed_gets_the_outcome():
@@ -62,7 +62,7 @@ def test_finished_runs_count_toward_the_next_snapshot(monkeypatch):
     commands += [DeleteJob(at=AT, job_id="j")]  # skips all ten
     due = []
     for index, command in enumerate(commands, 1):
-        applier.apply(index, seal(request(index), encode_command(command)))
+        applier.apply(index, wrap(request(index), encode_command(command)))
         due.append(applier.is_snapshot_due(0))
     assert due == [False] * 11 + [True]
     applier.capture()
@@ -84,7 +84,7 @@ async def test_who_repeats_a_request_gets_its_first_outcome():
     applier.apply(2, entry(1))
     first = applier.state.jobs["j1"]
     applier.apply(3, entry(2, name="job 1"))  # refused: the name is taken
-    applier.apply(4, seal(request(3), encode_command(DeleteJob(at=AT, job_id="j1"))))
+    applier.apply(4, wrap(request(3), encode_command(DeleteJob(at=AT, job_id="j1"))))
     other.restore(4, decode_image(applier.capture()()))
     for each in (applier, other):
         again = [each.expect(request(number), PutJob) for number in (1, 2, 3)]
@@ -212,8 +212,8 @@ async def test_without_the_guard_a_failing_listener_leaves_its_proposer_waiting(
     [
         b"",
         b"\x80",
-        seal(request(1), b"\x63 from a newer version"),
-        seal(request(1), b"\x01\xc1"),
+        wrap(request(1), b"\x63 from a newer version"),
+        wrap(request(1), b"\x01\xc1"),
         b"\x93\x02\xc4\x10" + bytes(16) + b"\xc4\x00",
     ],
 )
@@ -263,9 +263,9 @@ async def test_a_snapshot_is_of_the_moment_it_was_captured():
 
 
 def test_the_engine_finds_a_request_id_without_decoding():
-    sealed = seal(request(5), b"command")
-    assert request_id_of(sealed) == request(5)
-    assert unseal(sealed) == (request(5), b"command")
+    wrapped = wrap(request(5), b"command")
+    assert request_id_of(wrapped) == request(5)
+    assert unwrap(wrapped) == (request(5), b"command")
     assert request_id_of(b"\x93\x02") is None
 
 
@@ -292,5 +292,5 @@ async def test_a_level_that_this_release_does_not_know_stops_the_node_with_what_
     applier = Applier()
     raised = RaiseLevel(at=AT, by="node:n1", term=1, level=LEVEL + 1)
     with pytest.raises(Unappliable, match=f"supports feature levels up to {LEVEL}") as caught:
-        applier.apply(2, seal(request(1), encode_command(raised)))
+        applier.apply(2, wrap(request(1), encode_command(raised)))
     assert "Install the release" in caught.value.hint

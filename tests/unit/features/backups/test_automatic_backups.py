@@ -273,7 +273,7 @@ async def test_a_restore_expects_no_logs_from_other_members(has_output, capsys):
         await logs.local.delete([keys[0], keys[2]])
         if has_output:  # the backup replaces an incomplete copy
             await logs.local.begin(keys[0])
-            await logs.local.seal(keys[0])
+            await logs.local.close_log(keys[0])
         await logs.stop()
 
         words = ["cluster", "restore", f"{path}/file", f"--data-dir={path}", "--replace-data"]

@@ -64,7 +64,7 @@ async def test_a_hole_is_refused_with_the_place_to_go_on(log):
     assert str(len(A)) in refused.value.hint
 
 
-async def test_a_sealed_output_ignores_what_it_has_and_refuses_more(log):
+async def test_a_closed_output_ignores_what_it_has_and_refuses_more(log):
     log.feed(0, A)
     log.finish()
     assert log.feed(0, A) == 0
@@ -91,7 +91,7 @@ async def test_the_feeder_goes_on_in_its_own_count_after_a_drop(log):
     assert log.read(0, 1000) == A + remark() + encode_gap(3, 0) + C
 
 
-async def test_what_was_dropped_last_is_marked_when_it_is_sealed(log):
+async def test_what_was_dropped_last_is_marked_when_it_is_closed(log):
     log.feed(0, A)
     log.feed(len(A), B, drop=WHY)
     log.finish()
@@ -156,15 +156,15 @@ async def test_blocks_hold_whole_frames_and_counters_that_add_up(log):
     assert all(BLOCK_BYTES <= block.header.size < 3 * BLOCK_BYTES for block in cut)
 
 
-async def test_one_sealed_while_the_disk_writes_that_nobody_feeds_it_is_sealed_on_disk(log):
+async def test_one_closed_while_the_disk_writes_that_nobody_feeds_it_is_closed_on_disk(log):
     logs = LiveLogs(1, lambda: 0.0)
     logs.add(log, is_new=True)
     logs.feed(log, 0, A)
     log.resting = True
-    assert not dict(logs.collect().rows)[log.raw_key].sealed
+    assert not dict(logs.collect().rows)[log.raw_key].closed
     log.resting = False
     logs.finish(log)
     logs.settle()
-    assert dict(logs.collect().rows)[log.raw_key].sealed
+    assert dict(logs.collect().rows)[log.raw_key].closed
     logs.settle()
     assert logs.get(log.raw_key) is None

@@ -62,7 +62,7 @@ async def test_a_crash_between_blocks_and_index_leaves_nothing_twice(tmp_path, m
 
 async def test_recovery_that_is_itself_cut_off_is_done_again(tmp_path, monkeypatch):
     async with store_at(tmp_path) as store:
-        await write(store, KEY, numbered(50), seal=False)
+        await write(store, KEY, numbered(50), close=False)
     kept = Disk.write
     monkeypatch.setattr(
         Disk, "write", lambda self, batch: self._write_blocks(batch.blocks) or 1 / 0
@@ -96,8 +96,8 @@ async def test_a_damaged_journal_entry_costs_what_follows_and_nothing_before(tmp
 async def test_a_damaged_output_is_written_anew_when_its_feeder_comes_back(tmp_path, caplog):
     data = numbered(9000)
     async with store_at(tmp_path) as store:
-        await write(store, KEY, data, seal=False)
-        await write(store, OTHER, data, seal=False)
+        await write(store, KEY, data, close=False)
+        await write(store, OTHER, data, close=False)
     day = Store(tmp_path / day_of(pack(KEY)), ["blocks"])
     with day.write() as writing:
         key, value = next(writing.from_key("blocks", pack(KEY)))
@@ -129,10 +129,10 @@ async def test_an_output_opened_while_its_deletion_waits_begins_anew(tmp_path):
 async def test_the_journal_counts_on_after_a_restart(tmp_path):
     async with store_at(tmp_path) as store:
         for n in range(5):
-            await write(store, a_key(str(n)), out("x"), seal=False)
+            await write(store, a_key(str(n)), out("x"), close=False)
             await store.local.flush()
     async with store_at(tmp_path) as store:
-        await write(store, KEY, out("after\n"), seal=False)
+        await write(store, KEY, out("after\n"), close=False)
         await store.local.flush()
     async with store_at(tmp_path) as store:
         assert await text(store, KEY) == b"after\n"
@@ -219,5 +219,5 @@ def test_an_empty_batch_changes_nothing(tmp_path):
     disk = Disk(tmp_path)
     disk.write(Batch(sequence=0, oldest_needed=0))
     assert disk.journal() == []
-    assert disk.unsealed() == []
+    assert disk.open_logs() == []
     disk.close()

@@ -35,10 +35,10 @@ async def found(store, wanted):
     return [(hit.offset, hit.line, hit.text) for hit in (await store.search(wanted)).hits]
 
 
-async def test_a_line_is_found_with_its_number_and_offset_live_and_sealed(tmp_path):
+async def test_a_line_is_found_with_its_number_and_offset_live_and_closed(tmp_path):
     text = out("one\ntwo\n") + err("two again\n") + out("no end: two")
     async with store_at(tmp_path) as store:
-        await write(store, KEY, text, seal=False)
+        await write(store, KEY, text, close=False)
         expected = [(4, 2, "two"), (8, 3, "two again"), (18, 4, "no end: two")]
         for regex in (False, True):
             assert await found(store, order("two", regex=regex)) == expected

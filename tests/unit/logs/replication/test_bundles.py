@@ -71,7 +71,7 @@ async def test_a_copy_that_has_begun_is_not_replaced(tmp_path):
     key = KEYS[0]
     async with members(tmp_path) as (n1, n2):
         info = await write(n1.store, key, out("a\n"), end())
-        await write(n2.store, key, out("a\n"), seal=False)
+        await write(n2.store, key, out("a\n"), close=False)
         assert await n2.store.local.take_whole({key: (out("a\n") + end(), info)}) == set()
         n2.replicator.want(key, ["n1", "n2"], info)
         await eventually(lambda: not n2.replicator.wanted)
@@ -178,7 +178,7 @@ async def test_logs_of_several_kilobytes_are_bundled_within_the_response_limit(t
         assert {await framed(n2.store, key) for key in keys} == {frames}
 
 
-async def test_sealed_logs_are_bundled_before_their_results_are_committed(tmp_path):
+async def test_closed_logs_are_bundled_before_their_results_are_committed(tmp_path):
     async with members(tmp_path) as (n1, n2):
         infos = await small_outputs(n1)
         for key in KEYS:

@@ -24,7 +24,7 @@ def held(member):
     return 0 if status is None else status.size
 
 
-async def test_a_copy_grows_with_the_output_and_is_sealed_with_it(tmp_path):
+async def test_a_copy_grows_with_the_output_and_is_closed_with_it(tmp_path):
     async with members(tmp_path) as (n1, n2):
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
@@ -176,7 +176,7 @@ async def test_what_is_dropped_stays_and_can_be_wanted_again(tmp_path):
 
 async def test_the_node_that_writes_does_not_copy_from_others(tmp_path):
     async with members(tmp_path) as (n1, n2):
-        await write(n1.store, KEY, out("mine\n"), seal=False)
+        await write(n1.store, KEY, out("mine\n"), close=False)
         n1.replicator.want(KEY, ["n1", "n2"], None)
         assert n1.replicator.wanted == frozenset()
         assert n2.server.asked == []
@@ -252,14 +252,14 @@ async def test_damage_that_is_reported_again_during_a_repair_is_repaired_too(tmp
         for member in (n1, n2):
             info = await write(member.store, KEY, numbered(9000), end())
         local, late_reports = n2.store.local, [KEY]
-        seal = local.seal
+        close_log = local.close_log
 
-        async def seal_then_report(key):
-            await seal(key)
+        async def close_then_report(key):
+            await close_log(key)
             if late_reports:
                 local.note_damage(late_reports.pop())
 
-        monkeypatch.setattr(local, "seal", seal_then_report)
+        monkeypatch.setattr(local, "close_log", close_then_report)
         local.note_damage(KEY)
         n2.replicator.want(KEY, ["n1", "n2"], info)
         await eventually(lambda: KEY not in n2.replicator.wanted)
@@ -283,7 +283,7 @@ async def test_an_output_is_missing_while_no_source_has_it(tmp_path, monkeypatch
 async def test_a_copy_that_lacks_only_the_end_frame_is_not_taken_for_whole(tmp_path):
     async with members(tmp_path, 3) as (n1, n2, n3):
         info = await write(n1.store, KEY, out("all of it\n"), end())
-        await write(n2.store, KEY, out("all of it\n"), seal=False)
+        await write(n2.store, KEY, out("all of it\n"), close=False)
         n3.replicator.want(KEY, ["n2", "n1", "n3"], info)
         await eventually(lambda: KEY not in n3.replicator.wanted)
         assert n3.store.status(KEY).info == info
@@ -296,7 +296,7 @@ async def test_while_a_finished_output_is_being_copied_readers_get_the_whole_fro
     async with members(tmp_path, 3) as (n1, n2, n3):
         info = await write(n1.store, KEY, numbered(100), end())
         whole = await text(n1.store, KEY)
-        await write(n2.store, KEY, numbered(10), seal=False)
+        await write(n2.store, KEY, numbered(10), close=False)
         nowhere = msgspec.structs.replace(info, sha256="1" * 64)
         n2.replicator.want(KEY, ["n3", "n2"], nowhere)
         await eventually(lambda: n3.server.asked)
@@ -306,9 +306,9 @@ async def test_while_a_finished_output_is_being_copied_readers_get_the_whole_fro
 
 
 @pytest.mark.parametrize("reader", ["n2", "n3"], ids=["local copy", "remote copy"])
-@pytest.mark.parametrize(("lines", "seal"), [(0, False), (10, False), (10, True)])
+@pytest.mark.parametrize(("lines", "close"), [(0, False), (10, False), (10, True)])
 async def test_the_beginning_of_a_finished_log_never_passes_for_all_of_it(
-    tmp_path, reader, lines, seal
+    tmp_path, reader, lines, close
 ):
     async def read(*holders):
         got.clear()
@@ -317,7 +317,7 @@ async def test_the_beginning_of_a_finished_log_never_passes_for_all_of_it(
 
     async with members(tmp_path, 3) as (n1, n2, n3):
         info = await write(n1.store, KEY, numbered(100), end())
-        await write(n2.store, KEY, numbered(lines), seal=seal)
+        await write(n2.store, KEY, numbered(lines), close=close)
         whole, got = await text(n1.store, KEY), bytearray()
         store = {"n2": n2, "n3": n3}[reader].store
         await read("n2", "n1")
@@ -334,7 +334,7 @@ async def test_the_beginning_of_a_finished_log_never_passes_for_all_of_it(
 async def test_a_copy_with_all_bytes_of_a_finished_log_needs_no_other_node(tmp_path):
     async with members(tmp_path) as (n1, n2):
         info = await write(n1.store, KEY, out("all\n"), end())
-        await write(n2.store, KEY, out("all\n"), seal=False)
+        await write(n2.store, KEY, out("all\n"), close=False)
         await n2.restart()
         await n1.server.stop()
         assert await text(n2.store, KEY, holders=["n1"], expected_bytes=info.bytes) == b"all\n"
@@ -342,8 +342,8 @@ async def test_a_copy_with_all_bytes_of_a_finished_log_needs_no_other_node(tmp_p
 
 async def test_a_change_of_mind_reaches_a_copy_that_follows_a_silent_writer(tmp_path):
     async with members(tmp_path, 3) as (n1, n2, n3):
-        await write(n1.store, KEY, out("never sealed\n"), seal=False)
-        info = await write(n3.store, KEY, out("never sealed\n"), out("more\n"), end())
+        await write(n1.store, KEY, out("never closed\n"), close=False)
+        info = await write(n3.store, KEY, out("never closed\n"), out("more\n"), end())
         n2.replicator.want(KEY, ["n1", "n2", "n3"], None)
         await eventually(lambda: held(n2))
         n2.replicator.want(KEY, ["n1", "n2", "n3"], info)

@@ -160,7 +160,7 @@ async def test_a_quiet_output_is_followed_through_reconnections(stack, store, mo
 
 
 async def test_a_copy_that_nobody_feeds_is_broken_off_and_not_taken_for_complete(stack, store):
-    await write(store, KEY, out("half\n"), seal=False)
+    await write(store, KEY, out("half\n"), close=False)
     server = await serve(stack, store)
     peers = await call(stack)
     stream = peers.log_stream(server.url, KEY, offset=0, follow=True)

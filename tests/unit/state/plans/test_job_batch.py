@@ -14,7 +14,7 @@ from croncord.raft.applier import Applier
 from croncord.service.jobs.saving import timetable_after_save
 from croncord.state.apply import apply
 from croncord.state.commands import COMMAND_TYPES, encode_command
-from croncord.state.envelope import seal
+from croncord.state.envelope import wrap
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.plans import staging
@@ -148,7 +148,7 @@ def test_only_batches_are_exempt_from_stall_detection():
     applier, exempt = Applier(), Mock(side_effect=nullcontext)
     commands = [DeleteJob(at=NOON, job_id="a"), ApplyJobs(at=NOON, batch=JobBatch())]
     for number, command in enumerate(commands):
-        applier.apply(number + 1, seal(bytes([number]) * 16, encode_command(command)), exempt)
+        applier.apply(number + 1, wrap(bytes([number]) * 16, encode_command(command)), exempt)
         assert exempt.call_count == number
     assert all(it.is_slow for it in COMMAND_TYPES if "batch" in it.__struct_fields__)
 

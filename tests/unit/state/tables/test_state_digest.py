@@ -11,7 +11,7 @@ from croncord.domain.model import Value
 from croncord.raft.applier import DIGEST_EVERY, Applier, Unappliable
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.commands import encode_command
-from croncord.state.envelope import seal
+from croncord.state.envelope import wrap
 from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState
@@ -66,7 +66,7 @@ def test_node_stops_if_it_differs_at_the_entry_that_raises_the_level(level, valu
         applier = Applier()
         applier.state.keys["key"] = value
         command = RaiseLevel(at=NOON, term=1, level=level)
-        applier.apply(DIGEST_EVERY, seal(bytes(16), encode_command(command)))
+        applier.apply(DIGEST_EVERY, wrap(bytes(16), encode_command(command)))
         return applier
 
     expected = applied(NEW, "same").last_digest

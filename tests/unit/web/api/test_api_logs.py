@@ -61,9 +61,9 @@ async def test_a_copy_that_lacks_the_end_of_a_finished_log_ends_with_an_error(ap
     await api.backend.write(run_id, b"second\n")
     await api.backend.finish(run_id)
     await api.backend.logs.delete([LogKey(run_id, 1)])
-    await write(api.backend.logs, LogKey(run_id, 1), seal=False)
+    await write(api.backend.logs, LogKey(run_id, 1), close=False)
     assert (await api.ask("GET", path)).status == 404
-    await write(api.backend.logs, LogKey(run_id, 1), out("first\n"), seal=False)
+    await write(api.backend.logs, LogKey(run_id, 1), out("first\n"), close=False)
     with pytest.raises(aiohttp.ClientPayloadError):
         await read(api, path)
     text = await read(api, path, headers={"Accept": "text/event-stream"})
