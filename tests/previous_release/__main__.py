@@ -39,6 +39,8 @@ class Plan(msgspec.Struct, forbid_unknown_fields=True):
     others: str
     """Both name files in tests/cluster."""
     ignore: list[str]
+    renamed: dict[str, str] = {}
+    """Replacements in all tests, for internal attributes and arguments that have a new name."""
     difference: list[Difference] = []
 
     def paths(self, suite: str) -> list[str]:
@@ -65,6 +67,14 @@ def edited_tests(tree: Path, plan: Plan) -> dict[Path, str]:
     return texts
 
 
+def use_new_names(tree: Path, plan: Plan) -> None:
+    for path in (tree / "tests").rglob("*.py"):
+        text = path.read_text()
+        for old, new in plan.renamed.items():
+            text = text.replace(old, new)
+        path.write_text(text)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("suite", choices=SUITES)
@@ -76,12 +86,13 @@ def main() -> int:
         tree.chmod(0o755)  # some tests run nodes as other users
         subprocess.run(["git", "clone", "-q", "--shared", "--no-checkout", ROOT, tree], check=True)
         subprocess.run(["git", "checkout", "-q", release.commit], cwd=tree, check=True)
+        for path, text in edited_tests(tree, plan).items():
+            path.write_text(text)
         if not has_old_clients:
+            use_new_names(tree, plan)
             for folder in ("croncord", "tests/support"):  # the test doubles depend on internals
                 shutil.rmtree(tree / folder)
                 shutil.copytree(ROOT / folder, tree / folder)
-        for path, text in edited_tests(tree, plan).items():
-            path.write_text(text)
         shutil.copy(HERE / "plugin.py", tree / "tests/cluster/test_checkout.py")
         variables = {
             "PYTHONPATH": place,

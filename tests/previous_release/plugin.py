@@ -1,5 +1,6 @@
 """A pytest plugin that is copied into the release's tree, so its imports are the release's."""
 
+import builtins
 import os
 from pathlib import Path
 from unittest.mock import patch
@@ -9,12 +10,16 @@ import pytest
 from croncord.domain.feature_level import LEVEL
 from tests.support.nodes.fleet import Fleet, FleetNode
 from tests.support.releases import Release
+from tests.support.run_with_release import import_from_release
 
 FOLDERS = ("tests/cluster/", "tests/unit/client/")
 FIXTURES = {"api", "node"}
 """Unit tests reach the API and the CLI through these."""
 NODE_SOURCE = os.environ["CRONCORD_TEST_NODE_SOURCE"]
 NODE_LEVEL, CLIENT_LEVEL = map(int, os.environ["CRONCORD_TEST_LEVELS"].split())
+
+if not NODE_SOURCE:
+    builtins.__import__ = import_from_release  # the old tests import names that have moved
 
 
 class Checkout(Release):

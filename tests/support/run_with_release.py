@@ -1,7 +1,8 @@
 """Runs a test script with an earlier release, whose modules differ: `run_with_release.py SCRIPT …`.
 
 `from croncord.a.b import name` takes the name from wherever that release defines it: of
-several modules, from the one with the most similar name.
+several modules, from the one with the most similar name. `tests/previous_release` uses the same
+lookup in the other direction, for a release's tests of today's code.
 """
 
 import builtins
@@ -19,6 +20,9 @@ import croncord
 PACKAGE = Path(croncord.__file__).parent
 _DEFINITION = re.compile(r"^(?:class |def |async def )(\w+)|^(\w+) *[:=]", re.MULTILINE)
 _import = builtins.__import__
+RENAMED = {"Problem": "ProblemDetails", "seal": "wrap", "unseal": "unwrap"}
+"""Today's names, by their names in earlier releases."""
+_OTHER_NAME = RENAMED | {new: old for old, new in RENAMED.items()}
 
 
 @cache
@@ -39,14 +43,20 @@ def find(module, name):
     known = modules_by_name()
     if f"{module}.{name}" in known:
         return importlib.import_module(f"{module}.{name}")
-    if module not in known or not hasattr(importlib.import_module(module), name):
-        if name not in known:
-            raise ImportError(f"this release does not define {name}")
-        homes = known[name]
-        if module.startswith("croncord.state."):  # commands were in modules of their own
-            homes = {it for it in homes if it.endswith("commands")} or homes
-        (module,) = difflib.get_close_matches(module, homes, n=1, cutoff=0)
-    return getattr(importlib.import_module(module), name)
+    names = (name, _OTHER_NAME.get(name, name))
+    for each in names:
+        if module in known and hasattr(importlib.import_module(module), each):
+            return getattr(importlib.import_module(module), each)
+    for each in names:
+        if each in known:
+            return getattr(importlib.import_module(closest(module, known[each])), each)
+    raise ImportError(f"this release does not define {name}")
+
+
+def closest(module, homes):
+    if module.startswith("croncord.state."):  # commands were in modules of their own
+        homes = {it for it in homes if it.endswith("commands")} or homes
+    return difflib.get_close_matches(module, homes, n=1, cutoff=0)[0]
 
 
 def import_from_release(module, importer=None, local=None, fromlist=(), level=0):
