@@ -31,25 +31,11 @@ PAIR: Final = "job_state"
 
 NOT_SKIPPED: Final = tuple(sorted({*RunState} - OPEN_STATES - {RunState.SKIPPED}))
 """All final states except `skipped`."""
-SKIPPING: Final = (
-    Reason.CALENDAR,
-    Reason.CLOCK_SET_BACK,
-    Reason.CLUSTER_DELAY,
-    Reason.CLUSTER_PAUSED,
-    Reason.DELETED,
-    Reason.DEPENDENCY_FAILED,
-    Reason.HOST_OFF,
-    Reason.LOCK_HELD,
-    Reason.NODE_LEFT,
-    Reason.NOTHING_TO_DO,
-    Reason.OUTSIDE_DATES,
-    Reason.OVERLAP,
-    Reason.QUEUE_FULL,
-    Reason.REPLACED,
-    Reason.RESTORED,
-    Reason.ROLLOUT_STOPPED,
-)
-"""Reasons for skipping a run of a job that is not paused."""
+SKIPPING: Final = tuple(sorted({*Reason} - {Reason.PAUSED, Reason.WARNING}))
+"""Every reason that a skipped run of a job that is not paused may have, in any release.
+
+An unused reason costs only two lookups. But only successes have `warning`, and they can be many.
+"""
 
 _VALUE_BYTES_MAX = 256
 _ID_BYTES = 15

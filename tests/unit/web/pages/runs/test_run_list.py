@@ -29,7 +29,7 @@ async def page_client(backend):
 REASONS = {"r": None, "s": Reason.PAUSED, "o": Reason.OVERLAP}
 
 
-async def history(backend, letters):
+async def history(backend, letters, reasons=REASONS):
     """Give a job one row a minute, the newest first: `r` ran, the others were skipped."""
     job = await backend.job("nightly")
     rows = []
@@ -46,7 +46,7 @@ async def history(backend, letters):
             due_at=at,
             trigger=Trigger.SCHEDULE,
             state=RunState.SUCCEEDED if ran else RunState.SKIPPED,
-            reason=REASONS[letter],
+            reason=reasons[letter],
             decided_at=at,
         )
         rows.append(row)
@@ -81,6 +81,14 @@ async def test_ticks_of_paused_jobs_are_listed_to_who_asks_for_them(page_client)
     paused = [row.id for row in rows if row.reason is Reason.PAUSED]
     assert listed(await page_client.text("/runs?reason=paused&state=skipped")) == paused
     assert "9 skipped runs" in await page_client.text("/runs?skipped=series")
+
+
+@pytest.mark.parametrize("reason", sorted({*Reason} - {Reason.PAUSED, Reason.WARNING}))
+async def test_the_unpaused_filter_hides_only_the_skips_of_paused_jobs(backend, reason):
+    rows = await history(backend, "sxsr", REASONS | {"x": reason})
+    await backend.ledger.flush()  # unwritten records are found without the indexes
+    answer = await backend.services.runs.list(ADMIN, RunsQuery(skipped="unpaused"))
+    assert [it.id for it in answer.items] == [rows[1].id, rows[3].id]
 
 
 @pytest.mark.parametrize(
