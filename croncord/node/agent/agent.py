@@ -26,6 +26,7 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.domain.feature_level import Rule
+from croncord.domain.node_model import Node
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -441,6 +442,7 @@ class Agent:
             self._wakeup.set()
 
     def _claim_due(self, pending: dict[LogKey, Run]) -> None:
+        """Claim the pending runs whose time has come, and set an alarm for the next one."""
         if self._alarm is not None:
             self._alarm.cancel()
             self._alarm = None
@@ -448,35 +450,40 @@ class Agent:
             return
         now = self._leader_now()
         me = self._replica.state.nodes.get(self._name)
-        # An ephemeral worker may vanish at any time, and its claimed runs are then lost.
-        ahead = 0.0 if me is not None and me.ephemeral_seconds else CLAIM_AHEAD_SECONDS
-        early = {
-            # A file could change between an early claim and the start.
-            key: (run.due_at - now).total_seconds()
-            - (0.0 if self._files.applies_to(run) else ahead)
-            for key, run in pending.items()
-        }
-        due = [
-            run
-            for key, run in pending.items()
-            if early[key] <= 0
-            and not self._is_too_late(run, now)
-            and not self._is_held(run)
-            and not self._has_late_result(run)
-            and not (me is not None and was_given_to_worker(run, me))
-        ]
-        shortage = self._check_pressure() if due else ""
-        may_claim = self._takes_runs() and not shortage
-        if may_claim and self._claiming is None and (passed := self._files.passed(due)):
-            keys = [LogKey(run.id, run.attempt) for run in passed[:CLAIMS]]
-            self._claiming = self._background.start(self._claim(keys))
-        later = [seconds for seconds in early.values() if seconds > 0]
-        waits = [min(later)] if later else []
-        if shortage:
+        due: list[Run] = []
+        waits: list[float] = []
+        for run in pending.values():
+            seconds = (run.due_at - now).total_seconds() - self._seconds_ahead(run, me)
+            if seconds > 0:
+                waits.append(seconds)
+            elif self._may_claim(run, me, now):
+                due.append(run)
+        if due and self._check_pressure():
             waits.append(PRESSURE_LOOK_SECONDS)
+        elif self._takes_runs() and self._claiming is None:
+            self._start_claim(self._files.passed(due))
         if waits:
             # Sleep in short steps: the clock may be corrected or the host suspended.
             self._alarm = self._background.start(self._wake_in(min(*waits, LOOK_SECONDS)))
+
+    def _seconds_ahead(self, run: Run, me: Node | None) -> float:
+        """Return how long before its time a run is claimed."""
+        if me is not None and me.ephemeral_seconds:
+            return 0.0  # an ephemeral worker may vanish at any time, and lose its claimed runs
+        if self._files.applies_to(run):
+            return 0.0  # an awaited file could change between an early claim and the start
+        return CLAIM_AHEAD_SECONDS
+
+    def _may_claim(self, run: Run, me: Node | None, now: datetime) -> bool:
+        if self._is_too_late(run, now) or self._is_held(run) or self._has_late_result(run):
+            return False
+        # The leader assigns a run again if this member got it while it was still a worker.
+        return me is None or not was_given_to_worker(run, me)
+
+    def _start_claim(self, runs: Sequence[Run]) -> None:
+        if runs:
+            keys = [LogKey(run.id, run.attempt) for run in runs[:CLAIMS]]
+            self._claiming = self._background.start(self._claim(keys))
 
     def _check_pressure(self) -> str:
         shortage = self._pressure()
