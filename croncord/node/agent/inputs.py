@@ -295,9 +295,11 @@ def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[s
 
 
 def _awaited_files(run: Run) -> dict[str, str]:
+    if run.wait is None:
+        return {}
     return {
         "CRONCORD_FILE" if number == 1 else f"CRONCORD_FILE_{number}": it.met_by
-        for number, it in enumerate(run.wait.files if run.wait else (), 1)
+        for number, it in enumerate(run.wait.files, 1)
         if it.met_by
     }
 

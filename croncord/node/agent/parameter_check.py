@@ -71,23 +71,34 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
         raise ValueError("does not accept a file")
     if parameter.kind == "file" and text:
         raise ValueError("must be an uploaded file")
-    if name in run.inherited.withheld and not has_file and text == parameter.default_value:
-        raise ValueError(
-            "was not passed on: this job shares no tag with an upstream job, or a retry replaced "
-            "only some of the input files"
-        )
-    accepted = parameter.kind if parameter.kind in ("secret", "file") else "text"
-    offered = _inherited_kind(run, name) or accepted
-    if offered != accepted and not has_file and text == parameter.default_value:
-        raise ValueError(f"is a {parameter.kind} parameter, but the workflow has a {offered} value")
-    if has_file or (text and text == parameter.default_value):  # checked when the job was saved
+    if has_file:
         return None
+    if text == parameter.default_value:
+        _check_no_value_is_lost(parameter, run)
+        if text:  # the default was checked when the job was saved
+            return None
     if name not in secrets:
         return read_value(parameter, text)
     try:
         return read_value(parameter, text)
     except ValueError:
         raise ValueError(f"the secret value is not a valid {parameter.kind}") from None
+
+
+def _check_no_value_is_lost(parameter: Parameter, run: Run) -> None:
+    """Raise ValueError if a step would use its default although the workflow has a value.
+
+    For example, `extract` got TOKEN as a secret, and `load` declares TOKEN as text.
+    """
+    if parameter.name in run.inherited.withheld:
+        raise ValueError(
+            "was not passed on: this job shares no tag with an upstream job, or a retry replaced "
+            "only some of the input files"
+        )
+    accepted = parameter.kind if parameter.kind in ("secret", "file") else "text"
+    offered = _inherited_kind(run, parameter.name)
+    if offered and offered != accepted:
+        raise ValueError(f"is a {parameter.kind} parameter, but the workflow has a {offered} value")
 
 
 def _inherited_kind(run: Run, name: str) -> str:
