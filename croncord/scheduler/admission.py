@@ -225,8 +225,7 @@ class Admission:
         if key not in self._candidates:
             found = self._filter(self.suitable(needs), needs, RULES[1:-1])
             if not isinstance(found, Blocked):
-                found = [it for it in found if it.name not in busy] or found
-                found = self._preferred(found, needs, avoid)
+                found = self._preferred(_avoiding(found, busy), needs, avoid)
             self._candidates[key] = found
         return self._candidates[key]
 
@@ -275,12 +274,23 @@ class Admission:
         return nodes
 
     def _preferred(self, nodes: list[Node], needs: Requirements, avoid: str) -> list[Node]:
+        """Apply the preferences, the strongest first. One that would leave no node is ignored.
+
+        For example, a retry that should avoid n2 stays there if the only other node is the leader.
+        """
         leader, quiet = self.known.leader, self.known.quiet
-        nodes = [it for it in nodes if it.name == leader or it.name not in quiet] or nodes
+        responsive = [it for it in nodes if it.name == leader or it.name not in quiet]
+        nodes = responsive or nodes
         if (required := needs.capabilities) and (faults := self.known.faults):
-            nodes = [it for it in nodes if required.isdisjoint(faults.get(it.name, ()))] or nodes
-        nodes = [it for it in nodes if it.name != leader] or nodes
-        return [it for it in nodes if it.name != avoid] or nodes
+            healthy = [it for it in nodes if required.isdisjoint(faults.get(it.name, ()))]
+            nodes = healthy or nodes
+        nodes = _avoiding(nodes, (leader,))
+        return _avoiding(nodes, (avoid,))
+
+
+def _avoiding(nodes: list[Node], names: Container[str]) -> list[Node]:
+    """Return the nodes with other names, or all nodes if there are no others."""
+    return [it for it in nodes if it.name not in names] or nodes
 
 
 def _labels(node: Node) -> list[str]:
