@@ -163,38 +163,54 @@ class Dispatcher:
     async def _decide(self, status: ReplicaStatus) -> float:
         """Plan and propose all current decisions. Return the seconds until the next round."""
         if self._term != status.term:
-            self._node_waits = NodeWaits()
-            self._elected_at = self._clock.monotonic()
-            self._elected_boottime = self._clock.machine.boottime()
-            await self._replica.barrier()
-            if self._zones is not None:
-                await self._zones.share_first()
-            await self._wait_for_reports()
-            self._term = status.term
+            await self._begin_term(status.term)
         state = self._replica.state
         occasion = (status.term, state.level, self._clock.times_set_back)
-        if self._times_set_back != self._clock.times_set_back:
-            self._times_set_back, self._set_back_at = self._clock.times_set_back, None
-            self._rechecks_until = self._clock.monotonic() + RECHECK_SECONDS
-        if occasion != self._clock_checked_for:
-            self._set_back_at = self._set_back_at or self._clock.now()
+        self._begin_clock_check(occasion)
         if self._clock.monotonic() >= self._postponed_until:
             self._postponed = frozenset()
         facts = self._facts(status)
         decided = self._plan(facts)
         self._node_waits = decided.node_waits
-        is_checked = facts.knows_time and self._clock.monotonic() >= self._rechecks_until
-        if is_checked and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
+        if self._is_clock_check_done(facts, decided):
             self._clock_checked_for, self._set_back_at = occasion, None
         self._postpone(decided.failures)
         accepted = [await self._propose_and_claim(command, status) for command in decided.commands]
         if any(accepted) or self._postponed != facts.postponed:
-            return 0.0
-        if decided.commands:
+            return 0.0  # the next plan has another state, or leaves out the jobs that failed
+        if decided.commands:  # all were rejected
             return RETRY_SECONDS
         if facts.set_back_at is None:  # otherwise any claim or result can have a future time
             self._idle = IdlePlan(state, decided.wake_at)
         return (decided.wake_at - self._clock.now()).total_seconds()
+
+    async def _begin_term(self, term: int) -> None:
+        """Wait for what a new leader's first plan needs: the state, time zones and node reports."""
+        self._node_waits = NodeWaits()
+        self._elected_at = self._clock.monotonic()
+        self._elected_boottime = self._clock.machine.boottime()
+        await self._replica.barrier()
+        if self._zones is not None:
+            await self._zones.share_first()
+        await self._wait_for_reports()
+        self._term = term
+
+    def _begin_clock_check(self, occasion: tuple[int, int, int]) -> None:
+        """Let the plans look for times that a wrong clock has left in the future.
+
+        They do so after an election, a rise of the feature level, or a backward clock jump.
+        """
+        if self._times_set_back != self._clock.times_set_back:
+            self._times_set_back, self._set_back_at = self._clock.times_set_back, None
+            self._rechecks_until = self._clock.monotonic() + RECHECK_SECONDS
+        if occasion != self._clock_checked_for and self._set_back_at is None:
+            self._set_back_at = self._clock.now()
+
+    def _is_clock_check_done(self, facts: PlannerInput, decided: Plan) -> bool:
+        """Whether a plan with a trusted clock found no future times, and no recheck is due."""
+        if not facts.knows_time or self._clock.monotonic() < self._rechecks_until:
+            return False
+        return not any(isinstance(it, RescheduleJobs) for it in decided.commands)
 
     def _plan(self, facts: PlannerInput) -> Plan:
         began = self._clock.monotonic()
