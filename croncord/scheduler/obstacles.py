@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.model import Job, join_names
+from croncord.domain.model import Job, Target, join_names
 from croncord.domain.node_model import Node
 from croncord.domain.runs.explanation import when
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -134,17 +134,36 @@ def _absent(admission: Admission, needs: Requirements) -> Iterator[str]:
     if unknown := [name for name in names if name not in state.nodes]:
         yield _unknown_nodes(state, unknown)
     nodes = [state.nodes[name] for name in names or state.nodes if name in state.nodes]
+    yield from _unmatched(target, nodes, are_named=bool(names))
+
+
+def _unmatched(target: Target, nodes: Sequence[Node], *, are_named: bool) -> Iterator[str]:
+    """Describe those of the nodes that do not match the target.
+
+    A node with other labels is listed only if the job or the run names it. Otherwise a job for
+    `role=db` would list every web server.
+    """
     joining = [it for it in nodes if it.joining and matches(target, replace(it, joining=False))]
     if joining:
         yield _clause(joining, "still joining the cluster", is_only=False)
     others = [it for it in nodes if it not in joining and not matches(target, it)]
-    labels = ", ".join(f"{key}={value}" for key, value in target.labels.items())
-    if names and others:
-        is_named = not target.nodes or others[0].name in target.nodes
-        fault = f"not labeled {labels}" if is_named else "not in the job's target"
-        yield _clause(others, fault, is_only=False)
-    elif others and len(others) == len(nodes):
-        yield f"{_NO_NODE}is labeled {labels}"
+    if not others:
+        return
+    if are_named:
+        yield _clause(others, _mismatch(target, others[0]), is_only=False)
+    elif len(others) == len(nodes):
+        yield f"{_NO_NODE}is labeled {_label_text(target)}"
+
+
+def _mismatch(target: Target, node: Node) -> str:
+    """Complete the sentence "The node is ..." for a node that does not match the target."""
+    if target.nodes and node.name not in target.nodes:
+        return "not in the job's target"
+    return f"not labeled {_label_text(target)}"
+
+
+def _label_text(target: Target) -> str:
+    return ", ".join(f"{key}={value}" for key, value in target.labels.items())
 
 
 def _unknown_nodes(state: ClusterState, names: Sequence[str]) -> str:
