@@ -76,12 +76,17 @@ class QueueScan:
 
     def started(self, run: Run) -> None:
         """Note that the run is assigned."""
-        for line in self._queues.lines_beside(run) if run.node is None else ():
+        if run.node is None:  # it leaves a queue, instead of moving to another node
+            self._include_lines_beside(run)
+        self._resume(run.locks)
+
+    def _include_lines_beside(self, run: Run) -> None:
+        """Read the job's other queued runs that may be skipped, now that this one starts."""
+        for line in self._queues.lines_beside(run):
             job = self._state.job_version(line.key.job_id, line.key.job_version)
             if line not in self._included and job is not None and may_be_skipped(job, line.key):
                 self._included.add(line)
                 self._push(self._rest_of(line))
-        self._resume(run.locks)
 
     def _needs(self, run: Run) -> Needs | None:
         line = self._queues.line_of.get(run.id)
