@@ -11,8 +11,12 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.domain.runs.status import conditions
-from croncord.scheduler.misfire import Lateness, caught_up, ticks_with_rows
+from croncord.errors import ScheduleError
+from croncord.scheduler.lock_queue import LockQueue
+from croncord.scheduler.misfire import Lateness, caught_up, current_and_late_jobs, ticks_with_rows
+from croncord.scheduler.pause_ends import decidable_until
 from croncord.scheduler.placement import Placer
+from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.notifications.deadlines import UNMET_MAX
 from croncord.state.runs.backlog import SERIES_MAX
 from croncord.state.state import ClusterState
@@ -40,7 +44,86 @@ class DueTicks(NamedTuple):
     """In records."""
 
 
-def may_use_backlog(state: ClusterState, job: Job) -> bool:
+class Selection(NamedTuple):
+    """The ticks that one plan decides."""
+
+    ticks: list[DueTicks]
+    wake_at: datetime | None
+    """When a plan has to look at the remaining ticks."""
+    failures: dict[str, str]
+    """Why a job's ticks cannot be computed, by job id."""
+
+
+def select_ticks(
+    state: ClusterState,
+    placer: Placer,
+    locks: LockQueue,
+    *,
+    lateness: Lateness,
+    horizon: timedelta,
+    limits: PlannerTimeouts,
+    postponed: frozenset[str],
+) -> Selection:
+    """Select ticks up to `now + horizon`, except those of `postponed` jobs.
+
+    Current and late ticks each have `limits.records`, so that neither waits for the other.
+    """
+    now = lateness.now
+    wakes: list[datetime] = []
+    selected: list[DueTicks] = []
+    failures: dict[str, str] = {}
+    current, late = current_and_late_jobs(state, lateness, limits.batch + len(postponed))
+    # Late jobs that can run soonest come first.
+    for jobs in current, sorted(late, key=lambda job: not _may_use_backlog(state, job)):
+        room = limits.records
+        for job in jobs:
+            assert job.next_due is not None, "only jobs with a next tick are listed"
+            if job.next_due > now + horizon:
+                wakes.append(job.next_due - horizon)
+                break
+            # A queued run that this plan has not read may be waiting for the same lock.
+            may_overtake = bool(job.spec.locks) and not locks.knows_all_waiters
+            if job.id in postponed or may_overtake:
+                continue
+            until = decidable_until(state, job, now + _ahead(state, job, now, horizon, limits))
+            if job.next_due > until:  # an active run or a pause may end before the tick
+                if job.next_due > now:
+                    wakes.append(job.next_due)
+                continue
+            try:
+                due = due_ticks(state, placer, job, lateness, until=until, room=limits.records)
+            except ScheduleError as error:  # for instance a time zone that only other nodes know
+                failures[job.id] = error.message
+                continue
+            is_first = room == limits.records  # it is taken even if it alone exceeds the limit
+            if due.cost > room and not is_first:
+                wakes.append(now)
+                break
+            selected.append(due)
+            room -= due.cost
+    return Selection(selected, min(wakes, default=None), failures)
+
+
+def _ahead(
+    state: ClusterState, job: Job, now: datetime, horizon: timedelta, limits: PlannerTimeouts
+) -> timedelta:
+    """Return how far ahead to decide a job that is due within the horizon."""
+    if _depends_on_active_runs(state, job):
+        return timedelta()
+    if job.spec.overlap == "allow" or job.next_due is None:
+        return horizon
+    # With the longer horizon before a burst, its next runs would block each other.
+    return max(job.next_due - now, timedelta(seconds=limits.horizon_seconds))
+
+
+def _depends_on_active_runs(state: ClusterState, job: Job) -> bool:
+    """Whether a tick cannot be decided in advance, because a run may end before it is due."""
+    if state.delegations.of_job(job.id) and not job.spec.target.every_node:
+        return False
+    return bool(job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)))
+
+
+def _may_use_backlog(state: ClusterState, job: Job) -> bool:
     """Whether the records of the job's missed ticks may be written after its next run."""
     if any(wanted != {"success"} for _, wanted in _steps_after(state, job)):
         return False  # a rollback for a missed run must not follow a newer success
@@ -57,39 +140,60 @@ def due_ticks(
     """Return the job's first ticks up to `until` that fit into `room` records, and at least one."""
     timetable = Timetable(job, state.calendars)
     assert job.next_due is not None, "only jobs with a next tick are due"
-    has_backlog = lateness.is_late(job.next_due) and may_use_backlog(state, job)
+    has_backlog = lateness.is_late(job.next_due) and _may_use_backlog(state, job)
     limit = SERIES_MAX if has_backlog else TICKS_PER_JOB
     batch, launched, next_due = _read(state, timetable, lateness, until, limit)
     kinds = _kinds(state, timetable, lateness, batch, launched) if has_backlog else {}
     runs = _runs_per_tick(placer, job)
-    # A missed tick skips each step, or starts it.
-    steps = sum(
-        1 if wanted == {"success"} else _runs_per_tick(placer, it)
-        for it, wanted in _steps_after(state, job)
-    )
+    steps = _records_of_steps(state, placer, job)
     ticks: dict[datetime, list[datetime]] = {}
     newest: dict[Hashable, datetime] = {}
     records = 0
     for tick in batch:
         kind = kinds.get(tick)
         if kind is not None and (earlier := newest.get(kind)):
+            # One decision stands for a series of equal missed ticks, under the newest of them.
             ticks[tick] = ticks.pop(earlier)
             ticks[tick].append(earlier)
         else:
             is_late = lateness.is_late(tick)
+            # A dropped tick has one record, but a delegated one has a record for each node.
             is_dropped = is_late and tick not in launched and not state.delegations.of_job(job.id)
             cost = 1 + steps if is_dropped else runs + steps
-            # Only in the same command does the current tick queue behind a catch-up run.
-            may_wait = bool(ticks) and (is_late or next(reversed(ticks)) not in launched)
-            if may_wait and (records + cost > room or len(ticks) >= TICKS_PER_JOB):
+            is_full = records + cost > room or len(ticks) >= TICKS_PER_JOB
+            if is_full and _may_end_before(ticks, launched, is_late=is_late):
                 next_due = tick
                 break
             ticks[tick] = []
             records += cost
         newest[kind] = tick
+    return DueTicks(timetable, ticks, launched, next_due, records + _reading_cost(job, batch))
+
+
+def _may_end_before(
+    taken: dict[datetime, list[datetime]], launched: frozenset[datetime], *, is_late: bool
+) -> bool:
+    """Whether the tick after those `taken`, which `is_late` or not, may wait for the next command."""
+    if not taken:
+        return False
+    # Only in the same command does the current tick queue behind a catch-up run.
+    follows_catch_up = next(reversed(taken)) in launched
+    return is_late or not follows_catch_up
+
+
+def _records_of_steps(state: ClusterState, placer: Placer, job: Job) -> int:
+    """Return the records that a missed tick causes downstream: it skips each step, or starts it."""
+    return sum(
+        1 if wanted == {"success"} else _runs_per_tick(placer, it)
+        for it, wanted in _steps_after(state, job)
+    )
+
+
+def _reading_cost(job: Job, batch: Sequence[datetime]) -> int:
+    """Return the work of computing these ticks, in records."""
     # Finding the first tick within the retention limit takes about three more passes.
-    computed = len(batch) * (1 if batch[0] == job.next_due else 4)
-    return DueTicks(timetable, ticks, launched, next_due, records + computed // _TICKS_PER_RECORD)
+    passes = 1 if batch[0] == job.next_due else 4
+    return len(batch) * passes // _TICKS_PER_RECORD
 
 
 def _read(

@@ -19,6 +19,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.record import Run
 from croncord.scheduler.deferral import Deferrals
+from croncord.scheduler.due_ticks import select_ticks
 from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.file_watches import unpin_runs
 from croncord.scheduler.lock_queue import LockQueue
@@ -71,18 +72,22 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> Plan:
-    """Decide everything that can be decided now."""
+    """Decide everything that can be decided now.
+
+    Corrections of next scheduled times, of pauses and of runs without a usable node change what
+    the other decisions read. They end the plan early, and the next plan follows at once.
+    """
     if facts.knows_time and (command := reschedule(state, facts, limits.batch)):
         return Plan(commands=(command,), wake_at=facts.now)
     if corrections := correct_next_times(state, facts, limits.batch):
-        return Plan(commands=(corrections,), wake_at=facts.now, node_waits=facts.node_waits)
+        return _ended_early(facts, corrections)
     ends, next_end = due_ends(state, facts)
     if ends:
-        return Plan(commands=(ends,), wake_at=facts.now, node_waits=facts.node_waits)
+        return _ended_early(facts, ends)
     unreachable = _unreachable(state, facts, limits)
     commands: list[Command] = list(_mark_nodes(state, facts, unreachable))
     if unpin := unpin_runs(state, facts, unreachable, limits.batch):  # before they count as missed
-        return Plan(commands=(*commands, unpin), wake_at=facts.now, node_waits=facts.node_waits)
+        return _ended_early(facts, *commands, unpin)
     placer = Placer(state, facts, unreachable)
     horizon = _horizon(state, placer, facts.now, limits)
     lateness = Lateness(
@@ -92,10 +97,13 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         passed_over=facts.passed_over,
     )
     catch_ups = HostCatchUps(state, facts, placer)
-    first = StrandedRuns(state, facts, placer).commands(limits.batch)
-    first = first or catch_ups.ends(lateness, facts.now + horizon, limits)
-    if first:  # before those runs block others
-        return Plan(commands=(*commands, *first), wake_at=facts.now, node_waits=facts.node_waits)
+    # These two kinds of runs move or end before they block others.
+    if stranded := StrandedRuns(state, facts, placer).commands(limits.batch):
+        return _ended_early(facts, *commands, *stranded)
+    if superseded := catch_ups.ends(lateness, facts.now + horizon, limits):
+        return _ended_early(facts, *commands, *superseded)
+
+    # The runs that exist get locks and nodes before new ones do.
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
     commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect
@@ -104,37 +112,39 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     wakes = [facts.now + timedelta(seconds=limits.idle_seconds), pending.wake_at, deferrals.wake_at]
     failures: dict[str, str] = {}
     if facts.knows_time:
-        due = decide_due(
+        selected = select_ticks(
             state,
             placer,
             locks,
-            deferrals,
             lateness=lateness,
             horizon=horizon,
             limits=limits,
             postponed=facts.postponed,
         )
+        due = decide_due(state, placer, locks, deferrals, ticks=selected.ticks, lateness=lateness)
         if due.jobs:
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
-        if due.wake_at != facts.now:  # otherwise more ticks are due, and they come first
+        if selected.wake_at != facts.now:  # otherwise more ticks are due, and they come first
             commands += catch_ups.decisions(facts.now + horizon, limits.records)
         waits = decide_waits(state, facts, limits.batch)
         commands += waits.commands
         commands += _expire_reports(state, facts, limits.records)
-        wakes += [due.wake_at, waits.wake_at, next_end]
-        failures = due.failures | waits.failures
+        wakes += [selected.wake_at, waits.wake_at, next_end]
+        failures = selected.failures | due.failures | waits.failures
     commands += deregistrations(state, facts)
-    if BACKLOG.of(state) and facts.knows_time and not commands and _has_time(state, facts.now):
-        commands.append(
-            RecordBacklog(at=facts.now, by=facts.by, term=facts.term, limit=limits.records)
-        )
-    wake_at = min(at for at in wakes if at is not None)
+    if not commands:
+        commands = _record_backlog(state, facts, limits.records)
     return Plan(
         commands=tuple(commands),
-        wake_at=wake_at,
+        wake_at=min(filter(None, wakes)),
         failures=failures,
         node_waits=pending.node_waits,
     )
+
+
+def _ended_early(facts: PlannerInput, *commands: Command) -> Plan:
+    """Return a plan that has read no queue, and that the next one follows at once."""
+    return Plan(commands=commands, wake_at=facts.now, node_waits=facts.node_waits)
 
 
 class IdlePlan:
@@ -196,6 +206,13 @@ def _expire_reports(state: ClusterState, facts: PlannerInput, limit: int) -> lis
     ]
 
 
+def _record_backlog(state: ClusterState, facts: PlannerInput, limit: int) -> list[Command]:
+    """Use an idle round to write the records of times that were missed during an outage."""
+    if BACKLOG.of(state) and facts.knows_time and _has_time(state, facts.now):
+        return [RecordBacklog(at=facts.now, by=facts.by, term=facts.term, limit=limit)]
+    return []
+
+
 def _has_time(state: ClusterState, now: datetime) -> bool:
     """Whether to write old records. While a burst of runs starts, they get one second in ten."""
     since = now - timedelta(minutes=1)
@@ -230,12 +247,8 @@ def assign_along(
     script, the run is lost, as if the node had died during the script.
     """
     job = state.jobs.get(request.job_id)
-    if job is None or state.run(request.run_id) is not None or request.run_at is not None:
-        return ()
-    spec = job.spec
-    may_overlap = spec.overlap != "allow" and state.count_runs(job.id)
-    is_several = spec.has_groups or (spec.target.every_node and not request.node)
-    if may_overlap or is_several or spec.locks or spec.wait_for or spec.approver != "none":
+    is_repeated = state.run(request.run_id) is not None
+    if job is None or is_repeated or not _needs_only_a_node(state, job, request):
         return ()
     placer = Placer(state, facts, _unreachable(state, facts, limits))
     placed = placer.place(job, request.run_id, target=request.node)
@@ -244,12 +257,27 @@ def assign_along(
     node, run_id = placed.node, request.run_id
     assignment = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
     assign = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(assignment,))
-    # A lost run may still be running. Only its node knows, and would wait for it.
-    is_sure = spec.overlap == "allow" or all(run.job_id != job.id for run in state.lost.values())
-    if not state.has(Rule.CLAIM_MANUAL_RUNS) or node not in facts.answering or not is_sure:
+    may_claim = state.has(Rule.CLAIM_MANUAL_RUNS) and node in facts.answering
+    if not may_claim or _may_overlap_lost_run(state, job):
         return (assign,)
     claims = (Claim(run_id=run_id, attempt=1),)
     return assign, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)
+
+
+def _needs_only_a_node(state: ClusterState, job: Job, request: TriggerRun) -> bool:
+    """Whether the request creates one run, which can start as soon as it has a node."""
+    spec = job.spec
+    if request.run_at is not None or spec.locks or spec.wait_for or spec.approver != "none":
+        return False
+    creates_several = spec.has_groups or (spec.target.every_node and not request.node)
+    if creates_several:
+        return False
+    return spec.overlap == "allow" or not state.count_runs(job.id)
+
+
+def _may_overlap_lost_run(state: ClusterState, job: Job) -> bool:
+    """Whether a lost run may still be running. Only its node knows, and would wait for it."""
+    return job.spec.overlap != "allow" and any(run.job_id == job.id for run in state.lost.values())
 
 
 def _unreachable(

@@ -5,7 +5,7 @@ locks, node availability.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import date, datetime, timedelta
 from enum import Enum, auto
 from itertools import count
@@ -29,19 +29,16 @@ from croncord.domain.runs.start_window import catch_up_host
 from croncord.domain.runs.wait import WAITING_MAX
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals, without_node
-from croncord.scheduler.due_ticks import TICKS_PER_JOB, DueTicks, due_ticks, may_use_backlog
+from croncord.scheduler.due_ticks import TICKS_PER_JOB, DueTicks
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
-    current_and_late_jobs,
     starts,
     waits_for_its_turn,
     was_caught_up,
 )
 from croncord.scheduler.obstacles import Obstacle
-from croncord.scheduler.pause_ends import decidable_until
 from croncord.scheduler.placement import Placed, Placer
-from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.scheduler.rescheduling import resumption
 from croncord.scheduler.zone_updates import postponement
 from croncord.state.business_days import calendar_revision
@@ -77,12 +74,11 @@ class _Queued(NamedTuple):
 
 
 class DueDecisions(msgspec.Struct, frozen=True, kw_only=True):
-    """Decisions for a DecideTicks command, and the time of the next plan."""
+    """Decisions for a DecideTicks command."""
 
     jobs: tuple[JobDecisions, ...]
-    wake_at: datetime | None
     failures: dict[str, str]
-    """Why a job's ticks cannot be computed, by job id."""
+    """Why a job's ticks cannot be decided, by job id."""
 
 
 def decide_due(
@@ -91,75 +87,22 @@ def decide_due(
     locks: LockQueue,
     deferrals: Deferrals,
     *,
+    ticks: Iterable[DueTicks],
     lateness: Lateness,
-    horizon: timedelta,
-    limits: PlannerTimeouts,
-    postponed: frozenset[str],
 ) -> DueDecisions:
-    """Decide ticks up to `now + horizon`, except those of `postponed` jobs.
-
-    Current and late ticks each have `limits.records`, so that neither waits for the other.
-    """
-    now = lateness.now
-    wakes: list[datetime] = []
-    selected: list[DueTicks] = []
-    failures: dict[str, str] = {}
-    current, late = current_and_late_jobs(state, lateness, limits.batch + len(postponed))
-    # Late jobs that can run soonest come first.
-    for jobs in current, sorted(late, key=lambda job: not may_use_backlog(state, job)):
-        room = limits.records
-        for job in jobs:
-            assert job.next_due is not None, "only jobs with a next tick are listed"
-            if job.next_due > now + horizon:
-                wakes.append(job.next_due - horizon)
-                break
-            if job.id in postponed or (job.spec.locks and not locks.knows_all_waiters):
-                continue
-            until = decidable_until(state, job, now + _ahead(state, job, now, horizon, limits))
-            if job.next_due > until:
-                wakes += [job.next_due] if job.next_due > now else []
-                continue
-            try:
-                due = due_ticks(state, placer, job, lateness, until=until, room=limits.records)
-            except ScheduleError as error:  # for instance a time zone that only other nodes know
-                failures[job.id] = error.message
-                continue
-            if due.cost > room and room < limits.records:
-                wakes.append(now)
-                break
-            selected.append(due)
-            room -= due.cost
+    """Decide the ticks that `select_ticks` has chosen. Earlier ones get locks and nodes first."""
     decided: list[JobDecisions] = []
-    # Earlier ticks get locks and nodes first.
-    for due in sorted(selected, key=lambda it: (it.timetable.job.next_due, it.timetable.job.id)):
-        ticks = _JobTicks(
-            state, placer, locks, deferrals, timetable=due.timetable, lateness=lateness
-        )
+    failures: dict[str, str] = {}
+    for due in sorted(ticks, key=lambda it: (it.timetable.job.next_due, it.timetable.job.id)):
+        timetable = due.timetable
+        of_job = _JobTicks(state, placer, locks, deferrals, timetable=timetable, lateness=lateness)
         try:
-            resumed = resumption(state, due.timetable, lateness)
-            decided.append(resumed or postponement(state, due.timetable) or ticks.decide(due))
-        except ScheduleError as error:  # the same for a calendar's time zone
-            failures[due.timetable.job.id] = error.message
-    return DueDecisions(jobs=tuple(decided), wake_at=min(wakes, default=None), failures=failures)
-
-
-def _ahead(
-    state: ClusterState, job: Job, now: datetime, horizon: timedelta, limits: PlannerTimeouts
-) -> timedelta:
-    """Return how far ahead to decide a job that is due within the horizon."""
-    if _depends_on_active_runs(state, job):
-        return timedelta()
-    if job.spec.overlap == "allow" or job.next_due is None:
-        return horizon
-    # With the longer horizon before a burst, its next runs would block each other.
-    return max(job.next_due - now, timedelta(seconds=limits.horizon_seconds))
-
-
-def _depends_on_active_runs(state: ClusterState, job: Job) -> bool:
-    """Whether a tick cannot be decided in advance, because a run may end before it is due."""
-    if state.delegations.of_job(job.id) and not job.spec.target.every_node:
-        return False
-    return bool(job.spec.locks or (job.spec.overlap != "allow" and state.count_runs(job.id)))
+            # After a change of the clock or of time zone rules, the job may not be due after all.
+            correction = resumption(state, timetable, lateness) or postponement(state, timetable)
+            decided.append(correction or of_job.decide(due))
+        except ScheduleError as error:  # such as a calendar's time zone that only other nodes know
+            failures[timetable.job.id] = error.message
+    return DueDecisions(jobs=tuple(decided), failures=failures)
 
 
 class _JobTicks:
@@ -182,34 +125,43 @@ class _JobTicks:
         self._job = job = timetable.job
         self._timetable = timetable
         self._lateness = lateness
-        runs = list(_one_for_each_group(state, job))
-        in_turn = [
-            run
-            for run in runs
-            if run.trigger is not Trigger.BACKFILL
-            and not run.is_later
-            and not placer.is_passed_over(run, job)
-            and (run.is_active or not _is_paced(run, lateness))
-        ]
-        self._active = Counter(
-            overlap_scope(job.spec.target, run.target) for run in in_turn if run.is_active
-        )
-        self._queued = Counter(
-            overlap_scope(job.spec.target, run.target) for run in in_turn if run.is_queued
-        )
-        self._queued_scheduled = Counter(
-            overlap_scope(job.spec.target, run.target)
-            for run in in_turn
-            if run.is_queued and run.attempt == 1 and gates_of(run).locks == "one_waits"
-        )
-        self._blocking_run = {overlap_scope(job.spec.target, run.target): run.id for run in in_turn}
+        # The next five are by the scope of the concurrency policy: a node, or "" for the job.
+        self._active = Counter[str]()
+        self._queued = Counter[str]()
+        self._queued_scheduled = Counter[str]()
+        """The queued first attempts of scheduled runs, of which only one may wait for a lock."""
+        self._blocking_run: dict[str, str] = {}
+        """The ID of the run that the record of a queued or skipped run names."""
         self._earlier: dict[str, list[Run]] = defaultdict(list)
-        """The queued and active runs of each scope from before this batch."""
-        for run in in_turn:
-            if run.is_active or run.is_queued:
-                self._earlier[overlap_scope(job.spec.target, run.target)].append(run)
+        """The queued and active runs from before this batch."""
+        runs = list(_one_for_each_group(state, job))
+        for run in runs:
+            if self._blocks_new_runs(run):
+                self._count_earlier(run)
         self._triggers = count()
         self._starts = starts(job.spec.misfire, lateness, runs)
+
+    def _blocks_new_runs(self, run: Run) -> bool:
+        """Whether the concurrency policy counts an existing run against the job's next ones."""
+        if run.trigger is Trigger.BACKFILL:  # a backfill has its own limit
+            return False
+        if run.is_later:  # a run that is requested for tomorrow does not block today's
+            return False
+        if self._placer.is_passed_over(run, self._job):
+            return False
+        return run.is_active or not _is_paced(run, self._lateness)
+
+    def _count_earlier(self, run: Run) -> None:
+        scope = overlap_scope(self._job.spec.target, run.target)
+        self._blocking_run[scope] = run.id
+        if run.is_active:
+            self._active[scope] += 1
+            self._earlier[scope].append(run)
+        elif run.is_queued:
+            self._queued[scope] += 1
+            self._earlier[scope].append(run)
+            if run.attempt == 1 and gates_of(run).locks == "one_waits":
+                self._queued_scheduled[scope] += 1
 
     def decide(self, batch: DueTicks) -> JobDecisions:
         job = self._job
