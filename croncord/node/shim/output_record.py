@@ -121,7 +121,43 @@ class OutputRecorder:
         for stream, mask in self._secret_masks.items():
             self._masked.feed(stream, mask.end())
         raw, masked = self._raw.end(), self._masked.end()
+        outputs, changed, rejected = self._compare(raw, masked)
+        items, warnings = self._raw.items, self._masked.warnings
+        if not items.error and items.values != self._masked.items.values:
+            items.reject("an item contains a secret")
+        if self._has_credential([*raw.values.values(), *items.values]):
+            warnings = with_annotation(warnings, PASSES_CREDENTIAL)
+        if not self._is_complete:
+            items.reject(ITEMS_INCOMPLETE)
+            rejected |= INCOMPLETE
+        has_corrections = changed or rejected or items.error
+        has_results = outputs or items.values or warnings
+        # The log may have lost `::output` lines, or have the host's credentials masked in them.
         is_log_exact = is_log_complete and not self._of_host
+        is_needed = has_corrections or (has_results and not is_log_exact)
+        if not is_needed:
+            return None
+        mask = Mask(self._secrets)
+        unmasked = {
+            name: unmasked_output(values, _secrets_in(values, outputs[name], mask))
+            for name, values in changed.items()
+        }
+        return {
+            "outputs": {name: self._without_credentials(it) for name, it in outputs.items()},
+            "rejected": rejected,
+            "unmasked": unmasked,
+            "items": [*items.values],
+            "items_error": items.error,
+            "warnings": tuple(map(self._without_credentials, warnings)),
+        }
+
+    def _compare(
+        self, raw: Outputs, masked: Outputs
+    ) -> tuple[dict[str, str], dict[str, dict[str, str]], dict[str, str]]:
+        """Return the visible outputs, the originals of those that masking changes, and the rejected.
+
+        All three are keyed by the name that users see. Several names that contain a secret share one.
+        """
 
         def shown(name: str) -> str:
             return name if name in masked.values or name in masked.rejected else MASKED
@@ -139,34 +175,7 @@ class OutputRecorder:
                 f"it contains the external secret {secret}, which is never stored; "
                 "add that secret to the downstream job instead"
             )
-        items, warnings = self._raw.items, self._masked.warnings
-        if not items.error and items.values != self._masked.items.values:
-            items.reject("an item contains a secret")
-        if self._has_credential([*raw.values.values(), *items.values]):
-            warnings = with_annotation(warnings, PASSES_CREDENTIAL)
-        if not self._is_complete:
-            items.reject(ITEMS_INCOMPLETE)
-            rejected |= INCOMPLETE
-        if not (
-            changed
-            or rejected
-            or items.error
-            or ((outputs or items.values or warnings) and not is_log_exact)
-        ):
-            return None
-        mask = Mask(self._secrets)
-        unmasked = {
-            name: unmasked_output(values, _secrets_in(values, outputs[name], mask))
-            for name, values in changed.items()
-        }
-        return {
-            "outputs": {name: self._without_credentials(it) for name, it in outputs.items()},
-            "rejected": rejected,
-            "unmasked": unmasked,
-            "items": [*items.values],
-            "items_error": items.error,
-            "warnings": tuple(map(self._without_credentials, warnings)),
-        }
+        return outputs, changed, rejected
 
     def _has_credential(self, values: Iterable[str]) -> bool:
         """Ignore a password that is an ordinary word, which a value may be too."""
