@@ -53,22 +53,22 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
     Raises ConfigError if the node was removed or is not admitted.
     """
     node_dir.check_not_removed()
-    founders = {peer.name: peer.raft for peer in settings.peers}
     secret = cluster_secret(settings, node_dir)
     accepted = settings.read_accepted_secrets()
     if node_dir.record().replaces_history:
         moved_to = node_dir.replace_history(clock.now())
         log.warning("rejoining the cluster; the unused single-node cluster is now in %s", moved_to)
     record = node_dir.record()
-    if record.joins_anew or record.awaits_first_start:
-        founders = {}
+    founders = _founders(settings, record)
     others = {name: raft for name, raft in record.members.items() if name != settings.name}
-    if record.awaits_first_start:
+    knows_whom_to_ask = bool(settings.join or (others and record.urls))
+    has_own_cluster = not others and record.role is None
+    if record.awaits_first_start:  # `croncord join` has already got it admitted
         node_dir.store_cluster_record(msgspec.structs.replace(record, awaits_first_start=False))
-    elif not founders and not node_dir.has_journal and (settings.join or (others and record.urls)):
+    elif not founders and not node_dir.has_journal and knows_whom_to_ask:
         answer = await join(settings, node_dir, clock)
         secret, others, record = answer.secret, answer.members, node_dir.record()
-    elif settings.join and not others and record.role is None:
+    elif settings.join and has_own_cluster:
         await _check_token_is_usable(settings, node_dir)
         await _check_same_cluster(settings, record, clock, secret)
         # Not an error: a node that was recovered as a single node may keep its command line.
@@ -89,10 +89,26 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
         secret=secret,
         accepted=accepted,
         members=founders or others or alone,
-        role=record.role or ("auto" if settings.role == "worker" else settings.role),
+        role=_member_role(settings, record),
         was_let_in=record.role is not None,
         cluster_id=record.cluster_id,
     )
+
+
+def _founders(settings: Settings, record: ClusterRecord) -> dict[str, str]:
+    """Return the Raft addresses of `--peer`; empty for a node that must not create a cluster."""
+    if record.joins_anew or record.awaits_first_start:
+        return {}
+    return {peer.name: peer.raft for peer in settings.peers}
+
+
+def _member_role(settings: Settings, record: ClusterRecord) -> NodeRole:
+    """Return the role that the node was admitted with, or else the configured one."""
+    if record.role is not None:
+        return record.role
+    if settings.role == "worker":  # it starts as a member, and becomes a worker afterward
+        return "auto"
+    return settings.role
 
 
 async def _check_token_is_usable(settings: Settings, node_dir: DataDir) -> None:
