@@ -143,24 +143,7 @@ class LiveLogs:
         cuts, self._cuts = self._cuts, []
         floor, self._floor = self._floor, b""
         self._deleting = [*deleted, *forgotten]
-        records: list[Record] = []
-        blocks: list[tuple[bytes, Block]] = []
-        for log in self._logs.values():
-            if not (log.is_ending or log.end > log.handed_over or self._is_old(log)):
-                continue  # no new data, the common case with many concurrent runs
-            self._in_flight_bytes += log.end - log.handed_over
-            new = log.hand_over()
-            cut, rest, end = self._cut(log)
-            if log.finished:
-                rows[log.raw_key] = _closed_row(log)
-            blocks += [(log.raw_key, block) for block in cut]
-            to_journal = rest if cut else new
-            if to_journal and not log.finished:
-                one = join(to_journal)
-                records.append(Record(log.raw_key, one.offset, one.source_end, one.data))
-            self._needs_entry(log, is_journaled=bool(to_journal), has_blocks=bool(cut))
-            if new or cut or log.is_ending:
-                self._in_flight.append(_Cut(log, end, log.is_ending, log.finished, log.tally.bytes))
+        records, blocks = self._collect_data(rows)
         if not (records or blocks or rows or self._deleting or self._in_flight or cuts or floor):
             return None
         needed = [log.first_entry for log in self._logs.values() if log.first_entry is not None]
@@ -177,6 +160,31 @@ class LiveLogs:
         )
         self._sequence += bool(records)
         return batch
+
+    def _collect_data(
+        self, rows: dict[bytes, LogRow]
+    ) -> tuple[list[Record], list[tuple[bytes, Block]]]:
+        """Return the logs' new data as journal records and blocks. Add finished logs to `rows`."""
+        records: list[Record] = []
+        blocks: list[tuple[bytes, Block]] = []
+        for log in self._logs.values():
+            if not (log.is_ending or log.end > log.handed_over or self._is_old(log)):
+                continue  # no new data, the common case with many concurrent runs
+            self._in_flight_bytes += log.end - log.handed_over
+            new = log.hand_over()
+            cut, rest, end = self._cut(log)
+            if log.finished:
+                rows[log.raw_key] = _closed_row(log)
+            blocks += [(log.raw_key, block) for block in cut]
+            # After new blocks, the journal needs only what follows them.
+            to_journal = rest if cut else new
+            if to_journal and not log.finished:
+                one = join(to_journal)
+                records.append(Record(log.raw_key, one.offset, one.source_end, one.data))
+            self._needs_entry(log, is_journaled=bool(to_journal), has_blocks=bool(cut))
+            if new or cut or log.is_ending:
+                self._in_flight.append(_Cut(log, end, log.is_ending, log.finished, log.tally.bytes))
+        return records, blocks
 
     def _cut(self, log: LiveLog) -> tuple[list[Block], list[Chunk], Position]:
         """Return the blocks to write now, the chunks after them, and where the blocks end."""
