@@ -166,9 +166,11 @@ class Renewal:
             log_failed_reload(error)
 
     def expiries(self) -> tuple[Expiry, ...]:
+        if self._tls is None:
+            return ()
         return tuple(
             replace(it, what=AUTOMATIC) if self._auto and it.what == CERTIFICATE else it
-            for it in (self._tls.expiries if self._tls else ())
+            for it in self._tls.expiries
         )
 
     def metric_families(self) -> Iterable[Family]:

@@ -154,8 +154,12 @@ class Advice:
         if config := self._flags.get("config"):
             options += ["--config", config.absolute()]
         for name, value in self._given(_RESTORE_OPTIONS).items():
-            for each in value if isinstance(value, tuple) else [value]:
-                options += [f"--{name.replace('_', '-')}", each]
+            option = f"--{name.replace('_', '-')}"
+            if isinstance(value, tuple):  # a repeatable option
+                for each in value:
+                    options += [option, each]
+            else:
+                options += [option, value]
         variables = [
             f"CRONCORD_{name.upper()}={value}"
             for name, value in self._given(_RESTORE_VARIABLES).items()

@@ -196,7 +196,8 @@ class FileTransfer:
                 if name == "lost+found":
                     continue
                 is_nodes = name in named or (is_node_file(name) and name != JOB_HOME)
-                for entry in _child(top, name, "node" if is_nodes else "jobs"):
+                kind: _Kind = "node" if is_nodes else "jobs"
+                for entry in _child(top, name, kind):
                     yield from _tree(entry) if is_recursive else (entry,)
         for path in self._files.named:
             if data_dir not in path.parents:

@@ -103,11 +103,11 @@ class Copying:
             copy_request.closed is not None and await self._close_here(copy_request.closed)
         ):
             return True
-        # The writer of an active run has the most data; the others are only a fallback.
-        is_first = copy_request.closed is None and not self._failures
-        for place, name in enumerate(
-            copy_request.sources[:1] if is_first else copy_request.sources
-        ):
+        sources = copy_request.sources
+        if copy_request.closed is None and not self._failures:
+            # The writer of an active run has the most data; the others are only a fallback.
+            sources = sources[:1]
+        for place, name in enumerate(sources):
             address = self._reach.address_of(name)
             if address is None or self.copy_request != copy_request:
                 continue  # if the request changed, the next round starts at once

@@ -107,8 +107,9 @@ class LocalStarts:
             if may_start and local.look_at is not None and local.look_at <= facts.now and has_room:
                 starts += self._decide(local, facts)
         burst_at, burst = self._next_burst(facts.now)
-        for local in burst if may_start and burst_at <= facts.now else ():
-            starts += self._decide(local, facts._replace(ahead=_BURST_AHEAD))
+        if may_start and burst_at <= facts.now:
+            for local in burst:
+                starts += self._decide(local, facts._replace(ahead=_BURST_AHEAD))
         self.starting.update(local.id for local, _, _ in starts)
         try:
             await self._journal.sync()

@@ -17,7 +17,7 @@ import threading
 import traceback
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from itertools import islice
 from queue import SimpleQueue
@@ -100,9 +100,8 @@ class _Scan:
 
     def listing(self, query: dict[str, Any], limit: int) -> tuple[list[object], str]:
         self._problems = {"missing"}
-        is_literal = query.get("is_literal") or "*" not in query["path"]
         files: list[_File] = []
-        for path in [query["path"]] if is_literal else self._paths(query["path"]):
+        for path in self._candidates(query):
             try:
                 files += self._file(path, query)
             except OSError as error:
@@ -111,6 +110,12 @@ class _Scan:
             return [], "missing"
         status = min(self._problems, key=_MOST_USEFUL_FIRST.index)
         return [(*it, os.access(it[1], os.R_OK)) for it in sorted(files)[:limit]], status
+
+    def _candidates(self, query: dict[str, Any]) -> Iterable[str]:
+        """Return the paths that match a query. One without a pattern needs no directory listing."""
+        if query.get("is_literal") or "*" not in query["path"]:
+            return [query["path"]]
+        return self._paths(query["path"])
 
     def _file(self, path: str, query: dict[str, Any]) -> Iterator[_File]:
         own = os.lstat(path)

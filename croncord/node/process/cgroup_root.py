@@ -266,7 +266,10 @@ def _delegated_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hi
 def _version_1(delegated: list[Hierarchy], known: Mapping[str, Path], name: str) -> dict[str, Path]:
     """Return v1 directories for the controllers, and for membership, that `known` lacks."""
     homes: dict[str, Path] = {}
-    for role in (*_CONTROLLERS, *(() if MEMBERS in known else (_FREEZER,))):
+    roles = list(_CONTROLLERS)
+    if MEMBERS not in known:  # the freezer's hierarchy is the first choice for membership
+        roles.append(_FREEZER)
+    for role in roles:
         own = next((one.own for one in delegated if role in one.controllers), None)
         if role not in known and own is not None:
             homes[role] = own / name  # created by the first run that needs it

@@ -136,7 +136,10 @@ class _Pam:
     def _start(self, kind: str, user: str) -> int:
         arguments = (os.fsencode(user), self._conversation)
         handle = ctypes.byref(self._handle)
-        for service in ("cron", "crond") if kind == "cron" else ("crond", "cron"):
+        services = ["cron", "crond"]
+        if kind != "cron":  # cronie's own PAM file is `crond`
+            services.reverse()
+        for service in services:
             if any(os.path.exists(f"{it}/pam.d/{service}") for it in ("/etc", "/usr/lib")):
                 return int(self._library.pam_start(service.encode(), *arguments, handle))
         # cron was uninstalled. PAM's own fallback, `other`, would set no variables.

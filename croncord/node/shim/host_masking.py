@@ -35,12 +35,12 @@ class WordMask:
         at = len(self._before)
         open_at = len(data) if is_last else self._open_at(data, at)
         parts = []
-        has_word = any(it in data for it in self._words)  # much faster than the pattern
-        for found in self._pattern.finditer(data, at) if has_word else ():
-            if found.start() >= open_at:
-                break
-            parts += [data[at : found.start()], STARS]
-            at = found.end()
+        if any(it in data for it in self._words):  # much faster than the pattern
+            for found in self._pattern.finditer(data, at):
+                if found.start() >= open_at:
+                    break
+                parts += [data[at : found.start()], STARS]
+                at = found.end()
         open_at = max(open_at, at)
         self._before, self._held = data[:open_at][-WORD_CONTEXT:], data[open_at:]
         return b"".join([*parts, data[at:open_at]])

@@ -208,11 +208,12 @@ def find_processes(
     never included. As in `below`, a process comes before its children.
     """
     seen = {*roots, *_ancestry_of(os.getpid())}
-    for pid in group.pids() if group else ():
-        process = None if pid in seen else look_at_own(pid)
-        if process is not None and process.is_alive:
-            seen.add(pid)
-            yield process
+    if group is not None:
+        for pid in group.pids():
+            process = None if pid in seen else look_at_own(pid)
+            if process is not None and process.is_alive:
+                seen.add(pid)
+                yield process
     for process in below(roots):
         if process.pid not in seen:
             seen.add(process.pid)

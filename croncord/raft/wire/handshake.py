@@ -180,7 +180,11 @@ class Handshake:
 
     def _exchange_keys(self, theirs: Hello, data: bytes) -> None:
         transcript = hashlib.sha256()
-        for hello in (self.hello, data) if self._is_client else (data, self.hello):
+        if self._is_client:
+            client_hello, server_hello = self.hello, data
+        else:
+            client_hello, server_hello = data, self.hello
+        for hello in client_hello, server_hello:
             transcript.update(struct.pack(">I", len(hello)) + hello)
         try:
             self._shared = self._private.exchange(X25519PublicKey.from_public_bytes(theirs.public))
