@@ -23,6 +23,7 @@ from croncord.daemon.sd_notify import ServiceManager
 from croncord.domain.expiry import AUTOMATIC, CA, CERTIFICATE, Expiry
 from croncord.errors import ConfigError, CronCordError
 from croncord.metrics import Family, gauge
+from croncord.storage.private_file import write_private
 from croncord.tls.file_watch import FileWatch, log_failed_reload
 from croncord.tls.node_certificate import NodeTls
 from croncord.tls.node_files import Identity, TlsFiles
@@ -76,10 +77,7 @@ def write_cli_ca(data_dir: Path, tls: NodeTls | None) -> None:
     if tls is None or not tls.required:
         path.unlink(missing_ok=True)
         return
-    temporary = path.with_name("ca.pem.new")
-    temporary.touch(mode=0o600)
-    temporary.write_text(tls.authority, encoding="ascii")
-    temporary.replace(path)
+    write_private(path, tls.authority.encode("ascii"))
 
 
 class Renewal:

@@ -62,6 +62,7 @@ class AgeClock:
             return None
 
     def _save(self) -> None:
+        # Not `write_private`: `now` saves on the event loop, which must not wait for a sync.
         temporary = self._path.with_name(f"{self._path.name}.new")
         try:
             temporary.touch(mode=0o600)

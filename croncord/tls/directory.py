@@ -14,6 +14,7 @@ from cryptography import x509
 
 from croncord.domain.model import Name
 from croncord.errors import ConfigError
+from croncord.storage.private_file import write_private
 from croncord.tls import EXPIRED_HINT
 from croncord.tls.authority import (
     Authority,
@@ -67,8 +68,8 @@ class Directory:
     def _open_authority(self) -> Authority:
         if not self.ca.exists() and not self.ca_key.exists():
             authority = new_authority(self._at)
-            _write(self.ca_key, authority.key_pem)
-            _write(self.ca, authority.pem)
+            write_private(self.ca_key, authority.key_pem)
+            write_private(self.ca, authority.pem)
             self.made_authority = True
             return authority
         for path in (self.ca, self.ca_key):
@@ -165,8 +166,8 @@ class Directory:
             ) from None
         try:
             certificate.parent.mkdir(mode=0o700, exist_ok=True)
-            _write(key, key_pem)
-            _write(certificate, pem)
+            write_private(key, key_pem)
+            write_private(certificate, pem)
         except OSError as error:
             raise ConfigError(f"dir: {error.filename}: {error.strerror}") from None
         return x509.load_pem_x509_certificate(pem)
@@ -179,12 +180,3 @@ def _check_name(name: str) -> None:
         raise ConfigError(f"name: {name!r} is not a valid node name: {error}") from None
     if name.startswith(".") or name in {"ca.pem", "ca.key"}:
         raise ConfigError(f"name: {name!r} cannot be used as the name of a certificate directory")
-
-
-def _write(path: Path, content: bytes) -> None:
-    """Write a file atomically with mode 0600."""
-    temporary = path.with_name(path.name + ".new")
-    temporary.unlink(missing_ok=True)
-    temporary.touch(mode=0o600, exist_ok=False)
-    temporary.write_bytes(content)
-    temporary.replace(path)
