@@ -4,11 +4,11 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from croncord.domain.notifications.body_template import NAMES
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import INCIDENT_TOOLS
 from croncord.errors import Conflict, Invalid
 from croncord.features.notifications import operations as ops
+from croncord.features.notifications.channels.body_template import NAMES
+from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.service import NotificationService
 from croncord.operations import ReadInput
 from croncord.service import Caller

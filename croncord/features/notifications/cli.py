@@ -11,10 +11,10 @@ from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Transport
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import ChannelKind, Style
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.notifications import operations as ops
+from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.cli_settings import add_settings
 from croncord.features.notifications.doctor import warn_of_unreported_failures
 from croncord.operations import ReadInput

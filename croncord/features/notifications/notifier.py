@@ -16,7 +16,6 @@ from croncord.clock import Clock
 from croncord.clock.changes import wait_at_most
 from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import Channel, Delivery, Watch
 from croncord.domain.notifications.routing import (
     LONGEST_DELAY_SECONDS,
@@ -29,6 +28,7 @@ from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.features.notifications.alerts.missed_pings import MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines, late_report_deadline
+from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.service.supervisor import report_failure
 from croncord.state.command import Command

@@ -6,11 +6,11 @@ from typing import Any, Final
 from aiohttp import web
 
 from croncord.domain.fields import write_fields
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.channel_page import ChannelPage, send_test
+from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.route_page import RoutePage, rule_id
 from croncord.features.notifications.route_syntax import parse_routes
 from croncord.features.notifications.service import NotificationService

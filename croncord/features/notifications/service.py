@@ -11,8 +11,6 @@ import msgspec
 
 from croncord.clock import to_milliseconds
 from croncord.domain.fields import read_fields
-from croncord.domain.notifications.body_template import body_template_error
-from croncord.domain.notifications.channel_kinds import KINDS, ChannelField, service_at
 from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     CHANNELS_LISTED_MAX,
@@ -32,6 +30,8 @@ from croncord.domain.notifications.text import headline
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import Conflict, FieldError, Invalid, NotReady, ScheduleError
 from croncord.features.notifications import operations as ops
+from croncord.features.notifications.channels.body_template import body_template_error
+from croncord.features.notifications.channels.kinds import KINDS, ChannelField, service_at
 from croncord.features.notifications.operations import (
     ChannelBody,
     HeartbeatBody,

@@ -13,7 +13,10 @@ import msgspec
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
-from croncord.domain.notifications.anomalies import (
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run
+from croncord.errors import CronCordError
+from croncord.features.notifications.alerts.baseline import (
     ENOUGH,
     HISTORY,
     SECONDS,
@@ -21,9 +24,6 @@ from croncord.domain.notifications.anomalies import (
     find,
     seconds_of,
 )
-from croncord.domain.runs.lifecycle import RunState, Trigger
-from croncord.domain.runs.record import Run
-from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.state.command import Command
 from croncord.state.delegations.alerts import LATE_REPORTS

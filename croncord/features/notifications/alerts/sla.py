@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
-from croncord.domain.notifications.anomalies import seconds_of
 from croncord.domain.notifications.model import Unmet, Watch
 from croncord.domain.notifications.routing import needs_deadline_alert
 from croncord.domain.notifications.sla_deadline import deadline
@@ -21,6 +20,7 @@ from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
+from croncord.features.notifications.alerts.baseline import seconds_of
 from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.notifications.alerts import Deadline, MissedDeadline
 from croncord.state.notifications.deadlines import has_deadline, has_success, required_after

@@ -7,8 +7,6 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.notifications.body_template import filled
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     HEARTBEAT_SEAL,
@@ -21,9 +19,11 @@ from croncord.domain.notifications.model import (
 from croncord.domain.notifications.text import link_to, payload
 from croncord.errors import StoreError
 from croncord.features.notifications.channels import chats, incidents, webhook
+from croncord.features.notifications.channels.body_template import filled
 from croncord.features.notifications.channels.chats import Address, OutboundNotification
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.context import base_url, job_facts
+from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.channels.mail import Mailer, compose
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.protocol.ports import Vault

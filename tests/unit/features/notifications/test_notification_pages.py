@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import JOB_KINDS, Route
 from croncord.features.notifications import service as notifications
+from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 from tests.support.backend.services import ADMIN

@@ -5,7 +5,6 @@ from datetime import timedelta
 
 import pytest
 
-from croncord.domain.notifications.channel_kinds import KINDS, service_at
 from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     Channel,
@@ -16,6 +15,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.domain.runs.approval_text import input_lines
 from croncord.features.notifications.channels.dispatch import SERVICES, Senders
+from croncord.features.notifications.channels.kinds import KINDS, service_at
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
 from croncord.state.state import ClusterState

@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 
-from croncord.domain.notifications.anomalies import alike, find
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
+from croncord.features.notifications.alerts.baseline import alike, find
 from tests.support.builders import NOON
 
 

@@ -1,6 +1,6 @@
 """Detection of runs with an unusual duration or amount of logs.
 
-The state machine must not use this module: the leader evaluates it and commits the result.
+The functions are pure. The leader calls them in `anomalies`, and commits the result.
 """
 
 from collections.abc import Iterable, Sequence
