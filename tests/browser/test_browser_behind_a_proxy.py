@@ -29,7 +29,7 @@ def press(page, name):
 
 
 @pytest.mark.parametrize("path", ["", "/tools/cron"])
-async def test_people_sign_in_run_follow_kill_and_open_links(browser, tmp_path, path):
+async def test_users_sign_in_run_follow_kill_and_open_links(browser, tmp_path, path):
     async with company_at_work() as company:
         options = options_of(client_settings(company, tmp_path))
         fleet = Fleet(tmp_path, 3, "--trusted-proxy", "127.0.0.1", *options)

@@ -14,7 +14,7 @@ pytestmark = [
 ]
 
 
-async def test_a_form_outlives_the_leader_and_the_majority(browser, tmp_path):
+async def test_a_form_outlives_the_leader_and_the_quorum(browser, tmp_path):
     with Fleet(tmp_path, 3) as fleet:
         leader = fleet.leader()
         here, other = fleet.followers()
@@ -51,7 +51,7 @@ async def test_a_form_outlives_the_leader_and_the_majority(browser, tmp_path):
             await expect(page.get_by_role("heading", level=1)).to_have_text("typed before the fall")
 
 
-async def test_a_drill_hands_leadership_over_and_accounts_for_every_tick(browser, tmp_path):
+async def test_a_drill_transfers_leadership_and_accounts_for_every_scheduled_run(browser, tmp_path):
     with Fleet(tmp_path, 3) as fleet:
         leader, here = fleet.leader(), fleet.followers()[0]
         async with window(browser, here.url) as watched:
@@ -76,7 +76,9 @@ async def test_a_drill_hands_leadership_over_and_accounts_for_every_tick(browser
             )
 
 
-async def test_a_frozen_leader_is_replaced_comes_back_and_every_tick_has_one_row(browser, tmp_path):
+async def test_a_frozen_leader_is_replaced_and_returns_and_every_scheduled_time_has_one_record(
+    browser, tmp_path
+):
     with Fleet(tmp_path, 3) as fleet:
         leader, here = fleet.leader(), fleet.followers()[0]
         body = {"name": "steady", "schedule": "@every 2s", "script": "true\n"}

@@ -32,7 +32,7 @@ async def save(page, node):
     await expect(heading).to_have_text(f"typed on {node.name}")
 
 
-async def test_every_page_tells_recovers_and_saves_what_was_typed(browser, tmp_path):
+async def test_every_page_shows_the_outage_recovers_and_saves_what_was_typed(browser, tmp_path):
     with Fleet(tmp_path, 3) as fleet:
         leader = fleet.leader()
         others = fleet.followers()

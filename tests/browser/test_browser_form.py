@@ -40,7 +40,9 @@ async def test_the_preview_follows_the_typing_and_warns_of_clock_changes(desk_ta
     await desk_tab.until("((it) => it.scrollHeight <= it.clientHeight)(document.activeElement)")
 
 
-async def test_a_wrong_schedule_is_told_while_typing_and_when_saving_and_everything_stays(desk_tab):
+async def test_an_invalid_schedule_is_reported_while_typing_and_when_saving_and_the_input_stays(
+    desk_tab,
+):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo 'kept & <sound>'\n")

@@ -189,7 +189,7 @@ async def test_a_file_is_uploaded_without_scripts_too(node_window, node):
     await expect(page.get_by_role("log")).to_contain_text("from a.sh")
 
 
-async def test_output_goes_on_while_its_node_restarts(node_window, node):
+async def test_the_log_continues_while_its_node_restarts(node_window, node):
     page = node_window.page
     await create(node_window, "outlives", COUNTING)
     await button(page, "Run now").click()

@@ -60,7 +60,7 @@ async def test_no_key_acts_inside_a_field_and_none_starts_or_ends_anything(desk_
     await expect(page.get_by_role("dialog")).to_contain_text("Kill this run?")
 
 
-async def test_the_list_tells_the_keys_of_this_page_and_a_switch_turns_all_off(desk_window):
+async def test_the_list_shows_the_keys_of_this_page_and_a_switch_turns_all_off(desk_window):
     page = desk_window.page
     await desk_window.go("/jobs/resting")
     await press(page, "?")

@@ -16,7 +16,7 @@ async def test_states_stay_visible_with_forced_colours(desk_window):
     await expect(desk_window.page.get_by_text("Failed").first).to_be_visible()
 
 
-async def test_the_filter_follows_the_typing_keeps_the_focus_and_the_address(desk_window):
+async def test_the_filter_follows_the_typing_and_keeps_the_focus_and_the_url(desk_window):
     page = desk_window.page
     await desk_window.go("/jobs")
     box = page.get_by_label("Search jobs")
@@ -121,7 +121,7 @@ async def test_output_with_colours_arrives_while_one_watches(desk_window, backen
     await expect(page.locator("main")).to_contain_text("Exit code 1")
 
 
-async def test_the_question_before_killing_tells_what_the_run_does_now(desk_window, backend):
+async def test_the_kill_confirmation_shows_what_the_run_is_doing(desk_window, backend):
     run = await backend.run("by hand")
     await desk_window.go(f"/runs/{run.id}")
     question = desk_window.page.get_by_role("dialog", name="Kill this run?")

@@ -81,7 +81,7 @@ async def test_a_link_in_a_chat_opens_its_page_once_one_has_signed_in(browser):
                     await expect(page.get_by_role("heading", level=1)).to_have_text("Runs")
 
 
-async def test_a_link_in_a_chat_opens_its_page_for_who_is_signed_in(desk_tab, backend):
+async def test_a_link_in_a_chat_opens_its_page_for_a_signed_in_user(desk_tab, backend):
     """The chat is another site, from which browsers do not bring the session along."""
     async with company_at_work() as company:
         company.chat = f"{backend.base}/runs?state=failed"

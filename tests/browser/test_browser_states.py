@@ -115,7 +115,7 @@ async def test_sweep_finds_planted_faults_on_a_page_that_passed_before(browser):
     assert found[-1][0].endswith("px wide")
 
 
-async def test_scripts_and_forms_work_below_the_path_of_a_public_address(browser):
+async def test_scripts_and_forms_work_below_the_path_of_a_public_url(browser):
     async with player(browser, fill, below="/tools/cron") as person:
         person.watched.expect_status(401, 422)
         for line in BELOW_A_PATH:
@@ -169,7 +169,7 @@ async def test_tab_check_accepts_a_page_that_changes_between_two_keys(browser, c
     assert await tab_faults(browser, html, backwards) == []
 
 
-async def test_pages_on_which_nothing_is_yet_invite_to_go_on(browser):
+async def test_empty_pages_offer_the_next_step(browser):
     async with player(browser) as person:
         assert await faults_of(person, [path for path in PAGES if "backup" not in path]) == {}
         await person.play("/")
@@ -197,7 +197,7 @@ async def test_without_a_leader_and_on_an_old_copy_each_page_says_so(
         assert await faults_of(person, lines) == {}
 
 
-async def test_a_form_without_a_leader_and_a_fault_of_ours_are_told(browser):
+async def test_a_form_reports_a_missing_leader_and_an_internal_error(browser):
     async with player(browser, fill) as person:
         await person.play("/")
         person.watched.expect_status(500, 503)

@@ -84,7 +84,9 @@ def come_back_with_the_old_disk(node):
     node.start()
 
 
-def test_after_backup_wipe_and_restore_everything_is_there_and_no_tick_is_launched_twice(own_fleet):
+def test_after_backup_wipe_and_restore_everything_is_there_and_no_scheduled_run_is_launched_twice(
+    own_fleet,
+):
     fleet = own_fleet
     ticks = EverySecond(fleet, misfire={"policy": "run_all"})
     hanging = fill(fleet)

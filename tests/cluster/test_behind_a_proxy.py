@@ -68,7 +68,7 @@ def _knows(node, url):
 
 
 @pytest.mark.parametrize("path", ["", "/tools/cron"])
-async def test_people_work_through_the_proxy(proxied, tmp_path, path):
+async def test_users_work_through_the_proxy(proxied, tmp_path, path):
     with http_sink() as sink, nginx_before(proxied, tmp_path / "nginx", path) as port:
         base = f"https://{NAME}:{port}{path}"
         tell(proxied, base)

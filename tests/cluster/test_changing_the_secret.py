@@ -87,7 +87,7 @@ def is_let_in(secret, node):
         end.transport.destroy()
 
 
-def test_the_secret_is_changed_while_ticks_go_on_and_the_old_one_is_refused(tmp_path):
+def test_the_secret_is_changed_while_scheduled_runs_continue_and_the_old_one_is_refused(tmp_path):
     with ChangingFleet(tmp_path) as fleet:
         node = fleet.nodes[0]
         node.change("PUT", "/api/v1/secrets/VALUE", {"value": VALUE})

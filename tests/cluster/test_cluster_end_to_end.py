@@ -49,7 +49,7 @@ def test_a_job_made_on_one_node_runs_on_a_follower_and_is_read_through_any_node(
     assert only.body == b"err\n"
 
 
-def test_a_job_runs_on_its_second_and_the_ledger_has_one_row_per_tick(fleet):
+def test_a_job_runs_on_its_second_and_the_history_has_one_record_per_scheduled_time(fleet):
     create(fleet["n1"], "often", "echo $CRONCORD_NOMINAL_TIME\n", schedule="*/2 * * * * *")
 
     def three_done():
@@ -105,7 +105,7 @@ def test_kill_from_any_node_ends_the_whole_tree_and_says_so(fleet):
     assert processes_of(run["id"]) == []
 
 
-def test_a_time_limit_ends_the_run_as_timed_out(fleet):
+def test_a_timeout_ends_the_run_as_timed_out(fleet):
     create(
         fleet["n1"],
         "long",
@@ -193,7 +193,7 @@ def test_the_output_is_still_readable_after_kill_9_of_the_node_that_ran_it(reuse
         )
 
 
-def test_after_kill_9_of_the_leader_ticks_go_on_and_none_runs_twice(reused_fleet):
+def test_after_kill_9_of_the_leader_scheduled_runs_continue_and_none_runs_twice(reused_fleet):
     fleet = reused_fleet
     ticks = EverySecond(fleet, misfire={"policy": "run_all"})
     ticks.wait_runs(3)
@@ -241,7 +241,7 @@ def test_everything_acknowledged_survives_kill_9_of_all_nodes_at_once(reused_fle
     assert fleet["n2"].get("/api/v1/jobs")["total"] == 20
 
 
-def test_with_no_majority_reads_are_answered_as_stale_and_changes_refused(reused_fleet):
+def test_with_no_quorum_reads_are_answered_as_stale_and_changes_refused(reused_fleet):
     fleet = reused_fleet
     had_quorum_at = time.monotonic()
     create(fleet["n1"], "seen", "true\n", schedule="@daily")

@@ -23,7 +23,7 @@ def is_told(node, sentence):
     return sentence in node.get("/api/v1/cluster?stale=allow")["health"]["detail"]
 
 
-def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_again(tmp_path):
+def test_a_node_with_an_older_copy_of_its_disk_is_reported_catches_up_and_counts_again(tmp_path):
     with Fleet(tmp_path).running(tuned(STEADY)) as fleet:
         leader, restored, other = fleet.leader_first()
         add_jobs(leader, "early", 3)
@@ -51,7 +51,7 @@ def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_agai
         add_jobs(leader, "last", 1)
 
 
-def test_a_node_whose_disk_takes_nothing_says_so_and_goes_on_when_it_does_again(tmp_path):
+def test_a_node_reports_an_unwritable_disk_and_continues_when_it_is_writable_again(tmp_path):
     disk = FaultyDisk(tmp_path)
     with Fleet(tmp_path) as fleet:
         leader, full, _ = fleet.leader_first()

@@ -44,7 +44,7 @@ def runs_of(node):
     return node.get("/api/v1/runs?job=dump")["items"]
 
 
-def test_every_documented_ping_has_a_time_limit():
+def test_every_documented_ping_has_a_timeout():
     page = (ROOT / "croncord/features/webhooks/templates/webhooks.html").read_text()
     commands = re.findall(r"curl [^;\n]*\$PING_URL", GUIDE + page)
     assert commands

@@ -60,7 +60,7 @@ def gauge(node, name):
 
 
 @pytest.mark.parametrize("disk", ["kept", "lost"])
-def test_what_was_printed_a_second_before_the_power_went_is_kept_and_agreed(tmp_path, disk):
+def test_what_was_printed_a_second_before_a_power_cut_is_kept_and_committed(tmp_path, disk):
     with Fleet(tmp_path).running(lost_after(LOST_SECONDS)) as fleet:
         run = start_printing(fleet)
         run_id, machine = run["id"], fleet[run["node"]]
@@ -104,7 +104,7 @@ def test_what_was_printed_a_second_before_the_power_went_is_kept_and_agreed(tmp_
         assert gauge(machine, "croncord_output_copies_missing") == 0
 
 
-def test_when_another_attempt_took_over_the_first_one_ends_where_the_others_agreed(tmp_path):
+def test_after_another_attempt_took_over_the_first_log_ends_at_the_committed_position(tmp_path):
     with Fleet(tmp_path).running(lost_after(LOST_SECONDS)) as fleet:
         run = start_printing(fleet, delivery="at_least_once")
         run_id, machine = run["id"], fleet[run["node"]]

@@ -84,7 +84,7 @@ def test_the_cut_middle_is_glimpsed_live_and_looks_the_same_later_on_every_node(
     assert [text for _, text in after[0]].count(left_out + "\n") == 1
 
 
-def test_an_expression_that_would_take_for_ever_is_refused_and_nobody_waits_for_it(fleet):
+def test_an_endless_regular_expression_is_rejected_and_delays_no_other_request(fleet):
     node = fleet["n1"]
     script = "head -c 40 /dev/zero | tr '\\0' a; echo b\n"
     node.post("/api/v1/jobs", {"name": "unlucky", "script": script, "schedule": "@manual"})

@@ -61,7 +61,7 @@ def test_lines_are_found_through_any_node_page_by_page_and_with_a_node_gone(own_
     assert [hit["run"] for hit in search(asked, "q=needle+2")["items"]] == newest_first
 
 
-def test_a_node_whose_ledger_was_lost_has_all_rows_again(own_fleet):
+def test_a_node_whose_run_history_was_lost_gets_all_records_again(own_fleet):
     fleet = own_fleet
     runs = finished(fleet, "many", "echo $CRONCORD_RUN_ID\n", count=8)
     node = fleet.followers()[0]

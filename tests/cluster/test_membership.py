@@ -19,7 +19,9 @@ def growing(tmp_path):
         yield fleet
 
 
-def test_one_node_grows_to_three_and_its_leader_leaves_without_a_missed_or_double_tick(growing):
+def test_one_node_grows_to_three_and_its_leader_leaves_without_a_missed_or_double_scheduled_run(
+    growing,
+):
     ticks = EverySecond(growing)
     second = growing.grow("n2")
     growing.wait_voters("n1", "n2")
@@ -98,7 +100,7 @@ def test_a_token_lets_one_machine_in_once(growing):
 
 
 @pytest.mark.slow
-def test_one_survivor_of_three_is_recovered_and_the_others_join_it_anew(growing):
+def test_one_survivor_of_three_is_recovered_and_the_others_join_it_again(growing):
     first = growing.nodes[0]
     for name in ("n2", "n3"):
         growing.grow(name)

@@ -49,7 +49,7 @@ def missing_from_reference(node):
     return served - {(it.name, it.kind, frozenset(it.labels)) for it in all_metrics()}
 
 
-def test_a_node_tells_all_that_rules_and_dashboard_ask_for(tmp_path):
+def test_a_node_exports_all_metrics_that_the_rules_and_the_dashboard_use(tmp_path):
     with TlsFleet(tmp_path) as fleet:
         node = fleet["n1"]
         job = {"name": "backup", "schedule": "@every 1s", "script": "echo done"}

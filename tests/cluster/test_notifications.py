@@ -54,7 +54,7 @@ def arrange(node, sink, mail):
     assert "secret" not in json.dumps(shown)
 
 
-def test_nothing_that_should_be_told_is_lost(tmp_path):
+def test_no_notification_is_lost(tmp_path):
     page, paged = tmp_path / "page", tmp_path / "paged"
     page.write_text(f'#!/bin/sh\necho "$CRONCORD_EVENT $CRONCORD_JOB" >> {paged}\n')
     page.chmod(0o755)

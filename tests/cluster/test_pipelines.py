@@ -13,7 +13,7 @@ pytestmark = pytest.mark.cluster
 SCRIPT = 'touch "$FLAG"; {gate.wait}; echo "::output version=$VERSION"; exit 3'
 
 
-def test_who_waits_gets_the_end_though_the_leader_dies(own_fleet, tmp_path):
+def test_a_waiting_client_gets_the_result_though_the_leader_dies(own_fleet, tmp_path):
     leader, asked, other = own_fleet.leader_first()
     flag, gate = tmp_path / "started", Gate(tmp_path / "gate")
     environment = {"VERSION": "0", "FLAG": str(flag)}

@@ -107,7 +107,7 @@ class OldFleet(Fleet):
 
 
 @EACH_RELEASE
-def test_a_node_goes_on_with_the_disk_of_a_release(release, tmp_path):
+def test_a_node_starts_with_the_disk_of_a_release(release, tmp_path):
     told = recorded(release)
     with tarfile.open(release.data / "node.tar.xz") as tar:
         tar.extraction_filter = getattr(tarfile, "data_filter", None)  # absent in Python 3.11.2

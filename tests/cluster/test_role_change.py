@@ -88,7 +88,7 @@ def test_a_member_becomes_a_worker_and_a_member_again(tmp_path):
             fleet.wait_output(each, changing)
 
 
-def test_the_only_voter_stays_a_member_and_goes_on_working(tmp_path):
+def test_the_only_voter_stays_a_member_and_keeps_working(tmp_path):
     with FleetThatChanges(tmp_path, 1) as fleet:
         fleet.restart_as("worker")
         fleet.wait_logged(

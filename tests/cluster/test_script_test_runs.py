@@ -8,7 +8,7 @@ from tests.support.script_probes import Gate
 pytestmark = pytest.mark.cluster
 
 
-def test_a_trial_runs_once_though_the_leader_dies_and_all_nodes_know_how_it_ended(
+def test_a_test_run_executes_once_though_the_leader_dies_and_all_nodes_know_its_result(
     own_fleet, tmp_path
 ):
     leader, asked, other = own_fleet.leader_first()

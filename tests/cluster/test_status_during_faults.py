@@ -71,7 +71,7 @@ def _answers(node):
         return False
 
 
-def test_a_stopped_follower_is_told_at_once_by_every_door(reused_fleet):
+def test_a_stopped_follower_is_reported_at_once_by_every_interface(reused_fleet):
     stopped, asked = reused_fleet.followers()
     wait_told(asked, "^Healthy: ")
     wait_for(lambda: apis(asked) == (200, "ok", "1"), what="readiness and metrics to agree")
@@ -84,7 +84,7 @@ def test_a_stopped_follower_is_told_at_once_by_every_door(reused_fleet):
     wait_told(asked, "Healthy: ")
 
 
-def test_a_frozen_leader_is_told_until_it_is_back(reused_fleet):
+def test_a_frozen_leader_is_reported_until_it_is_back(reused_fleet):
     leader, asked, _ = reused_fleet.leader_first()
     leader.signal(signal.SIGSTOP)
     wait_told(asked, f"{leader.name} is down: ", "2 of 3 nodes up")

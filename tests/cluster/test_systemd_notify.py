@@ -21,7 +21,7 @@ def environment(other_end, *, watchdog_seconds=2):
     return {**os.environ, **told}
 
 
-def test_a_node_without_a_majority_has_started_and_says_what_it_lacks(tmp_path):
+def test_a_node_without_a_quorum_has_started_and_says_what_it_lacks(tmp_path):
     with NotifySocket(str(tmp_path / "notify")) as other_end:
         fleet = Fleet(tmp_path)
         try:
@@ -89,7 +89,7 @@ def test_a_watchdog_s_signal_leaves_in_the_log_where_the_node_was(tmp_path):
         assert "_run_once" in log, "the event loop's stack"
 
 
-def test_a_node_that_nobody_lets_in_has_started_and_waits(tmp_path):
+def test_a_node_that_is_not_admitted_has_started_and_waits(tmp_path):
     with NotifySocket(str(tmp_path / "notify")) as other_end:
         nobody = f"http://127.0.0.1:{free_ports(1)[0]}"
         fleet = Fleet(tmp_path, 1, "--join", nobody, "--secret-file", str(tmp_path / "secret"))
@@ -113,7 +113,7 @@ def test_a_node_that_nobody_lets_in_has_started_and_waits(tmp_path):
         ([], {"name": "n1", "cluster_id": "c", "at": "2026-12-18T12:00:00Z"}, 79),
     ],
 )
-def test_where_trying_again_is_in_vain_the_exit_status_says_so(tmp_path, settings, left, status):
+def test_the_exit_status_shows_when_a_restart_cannot_help(tmp_path, settings, left, status):
     """To systemd only an end after READY is none of a failed start; 79 is a success of the unit."""
     if left:
         (tmp_path / "removed.json").write_text(json.dumps(left))

@@ -155,7 +155,7 @@ def ended(node: FleetNode, instant: str) -> list[dict]:
         ("follower", kill_machine),
     ],
 )
-def test_each_of_a_thousand_has_one_true_row(fleet, whom, kill):
+def test_each_of_a_thousand_runs_has_one_correct_record(fleet, whom, kill):
     instant = kill_in_a_burst(fleet, whom, kill)
     fleet.wait_ready()
     reader = fleet.followers()[0]

@@ -96,7 +96,7 @@ def wait_all_is_well(*arguments, **environment):
     wait_for(is_well, what="all to be well")
 
 
-def test_curl_and_the_command_line_reach_it_and_others_are_told_what_to_do(certified):
+def test_curl_and_the_cli_connect_and_misconfigured_clients_get_advice(certified):
     fleet, node = certified, certified["n1"]
     assert fleet.curl(node, "/api/v1/cluster").json()["quorum"]
     ask = ("cluster", "status", "--url", node.url)
@@ -168,7 +168,7 @@ def test_a_renewed_certificate_is_taken_on_hup_while_a_script_runs(certified):
     (fleet.tls / "n1/cert.pem").write_bytes(good)
 
 
-def test_a_node_of_another_authority_is_kept_out_on_both_ports(certified, tmp_path):
+def test_a_node_of_another_ca_is_kept_out_on_both_ports(certified, tmp_path):
     """It has the secret, the right name and place; only its certificate is somebody else's."""
     fleet, node = certified, certified.followers()[0]
     leader = fleet.leader()
@@ -200,7 +200,7 @@ def is_closed_by_node(connection):
         return True
 
 
-def test_strangers_on_both_ports_cost_nothing(certified):
+def test_unauthenticated_connections_on_both_ports_cost_nothing(certified):
     fleet, node = certified, certified["n2"]
     lines = len(node.log.read_text().splitlines())
     status = node.get("/api/v1/cluster")
@@ -255,7 +255,7 @@ def certify(node, tls, *arguments):
     node.ca = tls / "ca.pem"
 
 
-def test_a_machine_joins_with_its_own_certificate_and_is_told_the_authority(tmp_path):
+def test_a_machine_joins_with_its_own_certificate_and_receives_the_ca(tmp_path):
     tls = tmp_path / "tls"
     init_tls(tls, "--name", "n1", "--name", "n2")
     fleet = GrowingFleet(tmp_path)

@@ -69,7 +69,7 @@ def own_fleet(tmp_path):
         yield running
 
 
-def test_a_worker_runs_jobs_is_killed_in_and_is_removed_for_good(own_fleet):
+def test_a_worker_runs_jobs_is_killed_in_and_is_removed_permanently(own_fleet):
     fleet = own_fleet
     assert (fleet.view()["role"], fleet.view()["http"]) == ("worker", "")
     status = partial(fleet.nodes[0].get, "/api/v1/cluster")

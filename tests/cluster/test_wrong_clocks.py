@@ -39,7 +39,7 @@ def times_run_since(node, since: str) -> set[datetime]:
 
 
 @needs_faketime
-def test_jobs_that_an_earlier_release_left_waiting_for_a_wrong_time_go_on(tmp_path):
+def test_jobs_that_an_earlier_release_left_waiting_for_a_wrong_time_continue(tmp_path):
     with ClockFleet(tmp_path, 1) as fleet:
         (node,) = fleet.nodes
         node.stop()
@@ -67,7 +67,7 @@ def test_jobs_that_an_earlier_release_left_waiting_for_a_wrong_time_go_on(tmp_pa
 
 
 @needs_faketime
-def test_nobody_follows_one_clock_and_no_script_begins_before_its_time(tmp_path):
+def test_no_node_follows_a_single_wrong_clock_and_no_script_starts_early(tmp_path):
     with ClockFleet(tmp_path, 3) as fleet:
         witness = tmp_path / "witness"
         witness.touch(mode=0o666)

@@ -145,7 +145,7 @@ def test_a_snapshot_costs_the_same_per_job_in_a_large_table(states):
     )
 
 
-async def test_a_page_of_the_ledger_costs_the_same_in_an_old_one(tmp_path):
+async def test_a_page_of_the_run_history_costs_the_same_in_an_old_one(tmp_path):
     ledgers = []
     for size in (FEW_ROWS, MANY_ROWS):
         ledger = await RunHistoryStore.start(tmp_path / str(size))

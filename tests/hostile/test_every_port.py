@@ -48,7 +48,7 @@ def harness(tmp_path_factory):
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: f"{row.port}: {row.name}")
-def test_what_strangers_send_is_refused_or_harmless(harness, row):
+def test_unauthenticated_input_is_rejected_or_harmless(harness, row):
     assert row.send(harness) in row.answers
 
 

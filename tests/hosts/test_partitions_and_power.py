@@ -70,7 +70,9 @@ def power_cuts(scenario):
 
 
 @pytest.mark.parametrize("faults", [partitions, pauses, power_cuts], ids=lambda f: f.__name__)
-def test_what_was_acknowledged_is_there_once_and_no_tick_starts_twice(scenario, ticking, faults):
+def test_what_was_acknowledged_is_there_once_and_no_scheduled_time_starts_twice(
+    scenario, ticking, faults
+):
     before = len(scenario.recoveries)
     with scenario.clients():
         for fault in faults(scenario):

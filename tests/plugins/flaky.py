@@ -20,11 +20,11 @@ PROTECTED_FOLDERS = {
 PROTECTED_WORDS = {
     "kills": "kill|sigkill|sigterm|sigstop|crash|shutdown|failover|surviv|dead(?!l)|stop|leader",
     "double runs": "twice|once|double|duplicate|idempoten|overlap|handover|repeat|tick|locks?_"
-    "|second_run",
+    "|second_run|scheduled_(run|time)",
     "lost data": "lost|lose|loss|backup|restor|recorded|restart|repair|atomic|membership|power"
     "|disk|history|join_|(own|reused)_fleet",
     "permissions": "permission|rights|role|grant|team|viewer|forbidden|denied|40[13]|access(?!ib)"
-    "|auth|unauth|revo[ck]|identity|isolation|unix_user|secret|credential|tls|token"
+    "|auth|unauth|revo[ck]|identity|isolation|unix_user|secret|credential|tls|ca_|token"
     "|admin|operator|root|another_user|may_",
     "upgrades": "upgrade|release|rollback|migrat|level|older",
 }

@@ -105,7 +105,7 @@ def can_create(lab, host, name, script):
     return answer.status in (201, 409)  # 409: the try before this one was done without an answer
 
 
-def test_the_cluster_goes_on_when_the_plug_of_the_leader_is_pulled(cluster):
+def test_the_cluster_continues_when_the_plug_of_the_leader_is_pulled(cluster):
     lost = cluster.leader()
     left = [host for host in cluster.hosts if host != lost]
     cluster.run("kill", lost.name)
@@ -121,7 +121,7 @@ def test_the_cluster_goes_on_when_the_plug_of_the_leader_is_pulled(cluster):
     assert output(cluster, lost, run) == b"on\n"
 
 
-def test_an_upgrade_harms_no_script_and_loses_or_doubles_no_tick(cluster, next_wheel):
+def test_an_upgrade_harms_no_script_and_loses_or_doubles_no_scheduled_run(cluster, next_wheel):
     first = cluster.hosts[0]
     before = releases(cluster)
     every = f"*/{TICK_SECONDS} * * * * *"
@@ -267,7 +267,7 @@ def test_a_host_that_lost_everything_is_made_whole_again(cluster, wheel):
     assert run["state"] == "succeeded", run
 
 
-def test_hosts_are_removed_one_by_one_and_come_back_while_the_others_go_on(cluster, wheel):
+def test_hosts_are_removed_one_by_one_and_return_while_the_others_continue(cluster, wheel):
     gone = cluster.leader()
     left = [host for host in cluster.hosts if host != gone]
     recap = cluster.play("remove.yml", "--limit", gone.name, croncord_remove_data=True)

@@ -81,7 +81,7 @@ def test_certificates_are_renewed_without_a_restart(plain, wheel):
         assert plain.is_ready(host)
 
 
-def test_hosts_do_not_take_a_second_authority(plain, wheel, tmp_path):
+def test_hosts_do_not_take_a_second_ca(plain, wheel, tmp_path):
     recap = plain.play("site.yml", wheel=wheel, croncord_tls_dir=str(tmp_path))
     assert recap.failed == 3
     assert "their CA is not in" in recap.output

@@ -134,7 +134,7 @@ async def test_new_node_waits_for_the_final_report(s):
 
 
 @case(autonomous=False, overlap="queue_one")
-async def test_recall_hands_back_no_long_queue(s):
+async def test_a_recall_returns_no_long_queue(s):
     s.w1.cut_off()
     await s.save(autonomous=True)
     await s.save(target=on("w2"))

@@ -132,7 +132,7 @@ async def test_node_that_never_learned_of_its_delegation_starts_nothing(s):
 
 
 @case(target=Target(every_node=True))
-async def test_every_node_job_is_lost_while_one_node_is_silent(s):
+async def test_every_node_job_is_lost_while_one_node_is_unreachable(s):
     s.w1.cut_off()
     await s.at(25)
     await s.do(RemoveNode, name="w2")

@@ -23,7 +23,7 @@ def corpus():
 
 
 @pytest.mark.parametrize("seed", [*SMOKE_SEEDS, *sweep(range(1003, 1010), 0)])
-def test_every_tick_is_accounted_for_whatever_fails(seed):
+def test_every_scheduled_time_is_accounted_for_whatever_fails(seed):
     check(seed)
 
 
@@ -34,7 +34,7 @@ def test_what_failed_once_does_not_fail_again(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("block", range(50))
-def test_every_tick_is_accounted_for_under_fresh_seeds(block, capsys):
+def test_every_scheduled_time_is_accounted_for_under_fresh_seeds(block, capsys):
     seeds = [int.from_bytes(os.urandom(4)) for _ in range(4)]
     with capsys.disabled():  # to be replayed; a worker's standard output is lost
         print(f"\nfresh seeds: {' '.join(map(str, seeds))} ", end="", file=sys.stderr)  # noqa: T201
@@ -57,6 +57,6 @@ def test_a_plan_is_drawn_from_its_seed_alone():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("block", range(40))
-def test_every_tick_is_accounted_for_under_thousands_of_seeds(block):
+def test_every_scheduled_time_is_accounted_for_under_thousands_of_seeds(block):
     for seed in range(10_000 + 50 * block, 10_050 + 50 * block):
         check(seed)

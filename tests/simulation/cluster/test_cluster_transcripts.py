@@ -31,7 +31,7 @@ def test_the_transcript_is_what_happens(path, request):
     check(path, rewrite=request.config.getoption("--rewrite"))
 
 
-def test_every_combination_of_misfire_overlap_and_delivery_is_told():
+def test_every_combination_of_misfire_overlap_and_delivery_has_a_transcript():
     parts = read(DATA / "what_happens_when_three_minutes_are_missed.txt")
     tables = {part.text: part.expected for part in parts if isinstance(part, Command)}
     combinations = list(product(("skip", "run_once", "run_all"), OVERLAPS, ("most", "least")))

@@ -151,7 +151,7 @@ def _go_on(run: Run, at: datetime) -> Command:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_each_part_succeeds_once_however_often_people_go_on_from_what_failed(seed):
+def test_each_step_succeeds_once_however_often_users_resume_from_a_failed_step(seed):
     world = simulate(_people_go_on(seed, 3))
     good = Counter((r.flow_id, r.job) for r in _rows(world) if r.state is RunState.SUCCEEDED)
     assert len(good) == 3 * len(BEFORE)

@@ -75,7 +75,7 @@ def test_a_command_ends_the_idle_state_on_all_nodes(idle):
     assert {idle.wait_of(name) for name in idle.world.nodes} == {BUSY_WAIT_SECONDS}
 
 
-def test_followers_tick_often_long_before_a_silent_leader_times_out(idle):
+def test_followers_tick_often_long_before_an_unreachable_leader_times_out(idle):
     idle.world.blocked |= {("n1", "n2"), ("n1", "n3")}
     idle.run(0.4)
     assert {idle.wait_of(name) for name in idle.world.nodes} == {BUSY_WAIT_SECONDS}

@@ -18,7 +18,7 @@ from tests.simulation.raft.world import CALM, SimNode, Violation, World
 @pytest.mark.parametrize("entries", [0, 40], ids=["shorter log", "longer log"])
 @pytest.mark.parametrize("terms", [1, 2, 5])
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_mistake_on_one_node_leaves_the_majority_intact(mistake, terms, entries):
+def test_a_mistake_on_one_node_leaves_the_quorum_intact(mistake, terms, entries):
     run(terms + entries + 1, mistake, terms=terms, entries=entries)
 
 

@@ -35,7 +35,7 @@ def test_a_node_that_the_state_removed_goes_also_when_it_leads(name):
         assert world.nodes["n2"].engine.term == term
 
 
-def test_only_who_was_let_in_becomes_a_voter_and_a_removed_disk_stays_out():
+def test_only_an_admitted_node_becomes_a_voter_and_a_removed_disk_stays_out():
     with world_of(Engine) as world:
         elect(world, "n1")
         tell(world, ["n1", "n2", "n3", "s1"])

@@ -77,7 +77,7 @@ class ForgetsToSync(Engine):
 
 
 @pytest.mark.slow
-def test_the_simulation_notices_a_disk_that_is_not_synced():
+def test_the_simulation_detects_a_disk_that_is_not_synced():
     def breaks(seed):
         try:
             run(seed, steps=600, faults=frozenset({"crash"}), engine_class=ForgetsToSync)

@@ -135,7 +135,7 @@ def test_the_connection_may_be_named_before_the_noun_or_after_the_verb(arguments
     ("text", "seconds"),
     [("90", 90), ("90s", 90), ("5m", 300), ("1h30m", 5400), ("2d", 172800), ("1w1d", 691200)],
 )
-def test_durations_are_written_as_people_write_them(text, seconds):
+def test_durations_accept_the_usual_spellings(text, seconds):
     assert parser.duration(text) == seconds
 
 
@@ -145,7 +145,7 @@ def croncord(*arguments):
     )
 
 
-def test_the_program_tells_its_version():
+def test_the_program_prints_its_version():
     assert croncord("--version").stdout == f"croncord {__version__}\n"
 
 

@@ -31,7 +31,7 @@ NOW = datetime(2026, 11, 24, 10, 0, tzinfo=UTC)
         (-400 * 86400, "400 d ago"),
     ],
 )
-def test_a_time_is_told_as_its_distance_from_now(seconds, said):
+def test_a_time_is_shown_as_its_distance_from_now(seconds, said):
     moment = (NOW + timedelta(seconds=seconds)).isoformat().replace("+00:00", "Z")
     assert fmt.relative(moment, NOW) == said
 

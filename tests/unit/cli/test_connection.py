@@ -26,7 +26,7 @@ def test_without_any_setting_it_is_the_node_on_this_machine_with_its_admin_token
     assert token_for(connection, "http://127.0.0.1:8470") == "local-admin"
 
 
-def test_a_node_on_this_machine_is_found_at_the_address_that_it_left(environment, tmp_path):
+def test_a_node_on_this_machine_is_found_at_the_url_that_it_recorded(environment, tmp_path):
     own = address_towards("http://192.0.2.1")
     (tmp_path / "croncord/address").write_text(f"http://{own}:18470\n")
     connection = find_connection(None, None, environment)
@@ -64,7 +64,7 @@ def test_option_comes_before_variable_before_file_before_the_machines_own(enviro
     assert token_for(find_connection(None, None, with_file), url) == "from-file"
 
 
-def test_several_addresses_are_kept_in_their_order(environment):
+def test_several_urls_are_kept_in_their_order(environment):
     variables = environment | {"CRONCORD_URL": "http://a:1, https://b:2/,"}
     assert find_connection(None, None, variables).urls == (URL("http://a:1"), URL("https://b:2"))
 
@@ -76,13 +76,13 @@ def test_the_cluster_may_be_below_a_path(path):
 
 
 @pytest.mark.parametrize("url", ["10.0.0.1:8470", "ftp://a", "http://", ",", "http://[::1", "x y"])
-def test_an_address_that_is_none_is_refused_with_an_example(url):
+def test_an_invalid_url_is_rejected_with_an_example(url):
     with pytest.raises(ConfigError) as caught:
         find_connection(url, "t", {})
     assert "http://127.0.0.1:8470" in caught.value.hint
 
 
-def test_a_token_file_that_is_missing_is_told_by_name(tmp_path):
+def test_a_token_file_that_is_missing_is_reported_by_name(tmp_path):
     with pytest.raises(ConfigError, match="nowhere"):
         find_connection(None, None, {"CRONCORD_TOKEN_FILE": str(tmp_path / "nowhere")})
 
@@ -111,7 +111,7 @@ def test_a_node_on_this_machine_that_speaks_https_is_found_and_trusted(environme
     assert name_of(AUTHORITY) in authorities(elsewhere)
 
 
-def test_an_authority_that_is_given_is_trusted_alone(environment, tmp_path):
+def test_a_ca_that_is_given_is_trusted_alone(environment, tmp_path):
     (tmp_path / "croncord/ca.pem").write_bytes(AUTHORITY.pem)
     given = tmp_path / "other.pem"
     given.write_bytes(OUTSIDER.pem)
@@ -122,7 +122,7 @@ def test_an_authority_that_is_given_is_trusted_alone(environment, tmp_path):
 
 
 @pytest.mark.parametrize(("content", "word"), [(None, "cannot read"), ("x", "no certificate")])
-def test_an_authority_that_cannot_be_read_is_told_by_name(tmp_path, content, word):
+def test_a_ca_that_cannot_be_read_is_reported_by_name(tmp_path, content, word):
     path = tmp_path / "ca.pem"
     if content:
         path.write_text(content)
@@ -131,5 +131,5 @@ def test_an_authority_that_cannot_be_read_is_told_by_name(tmp_path, content, wor
     assert str(path) in str(caught.value)
 
 
-def test_without_https_no_authority_is_needed(environment):
+def test_without_https_no_ca_is_needed(environment):
     assert find_connection("http://a", "t", environment, "nowhere").tls is None

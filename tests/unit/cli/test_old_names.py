@@ -77,7 +77,7 @@ def test_run_refuse_rejects_a_run(croncord, node):
     assert not node.state.open_runs
 
 
-def test_address_manages_the_same_webhooks(croncord, node):
+def test_the_old_command_name_address_manages_the_same_webhooks(croncord, node):
     node.do(node.backend.job("deploy"))
     assert croncord("address", "create", "deploy", "ci")[0] == 0
     listed = croncord("address", "list", "deploy", "--json")

@@ -110,7 +110,7 @@ def test_progress_is_one_line_on_a_terminal_that_is_gone_in_the_end(monkeypatch)
     assert "\n" not in stream.getvalue()
 
 
-def test_progress_is_silent_elsewhere(capsys):
+def test_progress_is_hidden_without_a_terminal(capsys):
     with Steps("applying", 1) as progress:
         progress.step("a")
     assert capsys.readouterr() == ("", "")

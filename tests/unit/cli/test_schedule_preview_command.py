@@ -18,7 +18,7 @@ def run(*words):
     return args.handler(args)
 
 
-def test_a_person_sees_words_then_local_and_utc_times_then_notes(capsys):
+def test_a_user_sees_words_then_local_and_utc_times_then_notes(capsys):
     status = run(
         "30 2 * * *", "--tz", "Europe/Berlin", "--after", "2027-03-27T12:00:00Z", "--count", "2"
     )

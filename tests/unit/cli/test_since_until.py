@@ -26,7 +26,7 @@ def in_new_york(monkeypatch):
     time.tzset()
 
 
-async def test_a_year_in_which_nothing_ran_is_told():
+async def test_a_year_without_runs_is_reported():
     given = Namespace(since="0001-01-01", until=None)
     with pytest.raises(ScheduleError, match="the year must be from 1971"):
         await since_and_until(OneJob(), given)

@@ -113,7 +113,7 @@ async def test_a_dead_node_is_passed_over_and_not_tried_again(start, dead_url):
     assert client._urls[0] == node.url
 
 
-async def test_no_node_at_all_is_told_at_once_with_every_address(dead_url):
+async def test_an_unreachable_cluster_is_reported_at_once_with_every_url(dead_url):
     client = client_of(dead_url)
     with pytest.raises(errors.Unreachable, match=str(dead_url)) as caught:
         await send(client, "GET")
@@ -161,7 +161,7 @@ async def test_a_change_that_is_harmless_to_repeat_is_repeated(start):
     assert await send(client, "POST", is_idempotent=True) == {"fine": True}
 
 
-async def test_a_change_without_a_known_outcome_is_told_as_that(start):
+async def test_a_change_without_a_known_outcome_is_reported_as_that(start):
     node = await start(problem(504, "Outcome unknown", outcome="unknown"))
     client = client_of(node.url)
     with pytest.raises(errors.OutcomeUnknown):
@@ -251,7 +251,7 @@ async def test_all_pages_of_a_list_are_read(start):
     assert node.asked[0].query == {"q": "w o", "limit": "100"}
 
 
-async def test_no_more_items_are_asked_for_than_wanted(start):
+async def test_no_more_items_are_requested_than_wanted(start):
     async def page(request):
         return web.json_response({"items": ["x"] * int(request.query["limit"]), "next_cursor": "n"})
 
@@ -331,12 +331,12 @@ async def ask(url, tls=None):
     return await send(client, "GET")
 
 
-async def test_a_node_whose_authority_is_trusted_answers(https):
+async def test_a_node_whose_ca_is_trusted_answers(https):
     assert await ask(f"https://127.0.0.1:{https}", trusting(AUTHORITY)) == OK[1]
 
 
 @pytest.mark.parametrize("authority", [plain_authority()])
-async def test_an_authority_that_the_nodes_take_will_do(https, tmp_path):
+async def test_the_ca_of_the_nodes_is_sufficient(https, tmp_path):
     url = f"https://127.0.0.1:{https}"
     given = find_connection(url, TOKEN, {}, str(tmp_path / "ca.pem"))
     left_by_the_node = find_connection(url, TOKEN, {"CRONCORD_DATA_DIR": str(tmp_path)})
@@ -345,7 +345,7 @@ async def test_an_authority_that_the_nodes_take_will_do(https, tmp_path):
 
 
 @pytest.mark.parametrize("tls", [None, trusting(OUTSIDER)])
-async def test_a_certificate_of_an_unknown_authority_says_how_to_give_it(https, tls):
+async def test_a_certificate_of_an_unknown_ca_says_how_to_give_it(https, tls):
     with pytest.raises(
         errors.Unreachable, match="not signed by a trusted certificate authority"
     ) as caught:
@@ -359,13 +359,13 @@ async def test_a_certificate_for_another_address_names_the_address(https):
     assert "address listed in the certificate" in caught.value.hint
 
 
-async def test_http_to_an_https_port_is_told_to_write_https(https):
+async def test_http_to_an_https_port_gets_the_hint_to_write_https(https):
     with pytest.raises(errors.Malformed, match="speaks HTTPS") as caught:
         await ask(f"http://127.0.0.1:{https}")
     assert "https://" in caught.value.hint
 
 
-async def test_https_to_an_http_port_is_told_to_write_http(start):
+async def test_https_to_an_http_port_gets_the_hint_to_write_http(start):
     node = await start(OK)
     with pytest.raises(errors.Unreachable, match="TLS") as caught:
         await ask(str(node.url).replace("http:", "https:"))

@@ -45,7 +45,7 @@ def test_any_other_problem_is_a_plain_failure_with_its_words(status):
 
 @pytest.mark.parametrize("content", [b"", b"<html>nginx</html>", b"[1]", b'{"a": 1}', b"\xff"])
 @pytest.mark.parametrize("status", [404, 502, 503, 301])
-def test_an_answer_of_another_program_is_told_as_such(status, content):
+def test_an_answer_of_another_program_is_reported_as_such(status, content):
     read = error_of(status, content, "http://a:80")
     assert "http://a:80" in read.message
     assert read.hint

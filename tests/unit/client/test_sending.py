@@ -141,7 +141,7 @@ async def test_a_reset_is_not_the_end_of_a_body_but_earlier_data_arrives():
 
 
 @pytest.mark.parametrize("response", [b"", CHUNKED, CHUNKED + b"4\r\nbo"])
-async def test_a_silent_server_times_out(response):
+async def test_an_unresponsive_server_times_out(response):
     async with server(sending(response, then_waits=True)) as url:
         with pytest.raises(errors.Unreachable, match=r"no data was received for 0\.05 s"):
             await streamed(url, quiet_seconds=0.05)

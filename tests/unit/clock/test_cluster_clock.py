@@ -120,7 +120,7 @@ async def test_a_node_that_starts_with_a_wrong_clock_works_by_that_of_the_others
     assert Cluster(NONE, own=2 * DAY).off() == 2 * DAY, "of two nobody knows which is right"
 
 
-async def test_time_goes_on_over_a_suspend():
+async def test_time_advances_during_a_suspend():
     cluster = Cluster()
     cluster.machine.suspend(8 * 3600)
     assert cluster.off() == NONE

@@ -112,7 +112,7 @@ def test_impossible_settings_are_refused_with_the_setting_and_its_value(flags, w
         assert word in str(caught.value)
 
 
-def test_a_node_that_was_in_a_cluster_is_told_to_take_its_old_secret(tmp_path):
+def test_a_node_that_was_in_a_cluster_is_advised_to_use_its_old_secret(tmp_path):
     alone = {"data_dir": str(tmp_path), "http": "0.0.0.0:8470"}
     joins = alone | {"join": ["http://127.0.0.1:8470"]}
     with pytest.raises(ConfigError) as caught:
@@ -138,7 +138,7 @@ def test_a_node_that_was_in_a_cluster_is_told_to_take_its_old_secret(tmp_path):
         (b'label = ["site=koeln, rack=b2"]', "labels", {"site": "koeln", "rack": "b2"}),
     ],
 )
-def test_a_file_of_settings_is_read_as_people_write_it(tmp_path, saved, setting, value):
+def test_a_settings_file_accepts_the_usual_spellings(tmp_path, saved, setting, value):
     file = tmp_path / "croncord.toml"
     file.write_bytes(saved)
     assert getattr(load(file=file), setting) == value
@@ -261,11 +261,11 @@ def test_the_address_a_node_is_known_by_follows_its_tls(given, plain, allowed, r
         ("[fd00::1]:1", "http://[fd00::1]:1"),
     ],
 )
-def test_programs_on_the_same_machine_are_told_an_address_that_answers(tmp_path, http, local):
+def test_programs_on_the_same_machine_get_a_url_that_answers(tmp_path, http, local):
     assert Settings(name="n1", data_dir=tmp_path, http=http).local_url == local
 
 
-def test_a_node_that_joins_is_told_the_authority_and_keeps_it(tmp_path):
+def test_a_joining_node_receives_the_ca_and_keeps_it(tmp_path):
     certified = {"tls_cert": "c", "tls_key": "k", "data_dir": str(tmp_path)}
     load({**certified, "join": ["https://127.0.0.1:1"]})
     with pytest.raises(ConfigError, match="tls_ca is not"):

@@ -54,7 +54,7 @@ async def test_a_node_makes_itself_known_once_and_again_only_when_it_changed(tmp
     assert replica.state.nodes["n1"].labels == {"disk": "ssd"}
 
 
-async def test_a_node_tells_when_its_machine_has_started_again(tmp_path, replica):
+async def test_a_node_reports_that_its_machine_has_rebooted(tmp_path, replica):
     await introduction(tmp_path, replica).run()
     term = replica.state.term
     await replica.propose(RaiseLevel(at=SystemClock().now(), by="node:n1", term=term, level=2))
@@ -72,7 +72,7 @@ async def test_a_node_tells_when_its_machine_has_started_again(tmp_path, replica
         assert len(replica.state.open_runs) == runs
 
 
-async def test_the_public_address_is_told_once_all_nodes_understand_it(tmp_path, replica):
+async def test_the_public_url_is_published_once_all_nodes_support_it(tmp_path, replica):
     await introduction(tmp_path, replica).run()
     url, clock = "https://cron.example.com", ManualClock(SystemClock().now())
     settings = Settings(name="n1", data_dir=tmp_path, public_url=url)
@@ -103,7 +103,7 @@ def test_the_admin_token_is_private_and_stays_the_same(tmp_path):
     assert stat.S_IMODE((tmp_path / "admin.token").stat().st_mode) == 0o600
 
 
-def test_an_admin_token_that_a_power_cut_emptied_is_made_anew(tmp_path):
+def test_an_admin_token_that_a_power_cut_emptied_is_generated_again(tmp_path):
     (tmp_path / "admin.token").touch()
     assert len(admin_token(tmp_path)) > 30
 

@@ -69,7 +69,7 @@ async def test_a_first_start_alone_founds_with_a_secret_of_its_own(tmp_path):
     assert await place_of(tmp_path) == place
 
 
-async def test_a_machine_with_a_cluster_of_its_own_is_told_that_it_joins_no_other(tmp_path, caplog):
+async def test_a_machine_with_its_own_cluster_is_refused_with_an_explanation(tmp_path, caplog):
     (tmp_path / "raft/journal").mkdir(parents=True)
     place = await place_of(tmp_path, join=("http://127.0.0.1:1",))
     assert place.members == {"n9": "10.0.0.9:8471"}
@@ -101,7 +101,7 @@ async def test_a_member_that_was_started_without_its_secret_file_makes_no_secret
     assert DataDir(tmp_path).secret() is None
 
 
-async def test_a_fixed_group_starts_as_it_is_told(tmp_path):
+async def test_a_fixed_group_starts_as_configured(tmp_path):
     peers = ("n9=10.0.0.9:8471,http://10.0.0.9:8470", "n1=10.0.0.1:8471,http://10.0.0.1:8470")
     secret = tmp_path / "secret"
     secret.write_text("a secret that all the nodes have")
@@ -166,7 +166,7 @@ async def test_the_token_may_stand_in_a_file(tmp_path, backend, api):
         ({"expires_seconds": 1}, {}, "expired on"),
     ],
 )
-async def test_who_cannot_be_let_in_is_told_why(tmp_path, backend, api, fields, told, words):
+async def test_a_rejected_machine_gets_the_reason(tmp_path, backend, api, fields, told, words):
     text = await token(backend, **fields)
     tokens = backend.replica.state.join_tokens
     if fields:
@@ -181,7 +181,7 @@ async def test_who_cannot_be_let_in_is_told_why(tmp_path, backend, api, fields, 
     assert not (tmp_path / "cluster.json").exists()
 
 
-async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(backend, tmp_path):
+async def test_the_settings_in_an_invitation_are_those_of_a_package(backend, tmp_path):
     backend.authority = AUTHORITY.pem.decode()
     made = await backend.services.join_tokens.create(ADMIN, JoinTokenCreation())
     (tmp_path / "croncord.toml").write_text(made.settings)
@@ -192,16 +192,14 @@ async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(back
     assert files == ["/etc/croncord/cert.pem", "/etc/croncord/key.pem"]
 
 
-async def test_a_machine_is_told_the_authority_of_a_cluster_that_requires_tls(
-    tmp_path, backend, api
-):
+async def test_a_machine_receives_the_ca_of_a_cluster_that_requires_tls(tmp_path, backend, api):
     backend.authority = AUTHORITY.pem.decode()
     certified = {"tls_cert": tmp_path / "cert.pem", "tls_key": tmp_path / "key.pem"}
     await place_of(tmp_path, api, join_token=await token(backend), **certified)
     assert DataDir(tmp_path).authority_file.read_bytes() == AUTHORITY.pem
 
 
-async def test_a_machine_without_a_certificate_is_told_how_to_get_one(tmp_path, backend, api):
+async def test_a_machine_without_a_certificate_learns_how_to_get_one(tmp_path, backend, api):
     backend.authority = AUTHORITY.pem.decode()
     made = await backend.services.join_tokens.create(ADMIN, JoinTokenCreation())
     assert made.command.endswith("--tls-cert cert.pem --tls-key key.pem")
@@ -223,9 +221,7 @@ class Hasty(SystemClock):
         self._ahead += seconds
 
 
-async def test_a_name_in_use_is_asked_for_again_for_a_while_and_then_refused(
-    tmp_path, backend, api
-):
+async def test_a_name_in_use_is_retried_for_a_while_and_then_refused(tmp_path, backend, api):
     wanted = settings(tmp_path, api, name="n2", join_token=await token(backend))
     clock = Hasty()
     with pytest.raises(StartBlocked, match="'n2' is already in the cluster and is running"):
@@ -248,7 +244,7 @@ async def test_a_machine_waits_for_a_cluster_that_does_not_answer_and_tries_all_
     assert (await joiner.run()).cluster_id == "c1"
 
 
-async def test_an_old_clock_is_told_to_who_joins_by_the_secret(backend, api):
+async def test_a_wrong_clock_is_reported_to_a_node_that_joins_with_the_secret(backend, api):
     url = str(api.client.make_url("/")).rstrip("/")
     request = JoinRequest(name="n9", http="http://10.0.0.9:8470", raft="10.0.0.9:8471")
 
@@ -279,7 +275,7 @@ async def test_an_unknown_token_is_not_worth_a_restart(tmp_path, backend, api):
     assert not isinstance(raised.value, StartBlocked)
 
 
-async def test_rubbish_and_floods_at_the_door_of_joining_change_nothing(backend, api):
+async def test_garbage_and_floods_of_join_requests_change_nothing(backend, api):
     digest = backend.replica.state.digest()
     status, _ = await api.problem("POST", PATH, role=None, data=b"\xc1 rubbish")
     assert status == 400
@@ -295,9 +291,7 @@ async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
         await place_of(tmp_path)
 
 
-async def test_a_worker_with_a_token_is_told_that_its_secret_file_is_in_the_way(
-    backend, api, tmp_path
-):
+async def test_a_worker_with_a_token_reports_its_conflicting_secret_file(backend, api, tmp_path):
     await backend.services.node_trust.require_keys(
         ADMIN, NodeKeyPolicyChange(body=NodeKeyPolicy(required=True))
     )

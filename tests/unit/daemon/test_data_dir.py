@@ -49,7 +49,7 @@ def test_a_note_of_removal_that_cannot_be_read_keeps_the_node_out_too(tmp_path):
         DataDir(tmp_path).check_not_removed()
 
 
-def test_the_disk_says_who_the_node_is(tmp_path):
+def test_the_disk_determines_the_identity_of_the_node(tmp_path):
     assert place_of(tmp_path) == StoredIdentity()
     identity = NodeIdentity(name="n1", http="10.0.0.1:8470", raft="10.0.0.1:8471")
     DataDir(tmp_path).store_identity(identity)

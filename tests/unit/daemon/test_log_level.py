@@ -42,7 +42,7 @@ async def ask(backend, level, *, name="n1", until=None):
     await backend.do(SetLogLevel(at=backend.clock.now(), name=name, level=level, until=until))
 
 
-async def test_what_is_asked_for_holds_until_it_is_changed_back(backend, in_force):
+async def test_a_requested_log_level_holds_until_it_is_changed_back(backend, in_force):
     await ask(backend, "debug")
     await becomes(logging.DEBUG)
     await ask(backend, "error")
@@ -74,7 +74,7 @@ async def test_it_ends_in_its_time_also_when_the_clock_is_set_back(backend, monk
     task.cancel()
 
 
-async def test_settings_that_are_read_again_come_after_what_was_asked_for(backend, in_force):
+async def test_reloaded_settings_do_not_override_a_requested_log_level(backend, in_force):
     await ask(backend, "debug")
     await becomes(logging.DEBUG)
     logging.getLogger().setLevel(logging.ERROR)  # as HUP does
@@ -84,7 +84,7 @@ async def test_settings_that_are_read_again_come_after_what_was_asked_for(backen
     await becomes(logging.ERROR)
 
 
-async def test_a_node_that_starts_takes_up_what_was_asked_for_before(backend):
+async def test_a_starting_node_uses_the_log_level_that_was_requested_before(backend):
     await ask(backend, "warning")
     logging.getLogger().setLevel(logging.INFO)
     task = asyncio.create_task(LogLevelControl("info", backend.clock).follow("n1", backend.replica))
@@ -98,7 +98,7 @@ async def test_what_is_asked_of_another_node_does_not_matter(backend, in_force):
     await becomes(logging.ERROR)
 
 
-async def test_what_was_asked_for_is_told_also_at_a_high_level(backend, in_force, caplog):
+async def test_a_level_change_is_logged_also_at_a_high_log_level(backend, in_force, caplog):
     await ask(backend, "error")
     await becomes(logging.ERROR)
     assert "the log level is error (set at runtime)" in caplog.text

@@ -37,7 +37,7 @@ def test_the_log_level_follows_the_settings(renewal):
     assert logging.getLogger().level == logging.DEBUG
 
 
-def test_wrong_settings_and_a_broken_certificate_change_nothing_and_are_told(
+def test_wrong_settings_and_a_broken_certificate_change_nothing_and_are_reported(
     renewal, tmp_path, caplog
 ):
     tls = node_tls(tmp_path / "tls")
@@ -50,9 +50,7 @@ def test_wrong_settings_and_a_broken_certificate_change_nothing_and_are_told(
     assert "keeping the old one: tls_cert" in caplog.text
 
 
-def test_a_renewed_certificate_and_authority_are_taken_and_left_for_the_command_line(
-    renewal, tmp_path
-):
+def test_a_renewed_certificate_and_ca_are_taken_and_left_for_the_command_line(renewal, tmp_path):
     tls = node_tls(tmp_path / "tls", days=20)
     renewal.track_certificate(tls)
     assert (tmp_path / "ca.pem").read_bytes() == AUTHORITY.pem
@@ -66,7 +64,7 @@ def test_a_renewed_certificate_and_authority_are_taken_and_left_for_the_command_
 
 
 @pytest.mark.parametrize("required", [None, False])
-def test_without_required_tls_the_command_line_finds_no_authority(renewal, tmp_path, required):
+def test_without_required_tls_the_command_line_finds_no_ca(renewal, tmp_path, required):
     (tmp_path / "ca.pem").touch()
     renewal.track_certificate(
         node_tls(tmp_path / "tls", required=False) if required is False else None
@@ -85,7 +83,7 @@ def test_an_old_certificate_is_complained_about_for_two_weeks(tmp_path, caplog, 
     assert words in caplog.text if words else caplog.text == ""
 
 
-def test_a_certificate_needs_an_authority_given_or_told(tmp_path):
+def test_a_certificate_needs_a_configured_or_received_ca(tmp_path):
     files = write_files(tmp_path)
     settings = Settings(
         name="n1", data_dir=tmp_path, tls_cert=files.cert, tls_key=files.key, tls_mode="require"

@@ -22,7 +22,7 @@ def manager_of(other_end, **environment):
     return ServiceManager.from_environment({"NOTIFY_SOCKET": other_end.address, **environment}, 7)
 
 
-def test_each_step_of_a_life_is_told(other_end):
+def test_each_lifecycle_step_is_reported(other_end):
     manager = manager_of(other_end)
     manager.extend_timeout(60)
     manager.ready()
@@ -49,14 +49,14 @@ def test_reading_again_before_the_start_is_over_does_not_end_the_start(other_end
     assert other_end.messages() == []
 
 
-def test_a_status_is_told_when_it_changes(other_end):
+def test_a_status_is_reported_when_it_changes(other_end):
     manager = manager_of(other_end)
     for sentence in ("leads", "leads", "n2 leads"):
         manager.status(sentence)
     assert [message["STATUS"] for message in other_end.messages()] == ["leads", "n2 leads"]
 
 
-def test_what_a_busy_manager_did_not_take_is_told_when_it_reads_again(other_end):
+def test_what_a_busy_manager_did_not_accept_is_sent_when_it_reads_again(other_end):
     manager = manager_of(other_end)
     for _ in range(2000):
         manager.alive()  # more than the kernel keeps for a reader that does not read
@@ -96,13 +96,13 @@ def test_children_do_not_inherit_the_socket(other_end):
 
 
 @pytest.mark.parametrize("address", ["", "relative", "vsock:2:1234"])
-def test_without_a_socket_of_a_kind_that_is_known_nothing_is_told(address):
+def test_without_a_socket_of_a_known_kind_nothing_is_sent(address):
     manager = ServiceManager.from_environment({"NOTIFY_SOCKET": address} if address else {}, 7)
     manager.ready()
     assert not manager.is_there
 
 
-def test_a_manager_that_is_gone_or_does_not_listen_harms_nobody(tmp_path, caplog):
+def test_a_manager_that_is_gone_or_does_not_listen_causes_no_harm(tmp_path, caplog):
     address = str(tmp_path / "notify")
     manager = ServiceManager(address)
     with caplog.at_level(logging.WARNING):

@@ -69,7 +69,7 @@ async def test_what_another_node_has_whole_may_go(stores):
 
 
 @pytest.mark.parametrize("theirs", [None, status(4), status(5, complete=False)])
-async def test_an_output_that_nobody_else_has_whole_is_named(stores, theirs):
+async def test_a_log_without_another_complete_copy_is_named(stores, theirs):
     stores.own[stores.key.files] = status(5)
     stores.held["http://n2"][stores.key.files] = theirs
     with pytest.raises(
@@ -78,7 +78,7 @@ async def test_an_output_that_nobody_else_has_whole_is_named(stores, theirs):
         await stores.check()
 
 
-async def test_rows_that_nobody_else_has_are_named(stores):
+async def test_run_records_without_another_copy_are_named(stores):
     stores.of_days = {key: {"20261123": (5, 1), "20261124": (6, 2)} for key in stores.of_days}
     with pytest.raises(
         Conflict, match="no other node has a complete copy of the run records for the day 20261124"

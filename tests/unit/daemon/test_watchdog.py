@@ -73,7 +73,9 @@ async def test_the_status_follows_what_happens(life):
     assert said(await life.pass_by(6), "STATUS") == ["n2 leads"]
 
 
-async def test_a_node_whose_consensus_thread_is_stuck_falls_silent_and_may_recover(life, caplog):
+async def test_a_node_whose_consensus_thread_is_stuck_stops_its_watchdog_pings_and_may_recover(
+    life, caplog
+):
     works = True
     life.liveness.watch(lambda: works)
     life.liveness.serving(lambda: "leads")

@@ -192,7 +192,7 @@ def test_a_node_that_was_started_with_options_is_refused(host):
     assert "not in its configuration file" in survey(member)["problems"][0]
 
 
-def test_removed_and_unlisted_nodes_are_told_apart_and_only_members_are_believed(host):
+def test_removed_and_unlisted_nodes_are_distinguished_and_only_members_are_believed(host):
     first, gone, worker = host("a").by_hand(), host("b").by_hand(), host("w", role="worker")
     first.cluster, worker.cluster = answer(a="leader", c="follower"), answer(w="leader")
     cluster = survey(worker, first, gone)

@@ -89,7 +89,7 @@ def test_a_blackout_closes_what_it_names_and_allowed_the_rest(kind, closed):
         ),
     ],
 )
-def test_what_is_wrong_with_a_calendar_is_told_by_field(fields, wrong):
+def test_what_is_wrong_with_a_calendar_is_reported_by_field(fields, wrong):
     with pytest.raises(Invalid) as error:
         calendar(**fields)
     assert [e.field for e in error.value.errors] == [wrong]

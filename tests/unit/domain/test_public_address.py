@@ -14,7 +14,7 @@ from croncord.domain.public_url import prefix_of_path, public_address, public_ur
         ("https://[2001:db8::1]:8443/tools/cron", "https://[2001:db8::1]:8443", "/tools/cron"),
     ],
 )
-def test_an_address_has_an_origin_and_perhaps_a_path(url, origin, path):
+def test_a_public_url_has_an_origin_and_an_optional_path(url, origin, path):
     found = public_address(url)
     assert (found.origin, found.path) == (origin, path)
 
@@ -39,7 +39,7 @@ def test_an_address_has_an_origin_and_perhaps_a_path(url, origin, path):
         ("https://cron.example.com/jobs/", "the path /jobs, which is reserved"),
     ],
 )
-def test_what_cannot_be_the_address_says_why(url, words):
+def test_an_invalid_public_url_is_rejected_with_the_reason(url, words):
     assert words in public_url_error(url)
     assert public_address(url) is None
 
@@ -64,5 +64,5 @@ def test_a_host_header_may_name_it(host, is_same, is_same_name):
     ("path", "before"),
     [("", ""), ("/", ""), ("/jobs/x", ""), ("/cron/", "/cron"), ("/a/cron/runs/1", "/a/cron")],
 )
-def test_an_address_copied_from_a_page_names_what_stands_before_ours(path, before):
+def test_a_url_copied_from_a_page_yields_the_prefix_before_our_path(path, before):
     assert prefix_of_path(path) == before

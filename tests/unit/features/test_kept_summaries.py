@@ -176,7 +176,7 @@ async def test_a_team_gets_nothing_that_was_kept_for_another(site):
         assert hidden not in str([it for key, it in kept.items() if key[1] == caller.name])
 
 
-async def test_an_unrelated_run_causes_no_reading_of_other_rows(site, monkeypatch):
+async def test_an_unrelated_run_causes_no_reading_of_other_run_records(site, monkeypatch):
     await site.backend.ledger.flush()
     await site.read()
     await site.pages.text(f"/runs/{site.item.id}")

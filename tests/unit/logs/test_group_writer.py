@@ -92,7 +92,7 @@ async def test_closing_writes_what_waits(notebook):
         await notebook.writer.flush()
 
 
-async def test_closing_while_the_disk_refuses_gives_up_and_tells_who_waits(notebook):
+async def test_closing_while_the_disk_fails_gives_up_and_fails_the_waiters(notebook):
     notebook.refusals = 10**9
     notebook.note("a")
     flushed = asyncio.create_task(notebook.writer.flush())
@@ -104,7 +104,7 @@ async def test_closing_while_the_disk_refuses_gives_up_and_tells_who_waits(noteb
         await flushed
 
 
-async def test_a_defect_is_told_to_who_waits_and_does_not_hang(notebook, caplog):
+async def test_a_defect_is_raised_to_the_waiters_and_does_not_hang(notebook, caplog):
     notebook.defect = ZeroDivisionError("a defect")
     notebook.note("a")
     with pytest.raises(StoreError, match="a defect"):

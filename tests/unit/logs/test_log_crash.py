@@ -103,7 +103,7 @@ async def test_a_full_disk_stops_no_script_and_what_was_left_out_is_counted(tmp_
         assert decode_frames(await framed(again, KEY))[0] == frames
 
 
-async def test_an_output_that_had_gaps_goes_on_at_the_right_place_after_a_restart(
+async def test_an_output_that_had_gaps_continues_at_the_right_place_after_a_restart(
     tmp_path, small_files
 ):
     pieces = noise(random.Random(2), 60)

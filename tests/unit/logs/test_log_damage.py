@@ -57,7 +57,7 @@ every_damage = pytest.mark.parametrize("change", DAMAGES.values(), ids=DAMAGES.k
 
 
 @every_damage
-async def test_a_reader_gets_what_is_sound_and_is_told_of_the_gap(tmp_path, change):
+async def test_a_reader_gets_the_intact_part_and_a_report_of_the_gap(tmp_path, change):
     await written(tmp_path)
     change_blocks(tmp_path, change)
     async with store_at(tmp_path) as store:
@@ -84,7 +84,7 @@ async def test_a_reader_gets_what_is_sound_and_is_told_of_the_gap(tmp_path, chan
 
 @pytest.mark.full
 @every_damage
-async def test_the_scrub_finds_what_nobody_reads(tmp_path, change):
+async def test_the_scrub_finds_damage_in_unread_logs(tmp_path, change):
     other = a_key("sound")
     await written(tmp_path)
     change_blocks(tmp_path, change)
@@ -97,7 +97,7 @@ async def test_the_scrub_finds_what_nobody_reads(tmp_path, change):
 
 @pytest.mark.full
 @every_damage
-async def test_a_damaged_output_goes_on_from_where_it_is_sound(tmp_path, change):
+async def test_a_damaged_log_continues_after_the_damage(tmp_path, change):
     await written(tmp_path)
     change_blocks(tmp_path, change)
     async with store_at(tmp_path) as store:
@@ -146,7 +146,7 @@ def test_a_row_written_before_rows_had_a_checksum_is_still_read():
 
 
 @pytest.mark.parametrize("was_killed", [False, True])
-async def test_a_file_cut_short_kills_nobody_and_the_rest_is_kept(tmp_path, was_killed):
+async def test_a_truncated_file_crashes_nothing_and_the_rest_is_kept(tmp_path, was_killed):
     await written(tmp_path)
     path = tmp_path / DAY / "data.mdb"
     with path.open("r+b") as file:
@@ -164,7 +164,7 @@ async def test_a_file_cut_short_kills_nobody_and_the_rest_is_kept(tmp_path, was_
     assert (tmp_path / f"damaged-{DAY}").is_dir()
 
 
-async def test_a_file_cut_short_while_it_is_open_kills_nobody(tmp_path):
+async def test_a_file_truncated_while_it_is_open_crashes_nothing(tmp_path):
     async with store_at(tmp_path) as store:
         await write(store, KEY, DATA)
         path = tmp_path / DAY / "data.mdb"

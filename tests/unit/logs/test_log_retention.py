@@ -88,7 +88,7 @@ def kept(ledger, **where):
     return [run.id for run in ledger.page(RunFilter(**where), limit=1000)]
 
 
-async def test_days_that_are_too_old_are_removed_with_their_rows(store, ledger, tmp_path):
+async def test_days_that_are_too_old_are_removed_with_their_records(store, ledger, tmp_path):
     old, edge, new = row(12), row(10), row(1)
     await keep(store, ledger, [old, edge, new], lines=3000)
     retention = retention_of(store.local, ledger, ManualClock(NOW), model.Retention(days=10))
@@ -159,7 +159,7 @@ async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, ledger):
         ("rr", "rr"),
     ],
 )
-async def test_each_kind_of_row_has_a_limit_of_its_own(store, ledger, history, stays):
+async def test_each_kind_of_record_has_a_limit_of_its_own(store, ledger, history, stays):
     states = {"s": "skipped", "m": "missed", "r": "succeeded", "f": "failed"}
     rows = [
         msgspec.structs.replace(row(0, minute=n), state=RunState(states[letter]))
@@ -174,7 +174,7 @@ async def test_each_kind_of_row_has_a_limit_of_its_own(store, ledger, history, s
     assert "".join(letters[run.state] for run in found) == stays
 
 
-async def test_rows_of_a_time_that_has_not_come_push_out_nothing(store, ledger):
+async def test_records_of_a_future_time_push_out_nothing(store, ledger):
     ran, to_come = [row(0, minute=n) for n in range(3)], [row(-2, minute=n) for n in range(5)]
     await keep(store, ledger, [*ran, *to_come])
     await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=3)).apply()
@@ -206,7 +206,7 @@ async def test_files_count_as_output_does_and_go_with_their_run(store, ledger):
             assert (store.status(LogKey(run.id, number).files) is not None) == (n < 2)
 
 
-async def test_a_node_without_room_gives_up_its_oldest_days_and_keeps_the_rows(
+async def test_a_node_without_room_gives_up_its_oldest_days_and_keeps_the_records(
     store, ledger, tmp_path
 ):
     rows = [row(days) for days in range(4)]
@@ -239,7 +239,9 @@ class OtherLedger:
         return await self._ledger.rows_from(first, last)
 
 
-async def test_an_empty_ledger_is_filled_from_another_node_and_then_left_alone(ledger, tmp_path):
+async def test_an_empty_run_history_is_filled_from_another_node_and_then_left_alone(
+    ledger, tmp_path
+):
     full = await RunHistoryStore.start(tmp_path / "full")
     rows = [row(days, minute=n) for days in range(3) for n in range(400)]
     ancient = row(200)
@@ -289,7 +291,9 @@ async def pass_seconds(clock, seconds):
         await eventually(lambda: clock._sleepers)
 
 
-async def test_who_did_not_answer_is_asked_again_until_it_has_told_what_it_has(ledger, tmp_path):
+async def test_a_node_that_did_not_answer_is_asked_again_until_it_reports_what_it_has(
+    ledger, tmp_path
+):
     full = await RunHistoryStore.start(tmp_path / "full")
     full.put([row(0)])
     await full.flush()
@@ -318,7 +322,7 @@ async def test_who_did_not_answer_is_asked_again_until_it_has_told_what_it_has(l
     await full.stop()
 
 
-async def test_deleted_rows_are_gone_from_every_list(ledger):
+async def test_deleted_records_are_gone_from_every_list(ledger):
     rows = [row(0, minute=n) for n in range(5)]
     ledger.put(rows)
     await ledger.flush()
@@ -329,7 +333,7 @@ async def test_deleted_rows_are_gone_from_every_list(ledger):
         await ledger.flush()
 
 
-async def test_a_disk_that_refuses_holds_no_more_than_so_many_rows_in_memory(ledger, monkeypatch):
+async def test_a_failing_disk_keeps_a_bounded_number_of_records_in_memory(ledger, monkeypatch):
     monkeypatch.setattr("croncord.logs.history.day_store.WAITING_MAX", 50)
     ledger._writer.failure = StoreError("full")
     rows = [row(0, minute=n) for n in range(200)]
@@ -385,7 +389,7 @@ async def test_a_job_that_changes_its_mind_is_trimmed_with_the_next_pass(store, 
     assert len(kept(ledger)) == 1
 
 
-async def test_a_row_whose_output_was_agreed_on_later_replaces_the_one_held(ledger, tmp_path):
+async def test_a_record_whose_log_was_committed_later_replaces_the_stored_one(ledger, tmp_path):
     lost = msgspec.structs.replace(row(0), state=RunState.LOST, log=LogInfo())
     agreed = LogInfo(bytes=5, sha256="a" * 64, recovered="quorum")
     other = await RunHistoryStore.start(tmp_path / "other")

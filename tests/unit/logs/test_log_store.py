@@ -58,7 +58,7 @@ async def test_an_output_of_any_size_is_the_same_live_closed_and_after_a_restart
     assert info.complete
 
 
-async def test_an_output_that_was_cut_off_goes_on_after_a_restart(tmp_path):
+async def test_an_output_that_was_cut_off_continues_after_a_restart(tmp_path):
     data = numbered(20000) + end()
     middle = len(numbered(10000))
     async with store_at(tmp_path) as store:
@@ -120,7 +120,7 @@ async def test_a_made_up_run_id_is_not_found_and_leaves_no_file(tmp_path):
     assert not list(tmp_path.glob("blocks-*"))
 
 
-async def test_chunks_tell_stream_time_and_where_to_go_on(tmp_path):
+async def test_chunks_carry_stream_time_and_next_offset(tmp_path):
     data = out("a", 5) + out("b", 5) + err("c", 5) + out("d", 6) + end(7)
     async with store_at(tmp_path) as store:
         await write(store, KEY, data)
@@ -206,7 +206,7 @@ async def test_deleting_forgets_the_output_and_its_blocks_but_not_its_neighbours
             assert {key[:17] for key, _ in reading.from_key("blocks", b"")} == {pack(other)}
 
 
-async def test_an_output_deleted_and_written_anew_holds_only_the_new_bytes(tmp_path):
+async def test_an_output_deleted_and_written_again_holds_only_the_new_bytes(tmp_path):
     async with store_at(tmp_path) as store:
         await write(store, KEY, numbered(10), close=False)
         await store.local.flush()

@@ -30,7 +30,7 @@ def _may_signal(pid):
     return True
 
 
-async def test_a_child_that_nobody_may_trace_is_ended_all_the_same(bench):
+async def test_a_child_that_cannot_be_traced_is_still_ended(bench):
     key = await bench.launch(
         "#!/usr/bin/env python3\n"
         "import ctypes, time\n"

@@ -79,7 +79,7 @@ def directory(bench, key) -> str:
     return str(bench.runs / f"{key.run_id}.{key.attempt}")
 
 
-async def test_runs_go_on_while_the_daemon_is_dead_and_end_with_their_true_result(
+async def test_runs_continue_while_the_daemon_is_dead_and_end_with_their_true_result(
     bench, daemon_killed_with
 ):
     daemon_is_dead, daemon_is_back = bench.gate(), bench.gate()
@@ -116,7 +116,7 @@ async def test_a_restart_in_the_middle_of_the_output_neither_loses_nor_doubles_a
     assert bench.logs.output(key) == b"".join(b"line %d\n" % i for i in range(1, 61))
 
 
-async def test_what_was_printed_while_the_daemon_was_away_is_told_once(bench, tmp_path):
+async def test_what_was_printed_while_the_daemon_was_down_is_stored_once(bench, tmp_path):
     flag = tmp_path / "flag"
     wait = f"while [ ! -e {flag} ]; do sleep 0.01; done"
     key = await bench.launch(f"echo before; {wait}; echo ::notice meanwhile; echo after")
@@ -226,7 +226,9 @@ async def test_a_spool_the_disk_lost_does_not_harm_what_the_store_holds(bench, d
         assert [f.stream for f in bench.logs.frames(key)].count(END) == 1
 
 
-async def test_an_attempt_that_was_ordered_and_never_started_is_dropped_for_good(bench, tmp_path):
+async def test_an_attempt_that_was_ordered_and_never_started_is_dropped_permanently(
+    bench, tmp_path
+):
     request = bench.request(f"touch {tmp_path}/witness")
     await bench.run("true")
     launch_spec.write(draft := launch_spec.draw_up(bench.runs, request, 0, JobHome(bench.runs)))

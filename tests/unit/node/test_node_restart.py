@@ -100,7 +100,7 @@ def node(tmp_path):
             send(process, signal.SIGKILL)
 
 
-def test_a_node_killed_in_the_middle_of_its_runs_tells_the_truth_about_each(node, tmp_path):
+def test_a_node_killed_in_the_middle_of_its_runs_reports_each_correctly(node, tmp_path):
     start, run_ids = node
     with start("first") as daemon:
         try:

@@ -12,7 +12,7 @@ from croncord.node.pace import FifoThrottle
 from tests.support.waiting import HANG_SECONDS
 
 
-async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():
+async def test_few_proceed_per_round_of_the_loop_and_in_their_order():
     it, rounds, passed = FifoThrottle(), 0, {}
 
     async def work(number):
@@ -27,7 +27,7 @@ async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():
     assert max(Counter(passed.values()).values()) == pace.TASKS_PER_ITERATION
 
 
-async def test_who_is_called_off_while_waiting_holds_up_nobody():
+async def test_a_cancelled_waiter_delays_no_other():
     it = FifoThrottle()
     waiting = [asyncio.create_task(it.turn()) for _ in range(60)]
     for task in waiting[::3]:
@@ -64,7 +64,7 @@ async def test_few_threads_work_at_once_also_after_some_failed(monkeypatch):
     assert await most_at_once(it) == pace.THREADS
 
 
-async def test_threads_that_hang_hold_up_nobody_and_make_way_once(monkeypatch):
+async def test_hanging_threads_delay_no_other_and_make_way_once(monkeypatch):
     it, goes_on = FifoThrottle(), threading.Event()
     hung = asyncio.gather(*(it.to_thread(goes_on.wait) for _ in range(pace.THREADS + 1)))
     await asyncio.sleep(0)

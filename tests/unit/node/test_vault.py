@@ -71,7 +71,7 @@ def test_a_secret_that_is_gone_or_not_for_the_job_keeps_it_from_starting(names, 
         job_secrets(state_with(A=[], B=["team-b"]), spec, vault)
 
 
-def test_what_was_sealed_with_an_accepted_secret_opens_and_new_things_are_sealed_with_the_present():
+def test_values_under_an_accepted_secret_decrypt_and_new_values_use_the_current_one():
     old, new = SecretVault(b"of before"), SecretVault(b"of now")
     both = SecretVault(b"of now", accepted=(b"of before",))
     assert both.open("KEY", old.seal("KEY", VALUE)) == VALUE

@@ -73,7 +73,7 @@ def test_a_node_that_is_cut_off_says_so_and_not_that_the_cluster_stands_still():
     assert "Do not run `cluster recover`" in advice(told, "quorum")
 
 
-def test_while_a_majority_answers_nobody_is_sent_to_recover():
+def test_recovery_is_not_advised_while_a_quorum_answers():
     told = cluster({}, {}, SILENT, **NOBODY)
     assert "recover" not in advice(told, "quorum")
     assert "election" in advice(told, "quorum")
@@ -121,7 +121,7 @@ def test_nothing_is_called_well_that_is_not(told, title):
     assert (health.verdict == "ok") == (title == "Healthy")
 
 
-def test_what_a_node_says_of_itself_is_told_with_its_name_unless_it_is_long_gone():
+def test_a_fault_that_a_node_reports_is_shown_with_its_name_unless_it_is_long_gone():
     own = {"checks": [{"check": "ledger", "verdict": "bad", "message": "cannot be read"}]}
     assert (
         HealthCheck("ledger", "bad", "n2: cannot be read")

@@ -43,7 +43,7 @@ def test_a_machine_with_the_secret_needs_no_token(inviting):
     assert call.read(inviting.seal(opened, ANSWER)).secret == SECRET
 
 
-def test_who_repeats_a_request_cannot_read_the_answer(inviting):
+def test_replaying_a_request_does_not_reveal_the_answer(inviting):
     made = inviting.make()
     call, thief = (JoinCall(REQUEST, now_ms=5, token=made.token) for _ in range(2))
     answer = inviting.seal(inviting.open(call.body, keys(made)), ANSWER)
@@ -55,7 +55,7 @@ def test_who_repeats_a_request_cannot_read_the_answer(inviting):
         assert call.read(heard).secret == SECRET
 
 
-def test_a_token_of_nobody_and_another_secret_are_refused(inviting):
+def test_an_unknown_token_and_another_secret_are_rejected(inviting):
     made, other = inviting.make(), inviting.make()
     call = JoinCall(REQUEST, now_ms=5, token=made.token)
     with pytest.raises(Unauthenticated, match="unknown join token"):
@@ -92,7 +92,7 @@ def test_a_name_that_no_node_can_have_is_refused(inviting, name):
         inviting.open(call.body, keys())
 
 
-def test_a_newer_cluster_may_tell_more_than_this_version_knows(inviting):
+def test_a_newer_cluster_may_send_more_fields_than_this_version_knows(inviting):
     class Later(JoinAnswer, frozen=True, kw_only=True):
         motto: str
 

@@ -40,7 +40,7 @@ def let_assignments_follow(replica, node="ada"):
     replica.set_follow_up_planner(assign)
 
 
-async def test_what_follows_from_a_request_is_agreed_right_behind_it(group):
+async def test_what_follows_from_a_request_is_committed_right_behind_it(group):
     leader, seen = await group.leader(), []
     leader.subscribe(lambda _i, command, _o: seen.append(type(command).__name__))
     for replica in group.replicas.values():
@@ -94,7 +94,7 @@ async def ask_for_a_run(group, asked, node):
     return before + 3
 
 
-async def test_a_claim_is_told_to_its_node_first_and_to_whoever_reads(silent_group):
+async def test_a_claim_is_sent_first_to_its_node_and_to_readers(silent_group):
     leader = await silent_group.leader()
     runner, other = (it for it in silent_group.replicas.values() if it is not leader)
     claimed = await ask_for_a_run(silent_group, leader, runner.status().name)
@@ -110,7 +110,7 @@ async def test_a_claim_is_told_to_its_node_first_and_to_whoever_reads(silent_gro
 
 
 @pytest.mark.parametrize("case", ["asked of a follower", "for a worker"])
-async def test_a_claim_that_others_wait_for_is_told_to_all(silent_group, case):
+async def test_a_claim_that_others_wait_for_is_sent_to_all(silent_group, case):
     leader = await silent_group.leader()
     runner, other = (it for it in silent_group.replicas.values() if it is not leader)
     asked, node = (leader, "dan") if case == "for a worker" else (other, runner.status().name)
@@ -119,7 +119,7 @@ async def test_a_claim_that_others_wait_for_is_told_to_all(silent_group, case):
     assert len(await silent_group.digests()) == 1
 
 
-async def test_the_next_heartbeat_tells_the_others_of_a_claim(group):
+async def test_the_next_heartbeat_carries_a_claim_to_the_others(group):
     leader = await group.leader()
     runner, other = (it for it in group.replicas.values() if it is not leader)
     claimed = await ask_for_a_run(group, leader, runner.status().name)

@@ -35,7 +35,7 @@ def entry(number, name=None):
     return wrap(request(number), encode_command(command))
 
 
-async def test_who_proposed_gets_the_outcome():
+async def test_the_proposer_gets_the_outcome():
     applier = Applier()
     future = applier.expect(request(1), PutJob)
     applier.apply(2, entry(1))
@@ -79,7 +79,7 @@ async def test_s16_a_repeated_request_is_applied_once():
     assert (seen, applier.applied_index, applier.state.digest()) == ([2], 3, digest)
 
 
-async def test_who_repeats_a_request_gets_its_first_outcome():
+async def test_a_repeated_request_gets_its_first_outcome():
     applier, other = Applier(), Applier()
     applier.apply(2, entry(1))
     first = applier.state.jobs["j1"]

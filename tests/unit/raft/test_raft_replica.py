@@ -72,7 +72,7 @@ async def test_the_same_request_proposed_twice_is_applied_once(group):
     assert len(seen) == 1
 
 
-async def test_the_group_goes_on_without_its_leader_and_takes_it_back(group):
+async def test_the_group_continues_without_its_leader_and_takes_it_back(group):
     leader = await group.leader()
     name = leader.status().name
     await leader.propose(put("before"), timeout_seconds=HANG_SECONDS)
@@ -84,7 +84,7 @@ async def test_the_group_goes_on_without_its_leader_and_takes_it_back(group):
     assert set(group.replicas[name].state.jobs) == {"before", "after"}
 
 
-async def test_without_a_majority_nothing_is_confirmed_and_the_error_says_which(group):
+async def test_without_a_quorum_nothing_is_confirmed_and_the_error_says_which(group):
     leader = await group.leader()
     name = leader.status().name
     others = [other for other in group.replicas if other != name]
@@ -104,7 +104,7 @@ async def test_without_a_majority_nothing_is_confirmed_and_the_error_says_which(
     assert "surely-not" not in leader.state.jobs
 
 
-async def test_status_changes_are_told(group):
+async def test_status_changes_are_reported(group):
     leader = await group.leader()
     follower = next(r for r in group.replicas.values() if r is not leader)
     told = []
@@ -134,7 +134,7 @@ async def test_listeners_learn_that_a_leader_can_write_again(tmp_path, monkeypat
         await only.stop()
 
 
-async def test_a_leader_whose_disk_takes_a_second_goes_on_leading(group, monkeypatch):
+async def test_a_leader_whose_disk_takes_a_second_keeps_leading(group, monkeypatch):
     leader = await group.leader()
     term, name = leader.status().term, leader.status().name
     assert (await leader.propose(put("quick"), timeout_seconds=HANG_SECONDS)).refusal is None
@@ -280,7 +280,7 @@ async def test_a_node_with_a_damaged_snapshot_refuses_to_start(group):
         await group.start(name)
 
 
-async def test_a_state_that_differs_stops_that_node_and_tells_its_owner(group, monkeypatch):
+async def test_a_state_that_differs_stops_that_node_and_informs_its_owner(group, monkeypatch):
     monkeypatch.setattr("croncord.raft.replica.DIGEST_SECONDS", 0)
     failures = []
     leader = await group.leader()
@@ -318,7 +318,7 @@ async def test_a_taken_port_is_a_clear_error(tmp_path):
             await replica.start()
 
 
-async def test_a_group_of_one_needs_nobody(tmp_path):
+async def test_a_group_of_one_needs_no_other_node(tmp_path):
     group = Group(tmp_path, names=("solo",))
     replica = await group.start("solo")
     await replica.propose(put("alone"), timeout_seconds=HANG_SECONDS)
@@ -371,7 +371,7 @@ async def test_a_cluster_grows_from_a_solo_replica(tmp_path):
         await group.stop(name)
 
 
-async def test_one_survivor_can_be_told_to_go_on_alone(group):
+async def test_one_survivor_can_be_made_to_continue_alone(group):
     leader = await group.leader()
     await leader.propose(put("kept"), timeout_seconds=HANG_SECONDS)
     await group.digests()
@@ -419,7 +419,7 @@ async def test_a_restarted_node_has_its_state_before_it_finds_a_leader(group):
     assert "kept" in alone.state.jobs
 
 
-async def test_who_waits_is_told_when_the_node_stops(group):
+async def test_waiters_get_an_error_when_the_node_stops(group):
     leader = await group.leader()
     name = leader.status().name
     for other in [n for n in group.replicas if n != name]:

@@ -60,7 +60,7 @@ def test_a_node_says_why_it_has_no_connection_to_another(ends):
     assert not ada.transport.unreached()
 
 
-def test_another_secret_and_another_name_are_told_as_the_reason(ends):
+def test_another_secret_and_another_name_are_reported_as_the_reason(ends):
     ada, bob = pair(ends, (SECRET, b"another"))
     assert turn_until(lambda: reason(bob, "ada") == "has a different cluster secret", ada, bob)
     ada.knows_address("cyd", bob.address)
@@ -152,7 +152,7 @@ def test_garbage_ends_the_connection_and_nothing_else(ends, garbage):
     assert not ada.received
 
 
-def test_a_flood_of_silent_strangers_is_bounded_and_ends(ends, monkeypatch):
+def test_a_flood_of_idle_unauthenticated_connections_is_bounded_and_ends(ends, monkeypatch):
     ada, bob = pair(ends)
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
     now = time.monotonic()
@@ -244,7 +244,7 @@ def test_every_message_survives_the_codec_and_is_checked(kind):
 @pytest.mark.parametrize(
     "told", [{"acknowledged": -1}, {"acknowledged": "1"}, {"held": 3}, {"held": {"n1": "x"}}]
 )
-def test_what_a_leader_may_tell_of_disks_is_checked_too(told):
+def test_what_a_leader_sends_about_disks_is_checked_too(told):
     heartbeat = {"type": "append_entries", "term": 1, "commit_index": 1, "probe": 0}
     sound = {**heartbeat, "acknowledged": 1, "held": {"n1": 1}}
     assert messages.decode(messages.encode(sound)) == sound

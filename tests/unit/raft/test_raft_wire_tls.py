@@ -43,7 +43,7 @@ def is_tls(end, name):
     return end.transport._connections[name].peer_names is not None
 
 
-def test_two_nodes_of_one_authority_talk_both_ways(certified):
+def test_two_nodes_of_one_ca_talk_both_ways(certified):
     ada, bob = certified("ada"), certified("bob")
     introduce(ada, bob)
     assert turn_until(lambda: connected(ada, bob), ada, bob)
@@ -69,7 +69,7 @@ def test_large_messages_arrive_whole_both_ways_at_once(certified):
     assert ada.transport.pending(Node("bob")) == 0
 
 
-def test_messages_that_come_in_small_pieces_are_read(certified, monkeypatch):
+def test_messages_that_arrive_in_small_pieces_are_read(certified, monkeypatch):
     monkeypatch.setattr("croncord.raft.wire.connection._RECEIVE_BYTES", 37)
     ada, bob = certified("ada"), certified("bob")
     introduce(ada, bob)
@@ -86,7 +86,7 @@ def test_messages_that_come_in_small_pieces_are_read(certified, monkeypatch):
         (OUTSIDER.pem + AUTHORITY.pem, "it rejected this node's certificate"),
     ],
 )
-def test_a_node_of_another_authority_never_gets_in(certified, caplog, trusted, words):
+def test_a_node_of_another_ca_never_gets_in(certified, caplog, trusted, words):
     caplog.set_level(logging.INFO)
     ada, bob = certified("ada"), certified("bob", authority=OUTSIDER, trusted=trusted)
     introduce(ada, bob)
@@ -123,7 +123,7 @@ def test_the_secret_is_still_needed(ends, tmp_path):
         ),
     ],
 )
-def test_without_tls_nobody_gets_in_where_it_is_required(ends, certified, caplog, name, words):
+def test_without_tls_no_node_connects_where_it_is_required(ends, certified, caplog, name, words):
     caplog.set_level(logging.INFO)
     requiring, plain = certified(name), ends("bob")
     introduce(requiring, plain)
@@ -133,7 +133,9 @@ def test_without_tls_nobody_gets_in_where_it_is_required(ends, certified, caplog
     assert words in caplog.text
 
 
-def test_a_new_certificate_is_used_by_new_connections_and_old_ones_go_on(ends, certified, tmp_path):
+def test_a_new_certificate_is_used_by_new_connections_and_old_ones_continue(
+    ends, certified, tmp_path
+):
     ada, bob = certified("ada"), certified("bob")
     introduce(ada, bob)
     assert turn_until(lambda: connected(ada, bob), ada, bob)
@@ -162,7 +164,7 @@ def test_garbage_ends_the_connection_and_nothing_else(certified, garbage):
     assert ada.connected == {"bob"}
 
 
-def test_a_stranger_with_tls_and_no_certificate_is_refused(certified, tmp_path):
+def test_a_tls_peer_without_a_certificate_is_rejected(certified, tmp_path):
     ada = certified("ada")
     context = ssl.create_default_context(cafile=ada.transport._tls.files.ca)
     context.check_hostname = False
@@ -189,7 +191,7 @@ def test_a_stranger_with_tls_and_no_certificate_is_refused(certified, tmp_path):
 
 
 @pytest.mark.parametrize("required", [True, False])
-def test_a_flood_of_silent_strangers_is_bounded_ends_and_keeps_nobody_busy(
+def test_a_flood_of_idle_unauthenticated_connections_is_bounded_ends_and_uses_no_cpu(
     certified, monkeypatch, required
 ):
     ada = certified("ada", required=required)

@@ -30,7 +30,7 @@ def test_rings_until_it_is_silenced(bell):
 
 
 @pytest.mark.parametrize("when", ["before it is read", "after it is read"])
-def test_who_rings_while_it_is_silenced_does_not_break_it(bell, when):
+def test_a_wakeup_during_a_reset_does_not_break_it(bell, when):
     """His work is seen all the same; the next one must be able to ring."""
     heard = bell._heard
 
@@ -51,7 +51,7 @@ def test_who_rings_while_it_is_silenced_does_not_break_it(bell, when):
     assert wakes(bell)
 
 
-def test_who_rings_too_late_does_no_harm():
+def test_a_wakeup_after_closing_does_no_harm():
     bell = WakeupSocket()
     bell.close()
     bell.ring()

@@ -54,7 +54,7 @@ def test_what_is_no_schedule_is_not_explained(expr):
         explain(expr)
 
 
-def test_a_job_that_runs_when_its_machine_starts_is_not_called_one_by_hand():
+def test_a_job_that_runs_when_its_machine_starts_is_not_called_manual():
     assert explain_all(["@manual"], on_boot=True) == "When its host boots"
     words = "At 02:30 every day; when its host boots"
     assert explain_all(["30 2 * * *"], on_boot=True) == words

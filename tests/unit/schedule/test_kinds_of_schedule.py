@@ -39,7 +39,7 @@ def test_schedules_that_may_differ_are_not_equal(other):
     assert schedule("0 0 * * 7", "Europe/Berlin") != other
 
 
-def test_every_counts_from_its_anchor_whoever_asks_and_when():
+def test_every_counts_from_its_anchor_whenever_it_is_computed():
     every = schedule("@every 90s")
     assert every == schedule("@every 1m30s", "Asia/Tokyo", "skip")
     assert every != schedule("@every 90s", anchor=ANCHOR + timedelta(seconds=1))
@@ -75,7 +75,7 @@ def test_a_moment_without_zone_is_refused():
         schedule("* * * * *").next(naive)
 
 
-def test_no_more_than_asked_for():
+def test_no_more_times_than_requested():
     assert next_times("* * * * * *", "UTC", ANCHOR, 0) == []
     assert next_times("* * * * * *", "UTC", ANCHOR, -3) == []
     assert len(next_times("* * * * * *", "UTC", ANCHOR, 1000)) == 1000
@@ -119,7 +119,7 @@ def test_one_expression_alone_is_no_union():
 
 
 @pytest.mark.parametrize("texts", [[], ["@manual"], ["@manual", "@manual"]])
-def test_no_expression_at_all_means_by_hand(texts):
+def test_no_expression_at_all_means_manual(texts):
     assert compile_all(texts, "UTC", anchor=ANCHOR) == schedule("@manual")
 
 

@@ -80,25 +80,25 @@ QUARTERS_TWICE = "Sun 31 Oct 2027: 02:00 to 02:45 happen twice in Europe/Berlin:
         ),
     ],
 )
-def test_each_clock_change_that_touches_the_job_is_told_with_what_happens(
+def test_each_clock_change_that_touches_the_job_is_reported_with_what_happens(
     expr, zone, policy, notes
 ):
     assert clock_change_notes(expr, zone, AFTER, policy) == notes
 
 
-def test_only_changes_within_the_asked_days_are_told():
+def test_only_changes_within_the_asked_days_are_reported():
     assert len(clock_change_notes("30 2 * * *", BERLIN, AFTER, until_days=1200)) == 6
     assert clock_change_notes("30 2 * * *", BERLIN, AFTER, until_days=30) == []
 
 
-def test_a_skipped_day_is_told_with_its_date():
+def test_a_skipped_day_is_reported_with_its_date():
     before = datetime(2011, 12, 1, tzinfo=UTC)
     assert clock_change_notes("0 6,18 * * *", "Pacific/Apia", before, until_days=60) == [
         "Fri 30 Dec 2011: 06:00 to 18:00 do not exist in Pacific/Apia: these 2 runs are skipped."
     ]
 
 
-def test_changes_of_several_schedules_come_in_order_with_the_ledgers_words():
+def test_changes_of_several_schedules_are_in_order_and_use_the_words_of_the_run_history():
     union = compile_all(["30 2 * * *", "45 2 * * *"], BERLIN, anchor=AFTER)
     changes = clock_changes(union, AFTER, datetime(2028, 1, 1, tzinfo=UTC))
     assert [(c.reason, c.runs) for c in changes] == [("dst_gap", 1)] * 2 + [("dst_repeat", 1)] * 2

@@ -115,7 +115,7 @@ def test_the_normal_form_is_its_own_normal_form_and_means_the_same(text):
 
 @pytest.mark.full
 @given(extended(), AFTER, st.sampled_from(["UTC", "America/New_York", "Australia/Lord_Howe"]))
-def test_times_rise_follow_after_and_chain(text, after, zone):
+def test_times_increase_are_after_the_start_and_follow_from_each_other(text, after, zone):
     times = next_times(text, zone, after, 4)
     assert all(a < b for a, b in pairwise([after, *times]))
     for here, there in pairwise(times):

@@ -105,7 +105,7 @@ def test_host_files_without_a_version_are_not_used(tmp_path):
     assert told.stdout.strip() == "2026-07-02T00:00:00+00:00"
 
 
-def test_the_version_of_the_zone_data_is_told():
+def test_the_version_of_the_zone_data_is_reported():
     import tzdata  # noqa: PLC0415  # only here: its own word for the same thing
 
     assert tzdata_version() == tzdata.IANA_VERSION

@@ -228,7 +228,7 @@ def random_event(chain, rng, fields):
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(it, marks=pytest.mark.slow) for it in range(2, 20))]
 )
-def test_chain_neither_ends_nor_doubles(fields, seed):
+def test_the_series_neither_ends_nor_doubles(fields, seed):
     chain, rng, fields = Chain(), random.Random(seed), fields | {"calendars": ("freeze",)}
     chain.block("01:00-02:00")
     chain.add_job("other", "@manual")

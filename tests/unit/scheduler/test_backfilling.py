@@ -58,7 +58,7 @@ def test_the_oldest_ticks_run_first_and_so_many_at_once(overlap, parallel):
     assert {row.trigger for row in cluster.rows} == {Trigger.BACKFILL}
 
 
-def test_the_same_backfill_twice_makes_its_rows_once_and_another_one_has_rows_of_its_own():
+def test_the_same_backfill_twice_makes_its_records_once_and_another_one_has_its_own():
     cluster, job, _ = backfilled()
     before = {run.id for run in cluster.open_runs()}
     assert start(cluster, job).value == 0
@@ -69,7 +69,7 @@ def test_the_same_backfill_twice_makes_its_rows_once_and_another_one_has_rows_of
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "replace"])
-def test_the_schedule_goes_on_beside_a_backfill(overlap):
+def test_the_schedule_continues_beside_a_backfill(overlap):
     cluster, _, _ = backfilled(overlap=overlap)
     cluster.run_until(at(60))
     scheduled = [run for run in cluster.open_runs() if run.trigger is Trigger.SCHEDULE]
@@ -91,7 +91,7 @@ def test_a_cancelled_backfill_ends_what_waits_and_if_asked_what_runs():
         assert [run.kill is not None for run in cluster.open_runs()] == [kill, kill]
 
 
-def test_a_pause_does_not_end_what_somebody_asked_for():
+def test_a_pause_does_not_end_a_requested_run():
     cluster, job, _ = backfilled()
     cluster.do(PauseJob(at=cluster.now, job_id=job.id, paused=True))
     cluster.do(PauseCluster(at=cluster.now, paused=True))
@@ -128,7 +128,7 @@ def test_an_every_node_job_is_backfilled_on_every_node():
     assert len(in_hand(cluster)) == 9
 
 
-def test_dependents_are_left_alone_unless_asked_for():
+def test_dependents_are_left_alone_unless_requested():
     cluster, _, _ = backfilled()
     cluster.add_job("second", "@manual", after=(Dependency(job="job"),))
     cluster.finish(cluster.claim_all()[0])

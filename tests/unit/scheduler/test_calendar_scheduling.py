@@ -28,7 +28,7 @@ def test_a_tick_in_a_blackout_is_skipped_and_names_the_calendar():
     assert [run.nominal_time for run in cluster.open_runs()] == [at(60), at(240), at(300)]
 
 
-def test_a_job_asked_for_by_hand_runs_whatever_the_calendar_says():
+def test_a_manual_run_starts_whatever_the_calendar_says():
     cluster = with_calendar(kind="allowed", dates=["2020-01-01"])
     job = cluster.add_job(calendars=("lunch",))
     cluster.trigger(job)

@@ -24,7 +24,7 @@ def told(rows):
     return [(f"{row.nominal_time:%d %H:%M:%S}", str(row.state), row.reason) for row in rows]
 
 
-def test_jobs_go_on_by_the_new_time_and_their_history_says_why():
+def test_jobs_continue_by_the_new_time_and_their_history_says_why():
     cluster = Cluster()
     job = cluster.add_job(schedule="* * * * *")
     cluster.run_until(at(60))
@@ -41,7 +41,7 @@ def test_jobs_go_on_by_the_new_time_and_their_history_says_why():
     assert [run.nominal_time for run in cluster.open_runs() if run.is_active] == [at(120)]
 
 
-def test_an_edit_that_was_made_by_the_wrong_clock_is_worked_out_anew():
+def test_an_edit_that_was_made_under_the_wrong_clock_is_recomputed():
     cluster = Cluster()
     job = cluster.add_job(schedule="* * * * *")
     cluster.now = at(DAYS)
@@ -116,7 +116,7 @@ def test_an_interval_that_was_begun_by_the_wrong_clock_counts_from_now():
 
 
 @pytest.mark.full
-def test_the_clusters_channels_are_told_once():
+def test_the_clusters_channels_are_notified_once():
     cluster = Cluster()
     ops = Channel(name="ops", kind="command", shown="", updated_at=NOON, updated_by="user:ada")
     cluster.do(PutChannel(at=NOON, channel=ops))

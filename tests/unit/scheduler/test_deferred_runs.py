@@ -141,7 +141,7 @@ def test_so_many_may_wait_and_no_more(cluster):
     assert ask(cluster, cluster.add_job("other", "@manual")).is_later
 
 
-def test_what_somebody_approved_stays_as_it_was(cluster):
+def test_an_approved_run_stays_as_it_was(cluster):
     job = cluster.add_job("job", "@manual", approver="operator")
     run = ask(cluster, job)
     word = {"at": cluster.now, "by": "user:bob", "run_id": run.id, "is_approved": True}

@@ -115,7 +115,7 @@ def test_a_worker_may_deregister_while_the_leader_decides_its_run():
     pool.assert_is_healthy()
 
 
-def test_frequent_runs_do_not_pile_up_before_the_leader_notices_a_kill():
+def test_frequent_runs_do_not_pile_up_before_the_leader_detects_a_kill():
     pool = Pool("w1", "w2")
     pool.add_job(schedule="@every 1s", target=POOL)
     for second in range(1, 6):

@@ -89,7 +89,7 @@ LEFT_OUT = "runs missed between 2026-11-24 12:00:05 UTC and this run were not re
         ({"schedule": "0 0 * * *"}, 100, 0),
     ],
 )
-def test_after_months_off_only_the_newest_ticks_have_rows(fields, rows, launched):
+def test_after_months_off_only_the_newest_ticks_have_records(fields, rows, launched):
     cluster = Cluster()
     cluster.add_job(**{"schedule": "*/5 * * * * *", "overlap": "allow", **fields})
     cluster.now = at(1) + 100 * DAY
@@ -128,7 +128,7 @@ def test_a_schedule_with_many_ticks_long_ago_is_passed_over_in_bounded_steps():
 
 
 @pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one", "queue_all"])
-def test_caught_up_runs_start_at_the_agreed_rate_and_none_is_lost(overlap):
+def test_caught_up_runs_start_at_the_configured_rate_and_none_is_lost(overlap):
     cluster = Cluster()
     misfire = Misfire(policy="run_all", per_minute=6, window_seconds=86400)
     cluster.add_job(misfire=misfire, overlap=overlap, schedule="0,1,2,3,4 12 * * *")
@@ -181,7 +181,7 @@ def test_ticks_of_the_schedule_are_not_held_up_by_caught_up_runs_that_wait_for_t
 @pytest.mark.parametrize(
     ("elected_at", "reason"), [(None, "late"), (0, "late"), (301, "no_quorum")]
 )
-def test_a_missed_tick_says_whether_somebody_led_when_it_was_due(elected_at, reason):
+def test_a_missed_tick_says_whether_there_was_a_leader_when_it_was_due(elected_at, reason):
     cluster = Cluster()
     cluster.add_job(misfire=Misfire(policy="skip"))
     cluster.led_since = None if elected_at is None else at(elected_at)
@@ -244,7 +244,7 @@ def test_a_one_shot_is_consumed_exactly_once_over_failovers():
     assert cluster.state.jobs[job.id].next_due is None
 
 
-def test_a_one_shot_that_was_due_while_nobody_led_is_consumed_with_one_row():
+def test_a_one_shot_that_was_due_without_a_leader_is_consumed_with_one_record():
     cluster = Cluster()
     cluster.add_job(schedule="@at 2026-11-24T12:01:00Z")
     cluster.now = cluster.led_since = at(7200)

@@ -180,7 +180,7 @@ def test_a_run_with_a_cpu_limit_that_no_node_can_hold_waits_and_is_missed_with_t
     ],
     ids=["others answer", "only the leader is sure", "nobody else may"],
 )
-def test_a_node_that_may_be_dead_gets_only_what_nobody_else_may_run(quiet, target, went):
+def test_a_node_that_may_be_dead_gets_only_what_no_other_node_may_run(quiet, target, went):
     cluster = Cluster("n1", "n2", "n3")
     cluster.quiet = frozenset(quiet)
     job = cluster.add_job(schedule="@manual", overlap="allow", target=Target(nodes=target))
@@ -208,7 +208,7 @@ def test_below_level_2_a_node_that_joins_is_compared_as_the_first_release_does(l
     assert len(cluster.open_runs()) == runs
 
 
-def test_what_a_worker_was_given_is_given_out_anew_when_it_is_a_member():
+def test_what_a_worker_was_assigned_is_assigned_again_when_it_is_a_member():
     cluster = Cluster("n1", "n2")
     job = cluster.add_job(schedule="@manual", target=Target(nodes=("w1",)))
     cluster.do(PutNode(at=cluster.now, node=node("w1", role="worker", http="", raft="")))

@@ -22,7 +22,7 @@ def test_a_tick_is_decided_before_its_instant_and_only_once():
     assert cluster.open_runs() == [run]
 
 
-def test_while_the_time_is_in_question_no_tick_is_decided_and_what_was_asked_for_runs():
+def test_while_the_time_is_in_question_no_tick_is_decided_and_requested_runs_start():
     cluster = Cluster()
     job = cluster.add_job(schedule="* * * * *", overlap="allow")
     cluster.knows_time = False
@@ -36,7 +36,7 @@ def test_while_the_time_is_in_question_no_tick_is_decided_and_what_was_asked_for
     ]
 
 
-def test_followers_execute_and_the_leader_only_when_nobody_else_is_up():
+def test_followers_execute_and_the_leader_only_when_no_other_node_is_up():
     cluster = Cluster("n1", "n2")
     job = cluster.add_job(schedule="@manual", overlap="allow")
     for index in range(5):
@@ -68,7 +68,7 @@ def test_the_least_loaded_node_gets_the_next_run():
         ("allow", []),
     ],
 )
-def test_ticks_that_come_while_a_run_is_in_hand_go_by_the_overlap_policy(overlap, expected):
+def test_ticks_during_an_active_run_follow_the_overlap_policy(overlap, expected):
     cluster = Cluster()
     cluster.add_job(overlap=overlap)
     cluster.run_until(at(60))
@@ -84,7 +84,7 @@ def test_ticks_that_come_while_a_run_is_in_hand_go_by_the_overlap_policy(overlap
     assert active == expected_active
 
 
-def test_replace_ends_the_run_in_hand_at_the_new_ticks_instant_and_then_starts():
+def test_replace_ends_the_active_run_at_the_new_ticks_instant_and_then_starts():
     cluster = Cluster()
     cluster.add_job(overlap="replace")
     cluster.run_until(at(60))
@@ -145,7 +145,7 @@ def test_after_an_outage_late_ticks_go_by_the_misfire_policy(
     assert all(run.trigger is Trigger.CATCH_UP for run in runs)
 
 
-def test_after_a_long_outage_every_tick_has_a_row_and_run_once_launches_only_the_last():
+def test_after_a_long_outage_every_tick_has_a_record_and_run_once_launches_only_the_last():
     cluster = Cluster()
     cluster.add_job(misfire=Misfire(policy="run_once", window_seconds=86400))
     cluster.now = at(3 * 3600 + 40)
@@ -178,7 +178,7 @@ def test_ticks_of_a_paused_job_are_skipped_and_not_caught_up_after_resume():
     assert [run.nominal_time for run in cluster.open_runs()] == [at(180)]
 
 
-def test_a_paused_cluster_skips_ticks_but_starts_what_is_asked_for_by_hand():
+def test_a_paused_cluster_skips_ticks_but_starts_manual_runs():
     cluster = Cluster()
     job = cluster.add_job()
     cluster.do(PauseCluster(at=cluster.now, paused=True))
@@ -189,7 +189,7 @@ def test_a_paused_cluster_skips_ticks_but_starts_what_is_asked_for_by_hand():
     assert cluster.state.open_runs[manual.id].node is not None
 
 
-def test_pending_runs_of_a_silent_node_move_and_running_ones_are_lost_after_a_while():
+def test_pending_runs_of_an_unreachable_node_move_and_running_ones_are_lost_after_a_while():
     cluster = Cluster("n1", "n2", "n3")
     job = cluster.add_job(schedule="@manual", overlap="allow", target=Target(nodes=("n2", "n3")))
     for index in range(4):
@@ -253,7 +253,7 @@ def test_the_result_of_a_node_that_comes_back_replaces_lost():
     assert not cluster.state.lost
 
 
-def test_a_failed_run_is_retried_after_its_delay_and_the_row_stays_one():
+def test_a_failed_run_is_retried_after_its_delay_and_keeps_one_record():
     cluster = Cluster()
     retries = Retries(count=2, delay_seconds=10, backoff=2.0, other_node=True)
     job = cluster.add_job(schedule="@manual", retries=retries)
@@ -327,7 +327,7 @@ def test_when_all_are_full_runs_wait_for_a_place():
     assert len(cluster.open_runs()) == 2
 
 
-def test_an_every_node_job_has_one_row_per_node_also_for_the_one_that_is_down():
+def test_an_every_node_job_has_one_record_per_node_also_for_the_one_that_is_down():
     cluster = Cluster("n1", "n2", "n3")
     cluster.add_job(target=Target(every_node=True))
     cluster.silent = {"n3": 10}

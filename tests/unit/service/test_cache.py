@@ -32,7 +32,7 @@ def test_the_least_recently_used_entries_go_first():
     assert [it for it in range(100) if cache.find(it, ())] == [0, *range(92, 100)]
 
 
-def test_entries_that_nobody_used_for_a_period_are_dropped():
+def test_entries_that_are_unused_for_a_period_are_dropped():
     cache = Cache()
     for key in ("read", "unused"):
         cache.put(key, (), key, 1000)

@@ -27,7 +27,7 @@ async def proposals(backend):
     return seen
 
 
-async def test_a_run_is_asked_for_again_once(backend, proposals):
+async def test_a_run_is_requested_again_once(backend, proposals):
     backend.meanwhile = backend.replica.barrier
     repeatable.set(RepeatableRequest("somebody's key"))
     run = await backend.services.jobs.run(OPERATOR, "load")

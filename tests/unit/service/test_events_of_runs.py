@@ -6,7 +6,7 @@ from croncord.protocol.vitals import Vitals
 from tests.support.backend.services import VIEWER
 
 
-async def test_runs_that_follow_from_something_else_are_told_too(backend):
+async def test_runs_that_follow_from_something_else_are_reported_too(backend):
     await backend.job("first")
     await backend.job("second", after=[{"job": "first"}])
     await backend.job("everywhere", target={"every_node": True})
@@ -43,7 +43,7 @@ def vitals(backend, **progress):
     )
 
 
-async def test_progress_of_a_running_run_is_told_and_shown_as_its_node_reports_it(backend):
+async def test_progress_of_a_running_run_is_reported_and_shown_as_its_node_reports_it(backend):
     book = NodeReports(backend.clock)
     book.on_progress(backend.services.publish_progress)
     await backend.job()

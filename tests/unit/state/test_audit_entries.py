@@ -66,7 +66,7 @@ def user(**fields):
     )
 
 
-def test_an_entry_says_when_who_from_where_what_and_how_it_went():
+def test_an_entry_has_the_time_user_source_action_and_result():
     entry = tell(Cluster(), put_job(Cluster()))
     assert msgspec.structs.asdict(entry) | {"detail": ""} == {
         "index": 7,
@@ -106,7 +106,7 @@ def test_an_edit_names_fields_and_digests(fields, told):
     assert SECRET not in str(entry)
 
 
-def test_a_refused_change_is_told_with_the_reason():
+def test_a_rejected_change_is_logged_with_the_reason():
     cluster = Cluster()
     tell(cluster, put_job(cluster))
     entry = tell(cluster, put_job(cluster, expect=9))
@@ -120,14 +120,14 @@ def test_a_refused_change_is_told_with_the_reason():
     )
 
 
-def test_a_deleted_job_is_told_by_its_name():
+def test_a_deleted_job_is_logged_by_its_name():
     cluster = Cluster()
     tell(cluster, put_job(cluster))
     entry = tell(cluster, DeleteJob(at=NOON, job_id="id-backup", kill=True))
     assert (entry.action, entry.subject, entry.detail) == ("job.delete", "job:backup", "also kills")
 
 
-def test_a_run_by_hand_names_variables_and_not_their_values():
+def test_a_manual_run_names_variables_and_not_their_values():
     cluster = Cluster()
     job = cluster.add_job()
     command = TriggerRun(
@@ -254,7 +254,7 @@ ACCESS = [
 ]
 
 
-def test_access_and_cluster_commands_are_told_without_their_secrets():
+def test_access_and_cluster_commands_are_logged_without_their_secrets():
     cluster = Cluster()
     for command, action, subject, detail in ACCESS:
         entry = tell(cluster, command)
@@ -263,7 +263,7 @@ def test_access_and_cluster_commands_are_told_without_their_secrets():
         assert SECRET not in str(entry)
 
 
-def test_who_was_refused_the_name_of_somebody_else_is_in_the_trail():
+def test_a_rejected_attempt_to_take_the_name_of_another_user_is_logged():
     cluster = Cluster()
     tell(cluster, PutUser(at=NOON, user=user()))
     entry = tell(cluster, AdmitUser(at=NOON, name="eve", account=ACCOUNT, role="admin"))
@@ -284,14 +284,14 @@ def test_what_the_machinery_decides_has_no_entry():
         assert tell(cluster, command) is None
 
 
-def test_a_lost_run_resolved_by_hand_has_an_entry():
+def test_a_manually_resolved_lost_run_has_an_entry():
     result = RunResult(run_id="r1", attempt=1, state=RunState.FAILED, finished_at=NOON)
     command = FinishRuns(at=NOON, by="user:ada", node="n1", results=(result,))
     entry = tell(Cluster(), command)
     assert (entry.action, entry.subject, entry.detail) == ("run.resolve", "run:r1", "failed")
 
 
-def test_a_command_without_words_of_its_own_is_told_all_the_same():
+def test_a_command_without_its_own_text_is_still_logged():
     class CreateJoinToken(Command, frozen=True, kw_only=True, tag="CreateJoinToken"):
         name: str
 
@@ -301,7 +301,7 @@ def test_a_command_without_words_of_its_own_is_told_all_the_same():
     assert (entry.action, entry.subject) == ("create-join-token", "n9")
 
 
-def test_who_held_the_level_or_let_it_go_is_told_though_the_command_is_the_clusters():
+def test_the_user_who_held_or_released_the_level_is_logged_though_the_command_is_the_clusters():
     cluster = Cluster()
     entries = [tell(cluster, ask(NOON, "user:ada")) for ask in (hold_level, release_level)]
     told = [(entry.by, entry.action, entry.subject) for entry in entries]

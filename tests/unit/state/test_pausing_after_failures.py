@@ -46,7 +46,7 @@ def test_without_the_setting_failures_only_count():
     assert (job.failures, job.spec.paused) == (5, False)
 
 
-def test_a_resumed_job_counts_anew():
+def test_a_resumed_job_counts_again():
     cluster, job = ended(FAILED, pause_after_failures=1)
     cluster.do(PauseJob(at=at(9), by="user:ada", job_id=job.id, paused=False))
     job = cluster.state.jobs[job.id]
@@ -93,7 +93,7 @@ def pause(cluster, job, *, paused=True):
     cluster.do(PauseJob(at=cluster.now, job_id=job.id, paused=paused))
 
 
-def test_what_somebody_asked_for_is_tried_again_during_a_pause():
+def test_a_requested_run_is_retried_during_a_pause():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", retries=Retries(count=1, delay_seconds=5))
     pause(cluster, job)
@@ -107,7 +107,7 @@ def test_what_somebody_asked_for_is_tried_again_during_a_pause():
 
 
 @pytest.mark.parametrize("end", ["deleted", "no node"])
-def test_a_row_that_has_run_never_says_that_it_was_skipped_or_missed(end):
+def test_a_record_that_has_run_never_says_that_it_was_skipped_or_missed(end):
     cluster, job = failed_once(misfire=Misfire(window_seconds=60))
     if end == "deleted":
         cluster.do(DeleteJob(at=cluster.now, job_id=job.id))

@@ -83,7 +83,7 @@ def recorded(release: Release) -> Format:
 
 
 @pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
-def test_what_is_agreed_keeps_the_form_that_a_release_knows(release):
+def test_what_is_committed_keeps_the_form_that_a_release_knows(release):
     found = [*faults(recorded(release), formats(), release.level)]
     more = f"\n… and {len(found) - 10} more" if len(found) > 10 else ""
     advice = ADVICE.format(release=release.name, level=release.level)

@@ -63,7 +63,7 @@ def test_a_reserved_member_stays_reserved_and_gets_no_records_for_other_jobs():
     assert {row.target for row in rows} == {"n1"}
 
 
-def test_ticks_between_backup_and_restore_are_skipped_with_a_reason_and_the_next_one_is_due():
+def test_scheduled_times_between_backup_and_restore_are_skipped_with_a_reason_and_the_next_one_is_due():
     cluster = Cluster("n1")
     job = cluster.add_job()
     state, rows, restoring = restored(cluster)
@@ -122,7 +122,7 @@ def test_runs_that_were_open_are_closed_and_nothing_follows_from_them():
     assert not state.lost, "the truth about them went with the disks"
 
 
-def test_a_row_of_the_backups_ledger_is_believed_before_its_older_state():
+def test_a_record_in_the_backups_run_history_overrides_its_older_state():
     cluster = Cluster("n1")
     job = cluster.add_job()
     cluster.now = at(61)
@@ -136,7 +136,7 @@ def test_a_row_of_the_backups_ledger_is_believed_before_its_older_state():
     assert run.id not in {row.id for row in rows}
 
 
-def test_with_catch_up_the_misfire_policy_decides_but_not_about_what_has_a_row_already():
+def test_with_catch_up_the_misfire_policy_decides_except_for_times_that_have_a_record():
     cluster = Cluster("n1")
     job = cluster.add_job()
     _, skipped, _ = restored(cluster)
@@ -147,7 +147,7 @@ def test_with_catch_up_the_misfire_policy_decides_but_not_about_what_has_a_row_a
     assert state.jobs[job.id].next_due == at(180)
 
 
-def test_a_long_gap_makes_no_more_rows_than_would_be_kept():
+def test_a_long_gap_makes_no_more_records_than_would_be_kept():
     cluster = Cluster("n1")
     cluster.add_job("every", "* * * * *")
     cluster.add_job("few", "* * * * *", retention=Retention(runs=3))
@@ -157,7 +157,7 @@ def test_a_long_gap_makes_no_more_rows_than_would_be_kept():
     assert len([row for row in rows if row.job == "few"]) == 3
 
 
-def test_a_job_on_every_node_gets_a_row_for_each_node_that_there_was():
+def test_a_job_on_every_node_gets_a_record_for_each_node_that_there_was():
     cluster = Cluster("n1", "n2")
     cluster.add_job(target=Target(every_node=True))
     _, rows, _ = restored(cluster, minutes=2)
@@ -167,7 +167,7 @@ def test_a_job_on_every_node_gets_a_row_for_each_node_that_there_was():
     ]
 
 
-def test_the_cluster_has_an_identity_of_its_own_and_old_disks_are_out_for_good():
+def test_the_cluster_has_an_identity_of_its_own_and_old_disks_are_excluded_permanently():
     cluster = Cluster("n1", "n2")
     cluster.do(msgspec.structs.replace(_put_node("n1"), node=node("n1", disk="old-disk")))
     fence = cluster.state.fence

@@ -61,7 +61,7 @@ def test_an_edit_does_not_bring_a_deleted_job_back():
     assert not cluster.state.jobs
 
 
-def test_an_edit_that_leaves_the_timing_alone_keeps_the_next_tick_and_the_anchor():
+def test_an_edit_that_leaves_the_timing_alone_keeps_the_next_scheduled_time_and_the_anchor():
     cluster = Cluster()
     job = cluster.add_job()
     cluster.now = at(30)
@@ -69,7 +69,7 @@ def test_an_edit_that_leaves_the_timing_alone_keeps_the_next_tick_and_the_anchor
     assert (edited.next_due, edited.anchor, edited.version) == (job.next_due, NOON, 2)
 
 
-def test_timing_cannot_change_while_a_due_tick_is_undecided():
+def test_timing_cannot_change_while_a_due_scheduled_time_is_undecided():
     cluster = Cluster()
     job = cluster.add_job()
     cluster.now = at(61)
@@ -80,7 +80,7 @@ def test_timing_cannot_change_while_a_due_tick_is_undecided():
     assert put(cluster, job, spec=retime).refusal is None
 
 
-def test_a_tick_that_was_decided_ahead_is_not_due_again_under_a_new_schedule():
+def test_a_scheduled_run_that_was_decided_ahead_is_not_due_again_under_a_new_schedule():
     cluster = Cluster()
     job = cluster.add_job(schedule="* * * * *")
     cluster.run_until(at(59.5))
@@ -95,7 +95,7 @@ def test_a_tick_that_was_decided_ahead_is_not_due_again_under_a_new_schedule():
     assert cluster.state.jobs[job.id].next_due == at(120)
 
 
-def test_a_decision_about_a_row_that_is_there_already_changes_nothing():
+def test_a_decision_about_an_existing_record_changes_nothing():
     cluster = Cluster()
     job = cluster.add_job()
     cluster.run_until(at(60))
@@ -112,7 +112,7 @@ def test_a_decision_about_a_row_that_is_there_already_changes_nothing():
 
 
 @pytest.mark.parametrize("pause", ["paused", "cluster_paused"])
-def test_a_pause_that_was_agreed_before_a_decision_wins(pause):
+def test_a_pause_that_was_committed_before_a_decision_wins(pause):
     cluster = Cluster()
     job = cluster.add_job()
     cluster.now = at(59.5)
@@ -213,7 +213,7 @@ def test_a_kill_before_the_claim_ends_the_run_and_a_later_claim_is_refused():
     ]
 
 
-def test_a_killed_run_shows_who_asked_and_that_it_is_gone():
+def test_a_killed_run_shows_the_user_and_that_it_is_gone():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", kill_grace_seconds=3)
     cluster.trigger(job)
@@ -229,7 +229,7 @@ def test_a_killed_run_shows_who_asked_and_that_it_is_gone():
     assert cluster.do(RequestKill(at=at(5), run_id=run.id)).refusal.code == "conflict"
 
 
-def test_a_result_that_is_told_twice_changes_nothing():
+def test_a_result_that_is_reported_twice_changes_nothing():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual")
     cluster.trigger(job)
@@ -274,7 +274,7 @@ def test_decisions_that_do_not_fit_the_job_are_left_out(change):
     assert cluster.state.jobs[job.id] == job
 
 
-def test_pausing_the_cluster_wins_over_runs_that_nobody_claimed_yet():
+def test_pausing_the_cluster_wins_over_unclaimed_runs():
     cluster = Cluster()
     cluster.add_job()
     cluster.run_until(at(59.5))
@@ -282,7 +282,7 @@ def test_pausing_the_cluster_wins_over_runs_that_nobody_claimed_yet():
     assert cluster.outcomes() == [("12:01:00", "skipped", "cluster_paused")]
 
 
-def test_a_node_with_runs_in_hand_cannot_be_removed_while_it_is_up():
+def test_a_node_with_active_runs_cannot_be_removed_while_it_is_up():
     cluster = Cluster("n1", "n2")
     job = cluster.add_job(schedule="@manual")
     cluster.trigger(job)
@@ -321,7 +321,7 @@ def test_tokens_and_users_come_and_go():
     assert (list(cluster.state.tokens), list(cluster.state.users)) == ([], ["ada"])
 
 
-def test_a_password_is_changed_by_who_knew_the_present_one_and_nothing_else_is():
+def test_a_user_who_knows_the_current_password_changes_it_and_nothing_else():
     cluster = Cluster()
     user = User(name="ada", role="admin", password="old", created_at=NOON)
     cluster.do(PutUser(at=NOON, user=user))
@@ -339,7 +339,7 @@ def test_a_password_is_changed_by_who_knew_the_present_one_and_nothing_else_is()
     )
 
 
-def test_who_is_vouched_for_keeps_name_and_birthday_and_takes_nobody_s_place():
+def test_an_sso_user_keeps_name_and_creation_time_and_replaces_no_other_user():
     cluster = Cluster()
     accounts = [Account(issuer="https://sso.example", subject=subject) for subject in "123"]
 
@@ -379,7 +379,7 @@ def test_commands_survive_the_wire_and_foreign_bytes_are_refused():
         (PauseCluster(at=NOON, by="user:\ud800", paused=True), ""),
     ],
 )
-def test_what_no_node_could_read_is_never_agreed_on(command, field):
+def test_what_no_node_could_read_is_never_committed(command, field):
     with pytest.raises(Invalid) as refused:
         encode_command(command)
     assert [error.field for error in refused.value.errors] == [field]
@@ -391,7 +391,7 @@ def test_a_node_that_introduces_itself_again_keeps_its_join_time_and_draining():
     assert (outcome.value.joined_at, outcome.value.version) == (NOON, "2.0")
 
 
-def test_a_node_that_never_looks_at_what_is_due_does_not_keep_every_tick_there_was():
+def test_a_node_that_never_looks_at_what_is_due_does_not_keep_every_scheduled_time():
     follower = ClusterState()
     job = Cluster().add_job(schedule="* * * * * *")
     for second in range(1, 500):

@@ -233,7 +233,7 @@ def apply_all(start, commands):
     return state
 
 
-def test_an_instant_without_an_offset_cannot_be_agreed_on():
+def test_an_instant_without_an_offset_cannot_be_committed():
     command = PutNode(at=NOON.replace(tzinfo=None), node=node("n9"))
     with pytest.raises(Invalid):
         encode_command(command)

@@ -227,7 +227,7 @@ TestHistory = pytest.mark.full(pytest.mark.heavy(History.TestCase))
 TestHistory.settings = settings(max_examples=60, stateful_step_count=40)
 
 
-def test_a_copy_from_a_snapshot_goes_on_like_the_original():
+def test_a_copy_from_a_snapshot_behaves_like_the_original():
     cluster = Replicated()
     cluster.add_job("a", "* * * * *", overlap="allow")
     cluster.run_until(NOON + timedelta(minutes=3))

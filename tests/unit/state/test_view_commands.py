@@ -33,7 +33,7 @@ def test_a_view_is_replaced_and_forgotten_by_its_owner_only():
     assert list(cluster.state.views) == [BOB]
 
 
-def test_nobody_saves_without_end():
+def test_the_number_of_saved_views_is_limited():
     cluster = Cluster()
     for number in range(VIEWS_OF_ONE_MAX):
         assert cluster.do(put(f"v{number}")).refusal is None

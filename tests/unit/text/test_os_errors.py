@@ -26,7 +26,7 @@ KEY = ConnectionKey("n1", 8470, False, True, None, None, None)
         (ValueError("line 3 has no value"), "line 3 has no value"),
     ],
 )
-def test_a_cause_is_told_in_words(error, said):
+def test_a_cause_is_described_in_words(error, said):
     assert os_error_text(error).startswith(said)
 
 
@@ -38,7 +38,7 @@ def test_a_cause_is_told_in_words(error, said):
         (errno.EADDRNOTAVAIL, "an IP address of this host"),
     ],
 )
-def test_who_cannot_have_an_address_hears_what_to_do(number, advice):
+def test_a_failure_to_bind_an_address_gives_advice(number, advice):
     error = cannot_listen("http", "10.0.0.1:80", OSError(number, "while attempting to bind"))
     assert "http: cannot listen on 10.0.0.1:80: " in error.message
     assert "while" not in error.message

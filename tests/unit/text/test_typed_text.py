@@ -31,7 +31,7 @@ ANY_TEXT = st.text(max_size=60) | st.text("0123456789 =,\"'\n\\abhdms", max_size
         ("1w1d", "1w1d", 691_200),
     ],
 )
-def test_durations_are_read_as_people_write_them(text, short, seconds):
+def test_durations_accept_the_usual_spellings(text, short, seconds):
     assert (normalize_duration(text), parse_seconds(text)) == (short, seconds)
 
 

@@ -26,7 +26,7 @@ def outcomes(out):
     return {node["name"]: node["outcome"] for node in json.loads(out)["nodes"]}
 
 
-def test_one_authority_and_a_pair_per_node_readable_by_their_owner_only(init_tls, tmp_path):
+def test_one_ca_and_a_pair_per_node_readable_by_their_owner_only(init_tls, tmp_path):
     status, out, _ = init_tls("--name", "n1", "--host", "10.0.0.1", "n1.lan", "--name", "n2")
     assert status == 0
     files = sorted(path for path in tmp_path.rglob("*") if path.is_file())
@@ -46,7 +46,7 @@ def test_a_second_run_changes_nothing_and_a_third_adds_a_node(init_tls, tmp_path
     assert outcomes(init_tls("--json")[1]) == {"n1": "kept", "n2": "kept"}
 
 
-def test_renewing_keeps_the_authority_and_the_hosts(init_tls, tmp_path):
+def test_renewing_keeps_the_ca_and_the_hosts(init_tls, tmp_path):
     _, first, _ = init_tls("--name", "n1", "--host", "10.0.0.1", "--days", "30", "--json")
     ca = (tmp_path / "tls/ca.pem").read_bytes()
     key = (tmp_path / "tls/n1/key.pem").read_bytes()
@@ -87,7 +87,7 @@ def test_other_hosts_are_not_taken_silently(init_tls):
         (["--name", "n1", "--host", "300.0.0.1"], "neither a host name nor an address"),
     ],
 )
-def test_impossible_wishes_are_refused(init_tls, arguments, words):
+def test_impossible_requests_are_rejected(init_tls, arguments, words):
     status, _, err = init_tls(*arguments)
     assert status == 2
     assert words in err
@@ -98,7 +98,7 @@ def test_a_host_before_any_name_is_a_usage_error(init_tls):
         init_tls("--host", "10.0.0.1", "--name", "n1")
 
 
-def test_half_an_authority_is_not_replaced(init_tls, tmp_path):
+def test_half_a_ca_is_not_replaced(init_tls, tmp_path):
     init_tls("--name", "n1")
     (tmp_path / "tls/ca.key").unlink()
     status, _, err = init_tls("--name", "n2")
@@ -106,7 +106,7 @@ def test_half_an_authority_is_not_replaced(init_tls, tmp_path):
     assert "ca.key is missing" in err
 
 
-def test_a_certificate_of_another_authority_is_not_overwritten(init_tls, tmp_path):
+def test_a_certificate_of_another_ca_is_not_overwritten(init_tls, tmp_path):
     init_tls("--name", "n1")
     init_tls("--name", "n1", directory="other")
     shutil.copytree(tmp_path / "other/n1", tmp_path / "tls/n1", dirs_exist_ok=True)

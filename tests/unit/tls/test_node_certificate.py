@@ -78,7 +78,7 @@ def test_a_certificate_of_tomorrow_points_at_the_clock(tmp_path):
         ({"host": "n1.example.com"}, ["n1.example.com"]),
     ],
 )
-def test_a_certificate_of_somebody_else_is_refused(tmp_path, identity, words):
+def test_a_certificate_of_another_node_is_rejected(tmp_path, identity, words):
     error = refused(write_files(tmp_path), **identity)
     assert [word for word in words if word not in str(error)] == []
 
@@ -122,7 +122,7 @@ def test_reading_again_takes_the_new_files_or_keeps_the_old(tmp_path):
     assert tls.contexts is not contexts
 
 
-def test_an_old_and_a_new_authority_are_trusted_together(tmp_path):
+def test_an_old_and_a_new_ca_are_trusted_together(tmp_path):
     files = write_files(tmp_path, authority=OUTSIDER)
     files.ca.write_bytes(AUTHORITY.pem + OUTSIDER.pem)
     use(files)

@@ -78,6 +78,6 @@ def test_a_meter_warns_before_it_is_full(share, tone, width):
         (2, 2, 2, "If one more voter fails, no new runs start."),
     ],
 )
-def test_the_arithmetic_of_a_majority(voters, answering, needed, sentence):
+def test_the_arithmetic_of_a_quorum(voters, answering, needed, sentence):
     quorum = charts.Quorum(voters, answering)
     assert (quorum.needed, quorum.sentence) == (needed, sentence)

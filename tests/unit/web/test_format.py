@@ -28,7 +28,7 @@ RELATIVES = [
 
 
 @pytest.mark.parametrize(("seconds", "words"), RELATIVES)
-def test_a_time_is_told_as_seen_from_now(seconds, words):
+def test_a_time_is_shown_relative_to_now(seconds, words):
     assert fmt.relative(NOW + timedelta(seconds=seconds), NOW) == words
     assert fmt.relative(None, NOW) == "–"
 
@@ -111,7 +111,7 @@ def test_every_state_reason_and_trigger_has_words_of_its_own():
     [("user:ada", "ada"), ("token:deploy", "token deploy"), ("link:signin", "a sign-in link"),
      ("", ""), ("node", "node")],
 )  # fmt: skip
-def test_people_go_by_their_names(name, words):
+def test_users_are_shown_by_their_names(name, words):
     assert fmt.person(name) == words
 
 

@@ -60,7 +60,7 @@ async def test_names_that_are_not_ours_are_refused(api, host, status):
         assert "allowed_host" in body["hint"]
 
 
-async def test_health_is_told_under_any_name(api):
+async def test_health_is_served_under_any_host_name(api):
     answer = await api.ask("GET", "/healthz", role=None, headers={"Host": "probe.example"})
     assert answer.status == 200
 

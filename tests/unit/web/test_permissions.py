@@ -206,7 +206,7 @@ async def test_lists_count_and_page_what_is_in_reach(two_teams):
     assert len((await two_teams.get("/api/v1/runs"))["items"]) == 4
 
 
-async def test_events_tell_of_jobs_in_reach_only(two_teams):
+async def test_events_report_only_visible_jobs(two_teams):
     answer = await two_teams.ask("GET", "/api/v1/events", role="operator of team-a")
     backend = two_teams.backend
     await backend.services.jobs.pause(await admin(two_teams), HIDDEN)
@@ -258,7 +258,7 @@ async def test_an_old_version_outside_of_the_grants_cannot_be_brought_back(two_t
     assert (await two_teams.problem("POST", path, role=role))[0] == 403
 
 
-async def test_somebody_else_s_idempotency_key_leads_to_no_hidden_run(two_teams):
+async def test_the_idempotency_key_of_another_user_leads_to_no_hidden_run(two_teams):
     key = {"idempotency_key": "k"}
     theirs = await two_teams.ask("POST", f"/api/v1/jobs/{HIDDEN}/run", json=key)
     ours = await two_teams.ask("POST", "/api/v1/jobs/ours/run", role="operator of team-a", json=key)

@@ -58,7 +58,7 @@ def test_url_filters_combine_with_the_search_box():
     assert search == JobSearch("x", (("state", "failed"), ("state", "paused")))
 
 
-def test_an_address_keeps_what_is_set_and_drops_what_is_empty():
+def test_a_url_keeps_what_is_set_and_drops_what_is_empty():
     assert address("/jobs", {}) == "/jobs"
     assert address("/jobs", {"q": "a b", "cursor": "x"}, cursor=None, tag="ü&") == (
         "/jobs?q=a+b&tag=%C3%BC%26"

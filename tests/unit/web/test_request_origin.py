@@ -57,7 +57,7 @@ def test_what_proxies_say_of_a_request(headers, told):
     assert forwarded_info(request.clone(remote="192.0.2.77"), PROXIES) is None
 
 
-async def test_the_person_behind_a_proxy_is_in_the_audit_trail(backend):
+async def test_the_user_behind_a_proxy_is_in_the_audit_log(backend):
     headers = {"X-Forwarded-For": "192.0.2.1"}
     fields = {"name": "a", "script": "true", "schedule": "@manual"}
     for trusted, address in ((PROXIES, "192.0.2.1"), ((), "127.0.0.1")):
@@ -68,7 +68,7 @@ async def test_the_person_behind_a_proxy_is_in_the_audit_trail(backend):
             assert (entry["subject"], entry["from"]) == (f"job:{address}", address)
 
 
-async def test_the_public_address_is_answered_by_every_node(backend):
+async def test_the_public_url_is_answered_by_every_node(backend):
     host = {"Host": "cron.example"}
     async with api_client(backend) as api:
         assert (await api.problem("GET", JOBS, headers=host))[0] == 421
@@ -94,7 +94,7 @@ async def test_one_time_links_use_the_public_url(backend, link, page):
 @pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("is_left_there", [True, False])
-async def test_every_address_on_a_page_stays_below_the_public_path(backend, is_left_there):
+async def test_every_url_on_a_page_stays_below_the_public_path(backend, is_left_there):
     """Whether the proxy leaves the path there, or takes it off and is known by the name."""
     await reached_at(backend, "https://cron.example/tools/cron")
     await backend.job("nightly backup")
@@ -118,7 +118,7 @@ async def test_every_address_on_a_page_stays_below_the_public_path(backend, is_l
             assert wrong == [], path
 
 
-async def test_signing_in_by_the_public_address_leads_on_below_it(backend):
+async def test_signing_in_through_the_public_url_redirects_below_it(backend):
     await reached_at(backend, "https://cron.example/cron")
     await backend.add_user("ada")
     async with open_pages(backend) as page_client:

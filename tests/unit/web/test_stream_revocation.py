@@ -32,7 +32,7 @@ async def rotated(api, token):
 
 
 @pytest.mark.parametrize("ends", [revoked, rotated])
-async def test_events_end_with_the_token_before_another_is_told(api, ends):
+async def test_events_end_with_the_token_before_another_is_sent(api, ends):
     token = await api.backend.services.users.create_token(ADMIN, {"name": "watch"})
     api.tokens["watch"] = token.token
     answer = await api.ask("GET", "/api/v1/events", role="watch")

@@ -121,7 +121,7 @@ async def test_the_ipv6_wildcard_serves_ipv4_clients_under_their_own_address(
             assert await get(f"{scheme}://[::1]:{port}", context) == "::1 ::1"
 
 
-async def test_people_are_served_without_being_asked_for_a_certificate(api):
+async def test_users_are_served_without_being_asked_for_a_certificate(api):
     port, tls = await api()
     url = f"https://localhost:{port}/"
     assert await get(url, trusting(tls.files)) == "https anonymous"
@@ -129,7 +129,7 @@ async def test_people_are_served_without_being_asked_for_a_certificate(api):
         await get(url, None)
 
 
-async def test_a_program_that_has_a_certificate_anyway_is_not_asked_for_it(api):
+async def test_a_program_that_has_a_certificate_is_not_asked_for_it(api):
     port, tls = await api()
     context = trusting(tls.files)
     context.load_cert_chain(tls.files.cert, tls.files.key)
@@ -143,7 +143,7 @@ async def test_nodes_show_each_other_their_certificates(api, tmp_path):
     assert await get(url, other.contexts.caller) == "https certified"
 
 
-async def test_a_node_without_a_certificate_of_this_authority_is_refused(api, tmp_path):
+async def test_a_node_without_a_certificate_of_this_ca_is_refused(api, tmp_path):
     port, tls = await api()
     context = trusting(tls.files)
     context.set_alpn_protocols([NODE_PROTOCOL])
@@ -164,7 +164,7 @@ async def test_versions_before_1_2_are_refused(api):
     assert tls.contexts.web.minimum_version == ssl.TLSVersion.TLSv1_2
 
 
-async def test_plain_http_is_told_to_use_https(api):
+async def test_plain_http_gets_the_advice_to_use_https(api):
     port, _ = await api()
     async with (
         aiohttp.ClientSession() as session,
@@ -233,7 +233,9 @@ async def test_garbage_is_let_go_without_a_word_in_the_log(api, garbage, caplog,
 
 
 @pytest.mark.parametrize("begun", [b"", b"\x16", b"\x16\x03\x01\x02\x00" + bytes(100), hello()])
-async def test_who_does_not_finish_the_handshake_in_time_is_let_go(api, begun, monkeypatch):
+async def test_a_client_that_does_not_finish_the_handshake_in_time_is_disconnected(
+    api, begun, monkeypatch
+):
     monkeypatch.setattr(tls_listener, "HANDSHAKE_SECONDS", 0.2)
     port, _ = await api()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -242,7 +244,7 @@ async def test_who_does_not_finish_the_handshake_in_time_is_let_go(api, begun, m
     writer.close()
 
 
-async def test_a_crowd_of_silent_strangers_is_bounded_and_keeps_nobody_out(api, monkeypatch):
+async def test_a_flood_of_idle_connections_is_bounded_and_locks_out_no_client(api, monkeypatch):
     monkeypatch.setattr(tls_listener, "HANDSHAKES_MAX", 10)
     port, tls = await api()
     outsiders = [socket.create_connection(("127.0.0.1", port)) for _ in range(40)]

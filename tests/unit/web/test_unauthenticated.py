@@ -40,7 +40,7 @@ def filled(path):
     return re.sub(r"{\w+}", "0" * 24, path)
 
 
-def test_only_health_checks_and_secret_addresses_are_open():
+def test_only_health_checks_and_webhooks_are_open():
     open_paths = {
         path
         for path, methods in DOCUMENT["paths"].items()
@@ -124,7 +124,7 @@ def routes_of(app):
             yield route.method, path
 
 
-async def test_no_page_is_shown_and_no_form_is_taken_from_nobody(backend):
+async def test_an_anonymous_caller_gets_no_page_and_submits_no_form(backend):
     async with open_pages(backend) as page_client:
         tried = 0
         before = backend.replica.state.digest()

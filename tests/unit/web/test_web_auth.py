@@ -154,7 +154,7 @@ async def test_problems_of_pages_are_shown_by_the_pages(backend):
         assert status == 404
 
 
-async def test_a_fault_of_ours_is_told_as_a_number_that_stands_in_the_log(backend, caplog):
+async def test_an_internal_error_is_reported_as_a_number_that_appears_in_the_log(backend, caplog):
     async def broken(_request):
         raise RuntimeError("secret detail")
 

@@ -67,7 +67,7 @@ def test_a_user_s_jobs_run_as_whom_and_where_was_said_until_something_else_is(cr
     assert edit("--role", "operator") == "operator.\n"
 
 
-def test_somebody_chooses_another_password(croncord, node, monkeypatch):
+def test_a_user_changes_their_password(croncord, node, monkeypatch):
     node.do(node.backend.add_user("zoe", "viewer"))
 
     def change(*lines):
@@ -84,7 +84,7 @@ def test_somebody_chooses_another_password(croncord, node, monkeypatch):
     assert [(it["subject"], it["outcome"]) for it in told] == [("user:zoe", "done")]
 
 
-def test_the_audit_trail_tells_who_did_what(croncord):
+def test_the_audit_log_shows_the_user_and_the_action(croncord):
     croncord("token", "create", "ci")
     croncord("cluster", "pause")
     status, out, _ = croncord("audit")
@@ -100,7 +100,7 @@ def test_the_audit_trail_tells_who_did_what(croncord):
     assert "No audit log entries match" in croncord("audit", "--by", "nobody")[2]
 
 
-def test_secrets_are_sealed_with_the_present_cluster_secret(croncord, node, tmp_path):
+def test_secrets_are_encrypted_with_the_current_cluster_secret(croncord, node, tmp_path):
     file = tmp_path / "value"
     file.write_text("s3cr3t-value\n")
     croncord("secret", "set", "TOKEN", "--file", str(file))

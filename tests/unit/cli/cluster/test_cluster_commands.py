@@ -64,7 +64,7 @@ def test_pausing_the_cluster_shows_in_its_status(croncord, node):
     assert not node.state.paused
 
 
-def test_leadership_that_nobody_can_take_is_a_conflict(croncord):
+def test_a_leadership_transfer_without_a_candidate_is_a_conflict(croncord):
     assert croncord("cluster", "transfer-leader")[0] == 6
 
 
@@ -140,7 +140,7 @@ def test_a_token_is_printed_alone_and_works_until_it_is_revoked(croncord, monkey
     assert "hint:" in err
 
 
-def test_two_tokens_of_one_name_are_told_apart_by_their_ids(croncord, node):
+def test_two_tokens_of_one_name_are_distinguished_by_their_ids(croncord, node):
     croncord("token", "create", "ci")
     (token,) = node.state.tokens.values()  # a release before this one made another of that name
     node.do(node.backend.put_token(msgspec.structs.replace(token, id="other")))
@@ -150,7 +150,7 @@ def test_two_tokens_of_one_name_are_told_apart_by_their_ids(croncord, node):
     assert croncord("token", "revoke", "ci")[0] == 0
 
 
-def test_without_any_token_it_is_told_how_to_give_one(croncord, monkeypatch, tmp_path):
+def test_without_any_token_the_error_explains_how_to_provide_one(croncord, monkeypatch, tmp_path):
     monkeypatch.setenv("CRONCORD_DATA_DIR", str(tmp_path / "empty"))
     status, out, err = croncord("job", "list")
     assert (status, out) == (4, "")
@@ -165,9 +165,7 @@ def test_no_node_at_all_ends_with_status_3(croncord):
 
 
 @pytest.mark.full
-def test_a_person_is_added_with_a_password_from_standard_input(
-    croncord, node, monkeypatch, tmp_path
-):
+def test_a_user_is_added_with_a_password_from_standard_input(croncord, node, monkeypatch, tmp_path):
     (tmp_path / "password").write_text("correct horse battery\n")
     with (tmp_path / "password").open() as source:
         monkeypatch.setattr(sys, "stdin", source)
@@ -244,16 +242,14 @@ def test_recovery_refuses_where_no_node_has_run(croncord, tmp_path):
         (5, 1, "so it tolerates 2 failures. It also has 1 non-voting observer."),
     ],
 )
-def test_the_arithmetic_of_a_majority_is_said_in_words(voters, observers, words):
+def test_the_quorum_is_explained_in_words(voters, observers, words):
     majority = voters // 2 + 1
     nodes = [{"role": "follower"}] * voters + [{"role": "observer"}] * observers
     told = {"voters": voters, "majority": majority, "survives": voters - majority, "nodes": nodes}
     assert describe_quorum(cluster_status(told)).endswith(words)
 
 
-def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_wants(
-    croncord, node
-):
+def test_the_feature_level_can_be_held_indefinitely_to_allow_a_rollback(croncord, node):
     node.state.level = 1
     assert croncord("cluster", "hold-level")[1].startswith("Feature level held. ")
     assert (

@@ -12,7 +12,7 @@ def test_limits_of_labels_are_set_listed_and_removed(croncord, node):
     assert told == {"limits": {"zone=b": 0}}
 
 
-def test_what_is_no_limit_is_told(croncord):
+def test_an_invalid_limit_is_reported(croncord):
     assert croncord("cluster", "label-limit", "gpu", "4")[0] == 2
     assert croncord("cluster", "label-limit", "gpu=a100")[0] == 2
     assert croncord("cluster", "label-limit", "--remove")[0] == 2

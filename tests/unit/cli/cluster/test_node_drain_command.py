@@ -88,7 +88,7 @@ def test_waiting_ends_when_nothing_runs_there(croncord, racks, monkeypatch):
     assert not racks.state.runs_of_node("web-a1")
 
 
-def test_machines_that_are_a_majority_together_are_not_to_be_off_at_once(croncord, racks):
+def test_machines_that_together_form_a_quorum_must_not_be_off_at_once(croncord, racks):
     put(racks, "n1", rack="a")
     _, _, err = croncord("node", "drain", "--label", "rack=a")
     assert err == (

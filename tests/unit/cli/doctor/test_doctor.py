@@ -120,7 +120,7 @@ def test_a_closed_port_is_bad_and_says_what_to_do(croncord):
     assert "Start the node on that host" in out
 
 
-def test_a_refused_token_is_told_apart_from_a_closed_port(croncord):
+def test_a_rejected_token_is_distinguished_from_a_closed_port(croncord):
     status, out, _ = croncord("doctor", "--token", "wrong-token-0123456789")
     assert status == 1
     assert "is open" in out
@@ -190,6 +190,6 @@ def test_systemd_knows_why_the_service_of_this_machine_does_not_run(
         assert told[1] in found.advice
 
 
-def test_without_systemd_nobody_is_asked(tmp_path, monkeypatch):
+def test_without_systemd_no_unit_is_queried(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     assert own_service() is None

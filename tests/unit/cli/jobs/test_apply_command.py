@@ -167,7 +167,7 @@ class Terminal:
 
 
 @pytest.mark.parametrize(("answer", "left"), [("y", 2), ("", 3), ("n", 3)])
-def test_a_person_is_asked_before_jobs_are_deleted(
+def test_a_user_is_asked_before_jobs_are_deleted(
     croncord, node, jobs_file, monkeypatch, answer, left
 ):
     croncord("job", "apply", "-f", str(jobs_file))

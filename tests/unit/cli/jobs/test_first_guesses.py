@@ -81,7 +81,7 @@ def test_errors_about_the_code_name_both_options(job, node, tmp_path):
     assert not node.state.jobs
 
 
-def test_list_tells_a_new_job_from_a_queued_one(job, node):
+def test_list_distinguishes_a_new_job_from_a_queued_one(job, node):
     job("create", "a", "--command", "true")
     assert " not run yet " in job("list")
     assert json.loads(job("list", "--json"))[0]["state"] == "waiting"

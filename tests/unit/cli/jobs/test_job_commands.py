@@ -68,7 +68,7 @@ def test_a_job_is_created_shown_and_listed(croncord, node, script):
     assert croncord("job", "show", "backup", "--script")[1] == "#!/bin/sh\necho done\n"
 
 
-def test_a_created_job_tells_when_it_is_due_next(croncord, node, script):
+def test_creating_a_job_prints_its_next_run(croncord, node, script):
     _, out, _ = croncord("job", "create", "a", "--schedule", "@every 1h", "--script", script)
     due = node.state.job_named("a").next_due
     assert out.startswith(f"Created a. Next run: {due:%Y-%m-%d %H:%M}")
@@ -82,7 +82,9 @@ def test_a_job_of_its_machine_s_start_is_shown_as_one(croncord, script):
     assert " at boot " in croncord("job", "list")[1]
 
 
-def test_what_no_node_can_hold_is_told_on_creation_and_by_why(croncord, node, script):
+def test_a_requirement_that_no_node_can_meet_is_reported_on_creation_and_by_why(
+    croncord, node, script
+):
     names = node.state.nodes
     node.backend.node_reports = [
         NodeReport(vitals=vitals(name, node.backend.clock.now()), age_seconds=0, clock_offset_ms=0)
@@ -113,13 +115,13 @@ def test_a_script_may_come_from_standard_input(croncord, node, script, monkeypat
         (["--retries", "1000"], "retries.count: must be a whole number from 0 to 100"),
     ],
 )
-def test_a_wrong_value_is_told_by_its_field_with_status_2(croncord, script, options, said):
+def test_a_wrong_value_is_reported_by_its_field_with_status_2(croncord, script, options, said):
     status, out, err = croncord("job", "create", "a", "--script", script, *options)
     assert (status, out) == (2, "")
     assert said in err
 
 
-def test_all_wrong_values_are_told_at_once(croncord, script):
+def test_all_wrong_values_are_reported_at_once(croncord, script):
     options = ["--schedule", "61 * * * *", "--tz", "Mars"]
     _, _, err = croncord("job", "create", "a", "--script", script, *options)
     assert err.startswith("error: 2 values are invalid\n  timezone: ")
@@ -238,7 +240,7 @@ def test_a_text_that_is_refused_is_kept(croncord, script, editor, tmp_path, sed,
     assert f"Your edits are saved in {kept}." in err
 
 
-def test_an_edit_does_not_undo_what_somebody_else_saved_meanwhile(croncord, node, script, editor):
+def test_an_edit_does_not_undo_what_another_user_saved_meanwhile(croncord, node, script, editor):
     croncord("job", "create", "a", "--script", script)
     other = f"{sys.executable} -m croncord job edit a --owner somebody >/dev/null"
     editor(f'1e {other}\ns/^timezone = .*/timezone = "Europe\\/Paris"/')
@@ -248,7 +250,7 @@ def test_an_edit_does_not_undo_what_somebody_else_saved_meanwhile(croncord, node
     assert (node.job("a").owner, node.job("a").timezone) == ("somebody", "UTC")
 
 
-def test_an_editor_that_cannot_be_started_is_told(croncord, script, monkeypatch):
+def test_an_editor_that_cannot_be_started_is_reported(croncord, script, monkeypatch):
     croncord("job", "create", "a", "--script", script)
     monkeypatch.setenv("VISUAL", "/nowhere/editor")
     status, _, err = croncord("job", "edit", "a")

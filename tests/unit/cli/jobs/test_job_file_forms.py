@@ -59,7 +59,7 @@ def test_a_number_out_of_range_is_rejected(read):
         read("toml", TOML + "environment = {N = 1e999}")
 
 
-def test_a_single_job_without_a_name_is_asked_for_one(read):
+def test_a_single_job_without_a_name_must_be_given_one(read):
     with pytest.raises(Invalid, match="name: is required"):
         read("toml", "script = 'true'")
 

@@ -3,7 +3,7 @@ import json
 import pytest
 
 
-def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node):
+def test_why_explains_the_last_scheduled_run_and_what_comes_next(croncord, node):
     node.do(node.backend.job("backup", schedule="@manual"))
     node.do(node.backend.ran("backup", state="failed"))
     status, out, _ = croncord("job", "why", "backup")

@@ -131,7 +131,7 @@ def test_a_directory_is_all_its_job_files_in_order_of_name(tmp_path):
     assert [job.name for job in read_jobs(tmp_path).jobs] == ["first", "second"]
 
 
-def test_all_wrong_fields_of_all_files_are_told_at_once(tmp_path):
+def test_all_wrong_fields_of_all_files_are_reported_at_once(tmp_path):
     written(tmp_path, 'name = "a"\nscript = "x"\nschedule = "61 * * * *"', "a.toml")
     written(tmp_path, 'name = "b"\nscript = "x"\nshedule = "@daily"\ntimezone = "Mars"', "b.toml")
     with pytest.raises(Invalid) as caught:
@@ -265,7 +265,7 @@ def test_what_a_directory_leaves_out_is_known_and_so_are_the_jobs_in_it(tmp_path
         names_left_out(read_jobs(tmp_path).left_out)
 
 
-def test_a_missing_script_file_is_told_by_name(tmp_path):
+def test_a_missing_script_file_is_reported_by_name(tmp_path):
     with pytest.raises(Invalid, match=r"gone\.sh"):
         read_jobs(written(tmp_path, 'name = "a"\nscript_file = "gone.sh"'))
 

@@ -71,7 +71,7 @@ def test_a_run_at_a_later_time_says_when_and_how_it_is_taken_back(croncord, node
     ("state", "status", "said"),
     [("succeeded", 0, "backup succeeded on n1"), ("failed", 1, "backup failed on n1")],
 )
-def test_waiting_for_a_run_tells_how_it_ended(croncord, node, state, status, said):
+def test_waiting_for_a_run_prints_its_result(croncord, node, state, status, said):
     playing = node.start(play(node.backend, state=state))
     ended, out, _ = croncord("job", "run", "backup", "--wait")
     playing.result()
@@ -226,7 +226,7 @@ def test_last_lines_are_those_of_the_whole(pieces, lines):
 
 
 @pytest.mark.usefixtures("job")
-def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
+def test_following_continues_after_the_node_was_away(printed, node, monkeypatch):
     """The node stops serving in the middle and comes back; not a byte is lost or doubled."""
     run = node.do(node.backend.run("backup")).id
     node.do(node.backend.launch(run))
@@ -257,7 +257,7 @@ def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
 
 
 @pytest.mark.usefixtures("job")
-def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
+def test_following_from_the_tail_continues_where_the_tail_ended(printed, node):
     run = node.do(node.backend.run("backup")).id
     node.do(node.backend.launch(run))
     node.do(node.backend.write(run, b"1\n2\n3\n"))
@@ -295,7 +295,7 @@ def test_a_run_is_killed_once(croncord, node):
 
 
 @pytest.mark.usefixtures("job")
-def test_waiting_for_a_kill_tells_when_it_is_done(croncord, node):
+def test_waiting_for_a_kill_reports_when_it_is_done(croncord, node):
     run = node.do(node.backend.run("backup")).id
     node.do(node.backend.launch(run))
 
@@ -424,7 +424,7 @@ def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypat
 
 
 @pytest.mark.usefixtures("job")
-def test_output_that_was_cut_short_is_told_as_such(croncord, node):
+def test_output_that_was_cut_short_is_reported_as_such(croncord, node):
     run = node.do(node.backend.run("backup")).id
     node.do(node.backend.launch(run))
     node.do(node.backend.write(run, b"and then\n"))
@@ -434,7 +434,7 @@ def test_output_that_was_cut_short_is_told_as_such(croncord, node):
     assert (status, out, err) == (0, "and then\n", "note: the end of the logs is missing\n")
 
 
-def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
+def test_a_workflow_is_shown_and_resumes_from_the_failed_step(croncord, node):
     for name, after in (("load", []), ("sums", [{"job": "load"}])):
         node.do(node.backend.job(name, after=after))
     failed = node.do(node.backend.run("load")).id
@@ -470,7 +470,7 @@ def test_a_run_is_started_with_a_file(croncord, node, tmp_path):
     assert "none: " in err
 
 
-def test_somebody_else_approves_a_run(croncord, node):
+def test_another_user_approves_a_run(croncord, node):
     node.do(node.backend.job("load", approver="operator"))
     _, out, _ = croncord("job", "run", "load")
     assert "is waiting for approval by another user" in out

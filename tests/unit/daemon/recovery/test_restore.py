@@ -184,7 +184,7 @@ async def test_daily_totals_of_deleted_records_are_restored(here):
     await ledger.stop()
 
 
-async def test_without_history_the_last_rows_are_there_and_say_nothing_of_output(here):
+async def test_without_history_the_last_run_records_remain_and_refer_to_no_logs(here):
     file, *_ = await taken(here, output=False)
     assert await _in_thread(restore, here, file) == 0
     _, state = installed(here)
@@ -192,7 +192,7 @@ async def test_without_history_the_last_rows_are_there_and_say_nothing_of_output
     assert {row.replicas for row in recent} == {()}
 
 
-async def test_only_an_admin_gets_a_backup_and_it_holds_no_key_to_come_in_with(here):
+async def test_only_an_admin_gets_a_backup_and_it_holds_no_usable_credential(here):
     file, *_ = await taken(here)
     assert file.read_bytes().startswith(MAGIC)
     state, _ = check_backup(file, lambda _done, _what: None)
@@ -243,7 +243,7 @@ async def test_a_disk_that_a_node_has_run_on_is_refused(here, capsys):
     assert (here / "data" / "raft" / "snapshot").read_bytes() == before
 
 
-async def test_a_restore_that_was_interrupted_is_begun_anew_and_no_node_starts_before(here):
+async def test_an_interrupted_restore_starts_over_and_no_node_starts_before_it_ends(here):
     file, *_ = await taken(here)
     (here / "data" / "ledger").mkdir(parents=True)
     (here / "data" / "restoring").touch()
@@ -268,7 +268,7 @@ async def test_secrets_need_the_old_clusters_secret_and_the_refusal_says_so(here
     assert _value(state, SECRET) == "hunter22"
 
 
-async def test_secrets_are_sealed_anew_when_the_new_cluster_has_another_secret(here):
+async def test_secrets_are_encrypted_again_when_the_new_cluster_has_another_secret(here):
     file, *_ = await taken(here, secret=True)
     other = here / "other"
     other.write_text(OTHER)

@@ -29,7 +29,7 @@ from croncord.errors import Conflict
         ("n1 n2 n3", {"n6": True}, "the cluster is working and has a leader .n6 is responding"),
     ],
 )
-def test_a_majority_that_lives_is_not_given_up(voters, alive, refusal):
+def test_a_living_quorum_is_not_abandoned(voters, alive, refusal):
     asked = ("n1", frozenset(voters.split()), alive)
     if refusal is None:
         check_majority_is_lost(*asked)
@@ -39,7 +39,7 @@ def test_a_majority_that_lives_is_not_given_up(voters, alive, refusal):
     assert "Start n1 normally" in told.value.hint
 
 
-async def test_who_answers_is_told_apart_from_what_is_no_node():
+async def test_a_responding_node_is_distinguished_from_another_program():
     async def readyz(request):
         if request.path.startswith("/other"):
             return web.Response(text="another program's page")

@@ -79,7 +79,7 @@ def test_good_settings_start_nothing(settings, tmp_path, capsys):
         (["--name", "n2"], "n2"),
     ],
 )
-def test_what_a_start_would_stumble_over_is_told(
+def test_what_would_prevent_a_start_is_reported(
     settings, tmp_path, monkeypatch, capfd, mode, options, told
 ):
     monkeypatch.chdir(tmp_path)
@@ -165,7 +165,7 @@ def test_root_checks_a_secret_file_as_the_user_of_the_service(service_dir, capfd
 
 @needs_root
 @pytest.mark.usefixtures("node_process")
-def test_root_cannot_start_the_node_of_the_service_by_hand(service_dir, capfd):
+def test_root_cannot_start_the_node_of_the_service_manually(service_dir, capfd):
     assert serve_in(service_dir) == 78
     assert "runuser -u nobody -- croncord" in capfd.readouterr().err
     assert not list(service_dir.iterdir())
@@ -180,7 +180,7 @@ def test_a_service_that_runs_as_root_may_use_the_directory_of_the_package(monkey
         assert serve_in(data_dir, "--check-config") == 0
 
 
-def test_every_reason_is_told_at_once_and_to_programs(settings, capsys):
+def test_all_reasons_are_reported_at_once_also_as_json(settings, capsys):
     assert check(settings, "--secret-file", "/nowhere", "--tls-key", "/nowhere", "--json") == 78
     told = json.loads(capsys.readouterr().out)
     assert told["can_start"] is False
@@ -189,7 +189,7 @@ def test_every_reason_is_told_at_once_and_to_programs(settings, capsys):
     assert json.loads(capsys.readouterr().out) == {"can_start": True, "errors": []}
 
 
-def test_a_certificate_is_looked_at_before_its_authority_is_known(tmp_path, capsys):
+def test_a_certificate_is_checked_before_its_ca_is_known(tmp_path, capsys):
     write_files(tmp_path / "tls", "w1", hosts=())
     words = [f"--data-dir={tmp_path}/data", "--join=http://127.0.0.1:1", "--role=worker"]
     words += [f"--tls-{name}={tmp_path}/tls/{name}.pem" for name in ("cert", "key")]
@@ -203,7 +203,7 @@ def test_a_certificate_is_looked_at_before_its_authority_is_known(tmp_path, caps
 
 
 @pytest.mark.parametrize("setting", ["http", "raft"])
-def test_a_port_that_another_program_has_is_told(settings, capsys, setting):
+def test_a_port_that_another_program_has_is_reported(settings, capsys, setting):
     with socket.create_server(("127.0.0.1", 0)) as other:
         address = f"127.0.0.1:{other.getsockname()[1]}"
         assert check(settings, f"--{setting}", address) == 78
@@ -217,7 +217,7 @@ def test_a_port_that_the_node_itself_has_is_free_after_its_stop(settings, tmp_pa
         assert check(settings, "--http", f"{host}:{own.getsockname()[1]}") == 0
 
 
-def test_a_data_directory_that_cannot_be_one_is_told(settings, tmp_path, capsys):
+def test_a_data_directory_that_cannot_be_one_is_reported(settings, tmp_path, capsys):
     (tmp_path / "file").touch()
     assert check(settings, "--data-dir", str(tmp_path / "file" / "data")) == 78
     assert (
@@ -226,7 +226,7 @@ def test_a_data_directory_that_cannot_be_one_is_told(settings, tmp_path, capsys)
     )
 
 
-def test_a_removed_node_is_told_before_its_restart(settings, tmp_path, capsys):
+def test_a_removed_node_is_reported_before_its_restart(settings, tmp_path, capsys):
     (tmp_path / "data").mkdir()
     DataDir(tmp_path / "data").leave(name="n1", at=datetime(2026, 11, 24, tzinfo=UTC))
     assert check(settings) == 78

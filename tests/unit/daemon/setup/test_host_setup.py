@@ -103,7 +103,7 @@ def test_wrong_options_leave_no_configuration(tmp_path, init, options, message):
     assert not (tmp_path / "etc/croncord.toml").exists()
 
 
-def test_a_host_with_several_addresses_is_asked_for_one(init, monkeypatch):
+def test_a_host_with_several_ip_addresses_must_choose_one(init, monkeypatch):
     monkeypatch.setattr(cluster_init, "own_addresses", lambda: ["10.0.0.1", "10.0.0.2"])
     assert "10.0.0.1, 10.0.0.2" in init(status=2).err
 

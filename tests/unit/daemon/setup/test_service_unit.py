@@ -103,7 +103,7 @@ def test_the_environment_file_preserves_special_characters(tmp_path):
     assert template.render(croncord_network_values={"HTTPS_PROXY": proxy, "NO_PROXY": []}) == text
 
 
-def test_the_user_is_who_asks_whatever_su_left_in_the_environment(monkeypatch):
+def test_the_user_is_the_caller_whatever_su_left_in_the_environment(monkeypatch):
     monkeypatch.setenv("USER", "alice")
     monkeypatch.setenv("LOGNAME", "alice")
     assert service()["User"] == pwd.getpwuid(os.geteuid()).pw_name

@@ -56,7 +56,7 @@ def test_groups_and_the_default_add_up(groups, default, role, grants):
 
 
 @pytest.mark.parametrize("groups", [[], ["sales"], ["OPS"], ["op"]])
-def test_who_is_in_no_group_that_counts_may_do_nothing(groups):
+def test_a_user_without_a_mapped_group_has_no_permissions(groups):
     assert reach_of(groups, RULES, None) is None
 
 

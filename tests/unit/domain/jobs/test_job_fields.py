@@ -21,7 +21,7 @@ def names(kind=JobSpec, prefix=""):
             yield prefix + field.encode_name
 
 
-def test_every_field_that_a_person_sets_has_its_line():
+def test_every_field_that_a_user_sets_has_its_line():
     assert sorted([*(field.name for field in FIELDS), "origin"]) == sorted(names())
 
 
@@ -47,7 +47,7 @@ def test_every_field_can_be_set_on_the_command_line():
     assert "command" in options
 
 
-def test_what_is_not_as_usual_is_told_by_its_title():
+def test_a_value_that_is_not_the_default_is_shown_with_its_title():
     job = spec_json(JobSpec(name="a", script="true", nice=5, umask="077"))
     assert unusual(job, but=("name", "script", "schedule", "umask")) == [("Nice", 5)]
 

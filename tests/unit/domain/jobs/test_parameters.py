@@ -63,7 +63,7 @@ def test_an_answer_is_what_the_script_gets(kind, text, value):
         ("secret", "abc", "must have at least 4 characters"),
     ],
 )
-def test_a_wrong_answer_is_told(kind, text, message):
+def test_a_wrong_answer_is_reported(kind, text, message):
     choices = ("eu", "us") if kind == "choice" else ()
     with pytest.raises(ValueError, match=message):
         read_value(Parameter(name="A", kind=kind, choices=choices), text)
@@ -106,7 +106,7 @@ def test_defaults_may_be_written_as_files_have_them():
         ),
     ],
 )
-def test_a_declaration_that_makes_no_sense_is_told(parameters, field, message):
+def test_a_declaration_that_makes_no_sense_is_reported(parameters, field, message):
     with pytest.raises(Invalid) as caught:
         read(*parameters, environment={"HOME": "/"}, secrets=["TOKEN"])
     (error,) = caught.value.errors
@@ -187,6 +187,6 @@ def test_a_parameter_may_have_other_values_for_some_schedules():
         ({"required": True, "by_schedule": {"0 3 * * 0": "x"}}, "is required and has no default"),
     ],
 )
-def test_a_wrong_value_for_a_schedule_is_told(fields, message):
+def test_a_wrong_value_for_a_schedule_is_reported(fields, message):
     with pytest.raises(Invalid, match=message):
         read({"name": "MODE", **fields}, **WEEKLY)

@@ -142,7 +142,7 @@ WRITTEN = [
 
 
 @pytest.mark.parametrize(("fields", "name", "value"), WRITTEN, ids=lambda v: str(v)[:40])
-def test_what_people_write_becomes_what_a_job_has(fields, name, value):
+def test_user_input_is_normalized_into_the_job_definition(fields, name, value):
     saved = spec_json(read_job({**GOOD, "timezone": "Europe/Berlin", **fields}))
     group, dot, inner = name.partition(".")
     found = saved[group][inner] if dot else saved[name]
@@ -159,7 +159,7 @@ def test_a_missing_field_is_named():
     }
 
 
-def test_all_wrong_fields_are_told_at_once():
+def test_all_wrong_fields_are_reported_at_once():
     told = refused(
         name="a/b", schedule="99 * * * *", timezone="Nowhere", retries={"count": -1}, tags=[1]
     )
@@ -170,7 +170,7 @@ def test_a_million_wrong_fields_make_a_short_answer():
     assert len(refused(**{f"field{n}": n for n in range(10_000)})) <= 51
 
 
-def test_a_wrong_zone_is_told_once_and_the_expressions_are_still_checked():
+def test_a_wrong_zone_is_reported_once_and_the_expressions_are_still_checked():
     told = refused(schedule=["* * * * *", "99 * * * *"], timezone="Nowhere")
     assert set(told) == {"timezone", "schedule"}
     assert told["schedule"] == "'99 * * * *': minute: 99 is not between 0 and 59"
@@ -206,7 +206,7 @@ def test_a_tag_counts_once():
         ("a", "a"),
     ],
 )
-def test_windows_line_ends_are_turned_unless_somebody_mixed_them(sent, kept):
+def test_windows_line_endings_are_converted_unless_they_are_mixed(sent, kept):
     assert tidy_script(sent) == kept
 
 

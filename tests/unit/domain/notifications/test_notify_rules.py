@@ -52,7 +52,7 @@ def job_and_row(state="failed", *, trigger="schedule", lane="", **fields):
         ("", True, "skipped", "", ""),
     ],
 )
-def test_what_a_final_row_tells(trouble, late, state, told, left):
+def test_events_of_a_final_run_record(trouble, late, state, told, left):
     job, row = job_and_row(state, expect_within_seconds=60)
     before = Watch(trouble={"": trouble} if trouble else {}, since=NOON, is_late=late)
     judged = judge(row, before, job, DEFAULTS)
@@ -78,9 +78,7 @@ def test_what_a_final_row_tells(trouble, late, state, told, left):
         (Notify(), JOB_KINDS, "succeeded", "failure", ("recovery",)),
     ],
 )
-def test_the_job_says_what_it_wants_told_else_the_cluster_does(
-    notify, default, state, trouble, told
-):
+def test_the_events_of_a_job_override_those_of_the_cluster(notify, default, state, trouble, told):
     job, row = job_and_row(state, notify=notify)
     before = Watch(trouble={"": trouble} if trouble else {})
     assert judge(row, before, job, NotifySettings(on=default)).kinds == told
@@ -97,7 +95,7 @@ def test_the_job_says_what_it_wants_told_else_the_cluster_does(
         ("etl-load", {"notify": Notify(channels=("own",))}, ("own",)),
     ],
 )
-def test_jobs_tell_the_channels_of_their_tag_or_name(name, fields, told):
+def test_jobs_notify_the_channels_of_their_tag_or_name(name, fields, told):
     routes = (
         Route(tag="db", channels=("dba",)),
         Route(prefix="etl-", channels=("etl", "dba")),
@@ -108,14 +106,14 @@ def test_jobs_tell_the_channels_of_their_tag_or_name(name, fields, told):
     assert channels_of(job, NotifySettings(channels=("chat",), routes=routes)) == told
 
 
-def test_a_backfilled_success_ends_trouble_but_is_no_sign_of_life():
+def test_a_backfilled_success_ends_an_alert_but_is_no_sign_of_life():
     job, row = job_and_row("succeeded", trigger="backfill", expect_within_seconds=60)
     judged = judge(row, Watch(since=NOON, is_late=True), job, DEFAULTS)
     assert judged.kinds == ()
     assert judged.watch == Watch(since=NOON, is_late=True)
 
 
-def test_each_node_of_an_every_node_job_has_trouble_of_its_own():
+def test_each_node_of_an_every_node_job_has_its_own_alert():
     fields = {"target": Target(every_node=True)}
     job, row = job_and_row("failed", lane="n2", **fields)
     judged = judge(row, Watch(trouble={"n1": "failure"}), job, DEFAULTS)

@@ -141,7 +141,7 @@ def test_two_streams_do_not_mix():
     assert reader.end() == Messages(progress=7, notices=("from stderr",))
 
 
-def test_a_run_cannot_make_its_row_large():
+def test_a_run_cannot_make_its_record_large():
     lines = b"".join(
         b"::metric m%d=1\n::output o%d=x\n::notice n%d\n" % (n, n, n) for n in range(500)
     )

@@ -18,7 +18,7 @@ def test_every_reason_trigger_and_state_has_its_words():
     assert set(_ENDINGS) == set(RunState)
 
 
-def test_a_story_can_be_told_without_the_definition_that_a_run_pinned():
+def test_a_run_can_be_explained_without_the_definition_that_it_pinned():
     cluster = Cluster()
     job = cluster.add_job(timezone="Europe/Berlin", timeout_seconds=90)
     cluster.run_until(at(60))
@@ -42,5 +42,5 @@ def test_lengths_of_time_are_rounded_to_what_matters(seconds, text):
 @pytest.mark.parametrize(
     ("by", "text"), [("", "the cluster"), ("node:n1", "the leader n1"), ("user:ada", "user:ada")]
 )
-def test_who_decided_is_named(by, text):
+def test_the_deciding_node_is_named(by, text):
     assert actor(by) == text

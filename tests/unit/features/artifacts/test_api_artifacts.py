@@ -32,7 +32,7 @@ async def run(backend):
     return run
 
 
-async def test_files_are_listed_and_the_row_counts_them(api, run):
+async def test_files_are_listed_and_the_run_record_counts_them(api, run):
     row = await (await api.ask("GET", f"/api/v1/runs/{run}")).json()
     assert row["files"] == {"count": 9, "bytes": row["files"]["bytes"], "left_out": 1}
     answer = await (await api.ask("GET", f"/api/v1/runs/{run}/files")).json()

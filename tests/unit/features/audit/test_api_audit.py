@@ -29,7 +29,7 @@ async def busy(api):
     return api
 
 
-async def test_each_change_is_told_with_who_and_from_where(busy):
+async def test_each_change_is_logged_with_its_user_and_source(busy):
     items = (await busy.get(AUDIT))["items"]
     told = [(it["by"], it["from"], it["action"], it["subject"]) for it in items[:4]]
     assert told == [
@@ -69,7 +69,7 @@ async def test_it_is_filtered(busy, query, count):
     assert len((await busy.get(f"{AUDIT}?{query}"))["items"]) == count
 
 
-async def test_it_comes_in_pages(busy):
+async def test_the_log_is_paginated(busy):
     first = await busy.get(f"{AUDIT}?limit=2")
     rest = await busy.get(f"{AUDIT}?limit=1000&cursor={first['next_cursor']}")
     whole = await busy.get(f"{AUDIT}?limit=1000")
@@ -102,7 +102,7 @@ async def test_a_name_is_no_formula_in_a_spreadsheet(busy):
     assert rows[1]["subject"] == 'job:a,b"c'
 
 
-async def test_who_is_no_admin_sees_what_concerns_their_jobs_and_no_addresses(busy):
+async def test_a_non_admin_sees_entries_of_their_jobs_without_ip_addresses(busy):
     await busy.backend.job("theirs", tags=["team-b"])
     seen = (await busy.get(f"{AUDIT}?limit=1000", role="viewer"))["items"]
     assert {it["subject"] for it in seen} == {"job:backup", "job:theirs"}

@@ -22,7 +22,7 @@ async def test_a_backfill_is_started_listed_and_cancelled(api):
     assert (await api.problem("DELETE", f"{PATH}/{made['id']}"))[0] == 404
 
 
-async def test_past_ticks_have_the_values_of_their_schedule(api):
+async def test_past_scheduled_runs_have_the_values_of_their_schedule(api):
     mode = {"name": "MODE", "default": "changes", "by_schedule": {"0 0 * * *": "full"}}
     await api.backend.job(schedule=["0 */12 * * *", "0 0 * * *"], parameters=[mode])
     await api.ask("POST", PATH, json=RANGE)
@@ -39,7 +39,7 @@ async def test_the_same_idempotency_key_makes_one_backfill(api):
 
 
 @pytest.mark.usefixtures("fixed_date")
-async def test_what_cannot_be_backfilled_is_told_by_field(api):
+async def test_what_cannot_be_backfilled_is_reported_by_field(api):
     await api.backend.job(schedule="0 */6 * * *")
     wrong = [
         ({"until": "2199-01-01T00:00:00Z"}, ["until"]),

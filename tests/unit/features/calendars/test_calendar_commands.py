@@ -37,7 +37,7 @@ def test_a_calendar_file_is_imported(croncord, tmp_path):
     assert (status, f"{path}: line 3: 'SOON' cannot be parsed" in err) == (2, True)
 
 
-def test_a_calendar_is_read_from_an_address(croncord, tmp_path):
+def test_a_calendar_is_read_from_a_url(croncord, tmp_path):
     path = tmp_path / "address"
     with http_sink() as server:
         path.write_text(f"{server.url}\n")

@@ -47,7 +47,7 @@ async def look_later(backend, monkeypatch, hours=1):
 
 
 @pytest.mark.full
-async def test_a_calendar_is_read_from_its_address_again_each_hour(backend, server, monkeypatch):
+async def test_a_calendar_is_read_from_its_url_again_each_hour(backend, server, monkeypatch):
     shown = await follow(backend, server.url, timezone="Europe/Berlin")
     assert len(shown.periods) == 1
     assert shown.source.address == server.url.replace("hook/very-secret-path", "…")
@@ -70,7 +70,7 @@ async def test_a_calendar_is_read_from_its_address_again_each_hour(backend, serv
         (200, FREEZE.encode()[:50], "the file is truncated"),
     ],
 )
-async def test_the_last_good_copy_counts_and_somebody_is_told(
+async def test_the_last_good_copy_is_used_and_an_alert_is_sent(
     backend, server, monkeypatch, status, body, words
 ):
     client = backend.calendar_feeds._state_client
@@ -100,7 +100,7 @@ async def test_the_last_good_copy_counts_and_somebody_is_told(
     ]
 
 
-async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(backend, server):
+async def test_a_feed_that_is_sent_back_is_still_read_and_an_omitted_one_is_not(backend, server):
     shown = await follow(backend, server.url)
     changed = await backend.put_calendar(
         "freeze", write_fields(shown) | {"description": "Year's end"}
@@ -118,7 +118,7 @@ async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(bac
         ("ftp://127.0.0.1/a.ics", "must be an HTTP or HTTPS URL"),
     ],
 )
-async def test_an_address_must_be_one_that_nobody_listens_to(backend, monkeypatch, url, words):
+async def test_a_feed_url_must_not_be_open_to_eavesdropping(backend, monkeypatch, url, words):
     monkeypatch.setattr(calendar_feeds, "call", None)
     with pytest.raises(Invalid, match=words):
         await follow(backend, url)
@@ -163,7 +163,7 @@ async def test_a_redirect_is_explained_by_its_target(backend, server, location, 
     assert len(server.requests) == 1
 
 
-async def test_a_lost_secret_is_told(backend, server, monkeypatch):
+async def test_a_lost_secret_is_reported(backend, server, monkeypatch):
     await follow(backend, server.url)
     feeds = backend.calendar_feeds
     monkeypatch.setattr(feeds, "_vault", SecretVault(b"another secret of the cluster"))

@@ -70,7 +70,7 @@ async def test_a_calendar_is_made_looked_at_changed_and_deleted(page_client):
         ({"name": ""}, "is empty"),
     ],
 )
-async def test_what_is_wrong_is_told_and_what_was_typed_is_kept(page_client, wrong, words):
+async def test_what_is_wrong_is_reported_and_what_was_typed_is_kept(page_client, wrong, words):
     await page_client.backend.put_calendar("office", {"weekdays": ["mon"]})
     typed = FIELDS | {"description": "Nobody is here", "weekdays": "sun"} | wrong
     page = await refused(await page_client.post("/calendars/new", typed))
@@ -119,7 +119,7 @@ async def test_a_calendar_comes_from_a_file_and_keeps_its_periods(page_client):
     assert state.calendars["summer"].spec.periods == ()
 
 
-async def test_a_calendar_is_read_from_an_address(page_client):
+async def test_a_calendar_is_read_from_a_url(page_client):
     assert "f-value" not in await look(page_client, "/calendars/new")
     await page_client.sign_in("admin")
     assert "f-value" in await look(page_client, "/calendars/new")

@@ -225,7 +225,7 @@ def test_past_events_take_no_room_from_those_to_come():
         (["END:VTODO"], 4, "expected END:VEVENT, found END:VTODO"),
     ],
 )
-def test_what_cannot_be_read_is_told_with_its_line(lines, line, words):
+def test_what_cannot_be_read_is_reported_with_its_line(lines, line, words):
     with pytest.raises(Invalid) as error:
         periods(event(*lines))
     (wrong,) = error.value.errors
@@ -263,7 +263,7 @@ def test_what_may_stand_before_a_calendar_is_passed_over(before):
     interval=st.integers(1, 13),
     start=st.datetimes(LONG_AGO, NOW.replace(tzinfo=None)),
 )
-def test_an_old_series_goes_on_as_if_worked_out_from_its_beginning(rule, interval, start):
+def test_an_old_series_continues_as_if_computed_from_its_beginning(rule, interval, start):
     start = start.replace(microsecond=0)
     rule = f"{rule};INTERVAL={interval}"
     lines = (f"DTSTART:{start:%Y%m%dT%H%M%S}Z", "DURATION:PT1H", f"RRULE:{rule}")

@@ -217,7 +217,7 @@ async def test_keep_accepts_only_the_state_that_was_seen(host):
     assert (await problem(host), job(host).spec.environment["A"]) == ("", "1")
 
 
-async def test_a_kept_job_without_a_line_notices_a_new_one(host):
+async def test_a_kept_job_without_a_line_detects_a_new_one(host):
     await adopt(host)
     host.write(HEAD)
     await choose(host, "keep")

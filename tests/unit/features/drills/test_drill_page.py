@@ -10,7 +10,7 @@ def row(**fields):
     return SimpleNamespace(**plain | keys | fields)
 
 
-def test_every_tick_is_accounted_for():
+def test_every_scheduled_time_is_accounted_for():
     found = account(
         [
             row(nominal_time="1"),
@@ -27,7 +27,7 @@ def test_every_tick_is_accounted_for():
     assert account([row(), row()], is_partial=False).doubles == 1
 
 
-async def test_only_admins_drill_and_nobody_alone(page_client):
+async def test_only_admins_drill_and_never_on_a_single_node(page_client):
     await page_client.sign_in("operator")
     assert (await page_client.get("/cluster/drill")).status == 403
     assert (await page_client.post("/cluster/drill")).status == 403
@@ -40,7 +40,7 @@ async def test_only_admins_drill_and_nobody_alone(page_client):
     assert "there is no other voter to transfer leadership to" in (await answer.text()).lower()
 
 
-async def test_the_report_tells_the_ticks_of_its_minute(page_client):
+async def test_the_report_lists_the_scheduled_runs_of_its_minute(page_client):
     await page_client.sign_in()
     page = await page_client.text("/cluster/drill?since=2026-01-01T00:00:00Z&from=n9&term=3")
     check_html(page)
@@ -49,7 +49,7 @@ async def test_the_report_tells_the_ticks_of_its_minute(page_client):
     await page_client.text("/cluster/drill?since=soon", status=422)
 
 
-async def test_who_freezes_a_node_is_told_why_not(page_client):
+async def test_a_rejected_freeze_gets_the_reason(page_client):
     await page_client.sign_in()
     for fields, status in (
         ({"node": "n9", "seconds": "5"}, 404),

@@ -47,7 +47,7 @@ def freezing(name, body):
     return NodeFreeze(name=name, body=read_fields(Freeze, body))
 
 
-async def test_a_node_is_frozen_while_the_rest_is_a_majority(backend):
+async def test_a_node_is_frozen_while_the_rest_is_a_quorum(backend):
     drills = backend.drills
     assert await drills.freeze(ADMIN, freezing("n3", {"seconds": 7})) == Frozen(
         node="n3", seconds=7
@@ -66,7 +66,7 @@ async def test_a_node_is_frozen_while_the_rest_is_a_majority(backend):
     assert len(backend.frozen) == 1
 
 
-async def test_who_may_not_or_asks_nonsense_freezes_nothing(backend):
+async def test_a_forbidden_or_invalid_request_freezes_nothing(backend):
     drills = backend.drills
     with pytest.raises(Forbidden):
         await drills.freeze(OPERATOR, freezing("n3", {}))

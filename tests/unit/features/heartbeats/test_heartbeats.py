@@ -56,7 +56,7 @@ async def rows(api, job="dump"):
         ("/255", "failed", 255),
     ],
 )
-async def test_each_end_has_a_row(api, event, state, exit_code):
+async def test_each_end_has_a_run_record(api, event, state, exit_code):
     path = await make(api)
     assert await echo(api, path, "/start") == 204
     assert await rows(api) == []
@@ -69,7 +69,7 @@ async def test_each_end_has_a_row(api, event, state, exit_code):
     assert next_row["state"] == ("pending" if state == "succeeded" else "skipped")
 
 
-async def test_an_end_without_a_beginning_has_a_row_too(api):
+async def test_an_end_without_a_start_has_a_run_record_too(api):
     path = await make(api)
     for _ in range(2):
         await api.backend.clock.advance(60)
@@ -102,7 +102,7 @@ async def test_another_word_is_refused(api, event):
     assert await rows(api) == []
 
 
-async def test_an_address_does_only_what_it_is_for(api):
+async def test_a_ping_url_does_only_what_it_is_for(api):
     path = await make(api)
     assert await echo(api, path.replace("/ping/", "/start/")) == 404
     answer = await api.ask("POST", "/api/v1/jobs/dump/addresses", json={"name": "ci"})

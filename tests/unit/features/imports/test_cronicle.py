@@ -167,7 +167,7 @@ def test_characters_that_end_lines_elsewhere_lose_no_event(separator):
     assert list(read(data)) == ["a", "b", "c"]
 
 
-def test_events_that_the_file_announces_and_does_not_have_are_told():
+def test_events_that_the_file_announces_and_does_not_have_are_reported():
     answer = {"rows": [event()], "list": {"length": 51}}
     assert (
         "file contains only 1 of 51 events" in read(json.dumps(answer).encode())["50 more"].refusal

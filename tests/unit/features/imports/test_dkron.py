@@ -44,7 +44,7 @@ def test_schedules_run_when_dkron_runs_them(schedule, zone, first):
     assert f"{new:%H:%M}" == first
 
 
-def test_a_descriptor_that_ignores_the_zone_of_its_job_is_told():
+def test_a_descriptor_that_ignores_the_zone_of_its_job_is_reported():
     assert "ignores the job's time zone Asia/Tokyo" in " ".join(
         read(schedule="@daily", timezone="Asia/Tokyo").remarks
     )

@@ -99,7 +99,7 @@ def test_events_of_cronicle_become_jobs_that_do_the_same(croncord, node):
     assert once.limits.on_limit == "kill"
 
 
-def test_importing_again_changes_nothing_and_keeps_what_a_person_has_set(croncord, node):
+def test_importing_again_changes_nothing_and_keeps_what_a_user_has_set(croncord, node):
     croncord("import", "cronicle", CRONICLE, "--paused")
     croncord("job", "resume", "Business hours")
     croncord("job", "edit", "Business hours", "--nice", "5")
@@ -109,7 +109,7 @@ def test_importing_again_changes_nothing_and_keeps_what_a_person_has_set(croncor
     assert node.job("Business hours").nice == 5
 
 
-def test_after_a_move_the_jobs_go_on_that_the_old_scheduler_ran(croncord, node):
+def test_after_a_migration_the_jobs_that_the_old_scheduler_ran_continue(croncord, node):
     _, out, _ = croncord("import", "dkron", DKRON, "--paused")
     assert "Keep the old scheduler running" in out
     assert "import again" not in out
@@ -196,7 +196,7 @@ def test_a_file_of_something_else_is_refused(dry_run, tmp_path, verb, text, word
     assert words in err
 
 
-def test_an_imported_job_is_known_whatever_people_made_of_its_description(croncord, node):
+def test_an_imported_job_is_recognized_after_its_description_was_edited(croncord, node):
     croncord("import", "dkron", DKRON)
     name = next(iter(node.state.jobs.values())).spec.name
     croncord("job", "edit", name, "--description", "Ours now")

@@ -181,7 +181,7 @@ async def test_what_cannot_be_read_is_refused_with_its_reason(backend, text, wor
         await took(backend, text)
 
 
-async def test_who_is_limited_imports_within_their_limits(backend):
+async def test_a_limited_user_imports_within_their_limits(backend):
     grant = Grant(role="operator", tags=("web",), run_as=("www-data",), run_on=("zone=eu",))
     caller = Caller(name="user:eve", role="viewer", address="", grants=(grant,))
     may = {"tags": ("web",), "labels": {"zone": "eu"}, "user": "www-data"}

@@ -57,7 +57,7 @@ async def test_a_channel_is_made_listed_used_and_deleted(api):
     assert (await api.problem("DELETE", OPS))[0] == 404
 
 
-async def test_addresses_and_passwords_are_nowhere_in_what_is_agreed_or_told(api, caplog):
+async def test_urls_and_passwords_are_in_neither_the_replicated_state_nor_any_response(api, caplog):
     caplog.set_level("DEBUG")
     await webhook(api)
     await settings(
@@ -98,7 +98,7 @@ async def test_a_channel_needs_what_its_service_needs(api, fields, wrong):
     assert await api.wrong_fields("PUT", OPS, json=fields) == wrong
 
 
-async def test_the_key_of_a_service_is_sealed_and_stays_with_its_address(api):
+async def test_the_key_of_a_service_is_encrypted_and_stays_with_its_url(api):
     service = {"kind": "pagerduty", "key": "very-secret", "url": "https://events.example"}
     assert "very-secret" not in str(await (await api.ask("PUT", OPS, json=service)).json())
     assert "very-secret" not in str(api.backend.replica.state.channels)
@@ -203,7 +203,7 @@ async def test_settings_that_cannot_be_are_refused(api, body, fields):
         ({"expect_within_seconds": 0}, ["expect_within_seconds"]),
     ],
 )
-async def test_a_job_that_tells_nobody_who_exists_is_refused(api, fields, wrong):
+async def test_a_job_that_names_an_unknown_channel_is_rejected(api, fields, wrong):
     job = {"name": "odd", "script": "true\n"} | fields
     assert await api.wrong_fields("POST", "/api/v1/jobs", json=job) == wrong
 
@@ -222,7 +222,7 @@ async def test_a_node_alert_is_hidden_from_users_who_are_limited_to_tags(api):
     assert (await api.get(API, role="other"))["items"] == []
 
 
-async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(api):
+async def test_each_attempt_is_visible_only_to_users_who_see_the_job(api):
     await webhook(api)
     await settings(api, channels=["ops"])
     await api.backend.job(tags=["team-a"])

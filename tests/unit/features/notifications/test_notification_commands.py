@@ -85,7 +85,7 @@ def test_settings_are_changed_one_by_one(croncord, node, tmp_path):
     assert told["smtp"]["has_password"]
 
 
-def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node, tmp_path):
+def test_the_delivery_history_is_listed_and_jobs_select_their_events(croncord, node, tmp_path):
     assert croncord("notification", "list") == (0, "", "No notifications found.\n")
     croncord("notification", "set-channel", "chat", "webhook", "--file", address(tmp_path))
     script = tmp_path / "x.sh"

@@ -204,7 +204,7 @@ async def test_the_editor_of_a_job_has_it_all(page_client):
     assert spec.notify.too_long_seconds is None
 
 
-async def test_a_wrong_channel_is_told_at_its_field(page_client):
+async def test_a_wrong_channel_is_reported_at_its_field(page_client):
     form = {"name": "x", "script": "true\n", "schedule": "@daily", "notify.channels": "nobody"}
     page = await refused(await page_client.post("/jobs/new", form))
     assert "no channel is named" in page
@@ -212,7 +212,7 @@ async def test_a_wrong_channel_is_told_at_its_field(page_client):
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
-async def test_what_was_told_is_seen_with_each_attempt_by_everybody(backend, role):
+async def test_every_user_sees_the_delivery_history_with_each_attempt(backend, role):
     await backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="chat", body={"kind": "webhook", "url": URL})
     )

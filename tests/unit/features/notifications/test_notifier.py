@@ -82,7 +82,7 @@ async def test_a_sink_that_is_down_for_ten_minutes_loses_nothing(harness):
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
-async def test_notices_arrive_in_order_also_after_a_failed_try(harness, new_leader):
+async def test_notifications_arrive_in_order_also_after_a_failed_attempt(harness, new_leader):
     harness.join("n1", leads=True)
     harness.sink.fault = DOWN
     await harness.fails()
@@ -116,7 +116,7 @@ async def test_a_channel_that_asks_for_time_gets_it_and_less_at_once_from_then_o
 @pytest.mark.parametrize(
     ("kind", "apart"), [("webhook", 0), ("slack", 1.1), ("telegram", 3.1), ("email", 0)]
 )
-async def test_a_service_is_given_notices_no_faster_than_it_wants_them(harness, kind, apart):
+async def test_notifications_respect_the_rate_limit_of_a_service(harness, kind, apart):
     tried = []
     harness.sink.fault = lambda _: tried.append((harness.clock.now() - NOON).total_seconds())
     await harness.channel("ops", kind)
@@ -128,7 +128,7 @@ async def test_a_service_is_given_notices_no_faster_than_it_wants_them(harness, 
     assert steps == [apart] * 3
 
 
-async def test_a_clock_that_is_set_back_holds_no_notice_back(harness):
+async def test_a_clock_that_is_set_back_delays_no_notification(harness):
     harness.join("n1", leads=True)
     harness.sink.fault = REFUSED
     await harness.fails()
@@ -175,7 +175,7 @@ async def test_what_arrived_and_was_not_confirmed_comes_again_under_the_same_id(
     assert not harness.state.deliveries
 
 
-async def test_who_stops_leading_stops_speaking(harness):
+async def test_a_former_leader_stops_sending(harness):
     harness.sink.fault = DOWN
     seat = harness.join("n1", leads=True)
     await harness.fails()
@@ -185,7 +185,7 @@ async def test_who_stops_leading_stops_speaking(harness):
     assert harness.sink.calls == 1
 
 
-async def test_one_notice_that_is_refused_keeps_no_other_back(harness):
+async def test_a_rejected_notification_delays_no_other(harness):
     harness.join("n1", leads=True)
     await harness.job("odd")
     harness.sink.fault = lambda delivery: REFUSED if delivery.notice.job == "odd" else None
@@ -198,7 +198,9 @@ async def test_one_notice_that_is_refused_keeps_no_other_back(harness):
 
 
 @pytest.mark.parametrize(("level", "calls"), [(1, 1), (2, 2)])
-async def test_who_is_left_gets_it_later_when_that_can_be_agreed_on(harness, level, calls):
+async def test_remaining_recipients_are_notified_later_once_that_can_be_committed(
+    harness, level, calls
+):
     harness.state.level = level
     harness.join("n1", leads=True)
     harness.sink.fault = lambda delivery: None if delivery.left else PARTLY

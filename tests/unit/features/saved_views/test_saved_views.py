@@ -50,7 +50,7 @@ async def test_a_filtered_list_is_saved_opened_and_forgotten(page_client):
     assert links(await page_client.text("/jobs")) == {}
 
 
-async def test_views_of_runs_keep_times_and_are_nobody_elses(page_client):
+async def test_views_of_runs_keep_times_and_are_private(page_client):
     answer = await page_client.post(
         "/views", listing="runs", query="state=failed&since=2027-01-01&cursor=x", name="this year"
     )

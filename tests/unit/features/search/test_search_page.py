@@ -109,13 +109,13 @@ async def test_what_is_wrong_is_said_and_what_was_typed_stays(page_client):
         assert f'value="{query.split("&")[0][2:]}"' in page
 
 
-async def test_a_run_that_nobody_knows_is_a_page_too(page_client):
+async def test_an_unknown_run_is_a_page_too(page_client):
     page = await page_client.text(f"/logs?q=x&run={'0' * 24}", status=404)
     check_html(page)
     assert f"Run &#39;{'0' * 24}&#39; not found" in page
 
 
-async def test_more_hits_than_a_page_go_on_and_none_is_told_twice(page_client):
+async def test_more_hits_than_a_page_continue_and_none_is_listed_twice(page_client):
     lines = b"".join(b"needle %d\n" % number for number in range(150))
     await page_client.backend.ran("backup", lines)
     first = await page_client.text("/logs?q=needle")

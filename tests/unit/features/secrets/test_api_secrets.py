@@ -35,7 +35,7 @@ async def test_a_secret_is_set_listed_by_name_replaced_and_deleted(kept):
     assert (await kept.problem("DELETE", PATH))[0] == 404
 
 
-async def test_the_value_is_nowhere_in_what_is_agreed_logged_or_told(kept, caplog):
+async def test_the_value_is_not_in_the_replicated_state_the_log_or_any_response(kept, caplog):
     caplog.set_level("DEBUG")
     await kept.ask("PUT", PATH, json={"value": VALUE})
     await kept.ask("POST", "/api/v1/jobs", json=JOB)
@@ -115,7 +115,7 @@ async def test_a_team_cannot_reach_for_another_team_s_secret(kept):
     assert names == ["OURS"]
 
 
-async def test_a_secret_sealed_under_another_key_is_told_as_such(kept):
+async def test_a_secret_encrypted_under_another_key_is_reported_as_such(kept):
 
     kept.backend.secrets._vault = SecretVault(b"a new cluster secret")
     (listed,) = (await kept.backend.secrets.list_secrets(ADMIN, Input())).items

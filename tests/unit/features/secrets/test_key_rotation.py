@@ -62,7 +62,7 @@ def state_client(backend):
     return backend.secrets._state_client
 
 
-async def test_everything_is_sealed_anew_and_opens_without_the_old_secret(kept):
+async def test_everything_is_encrypted_again_and_decrypts_without_the_old_secret(kept):
     state = kept.replica.state
     report = await reseal(state_client(kept), BOTH, ADMIN)
     assert msgspec.structs.astuple(report) == (5, 0, [], 0, [])

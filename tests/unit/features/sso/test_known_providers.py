@@ -28,7 +28,7 @@ async def company():
 
 
 @pytest.mark.parametrize("provider", KNOWN_PROVIDERS, ids=lambda provider: provider.__name__)
-async def test_who_is_in_the_group_gets_its_role(company, provider):
+async def test_a_member_of_the_group_gets_its_role(company, provider):
     settings = provider(company)
     async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:
         status, page = await come_in(page_client)
@@ -37,7 +37,7 @@ async def test_who_is_in_the_group_gets_its_role(company, provider):
 
 
 @pytest.mark.parametrize("default", ["none", "viewer"])
-async def test_groups_that_cannot_be_told_give_no_smaller_role(company, default):
+async def test_groups_that_cannot_be_determined_give_no_smaller_role(company, default):
     settings = entra_with_many_groups(company)
     settings |= {"oidc_scope": ["openid", "profile"], "oidc_default_role": default}
     async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:
@@ -46,7 +46,7 @@ async def test_groups_that_cannot_be_told_give_no_smaller_role(company, default)
         assert users(page_client) == {}
 
 
-async def test_groups_that_nobody_asks_for_are_not_looked_up(company):
+async def test_groups_are_not_looked_up_unless_needed(company):
     settings = entra_with_many_groups(company)
     settings |= {"oidc_group": [], "oidc_default_role": "viewer", "oidc_scope": ["openid"]}
     async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:

@@ -78,7 +78,9 @@ def users(page_client):
     return {user.name: (user.role, user.grants) for user in found}
 
 
-async def test_who_agrees_at_the_provider_lands_where_they_wanted(page_client, company):
+async def test_a_user_who_consents_at_the_provider_lands_on_the_requested_page(
+    page_client, company
+):
     page = await page_client.text("/login?next=/jobs%3Fq%3Dnight")
     assert "Sign in with Example &amp; Co" in page
     link = re.search('href="(/login/oidc[^"]*)"', page)[1]
@@ -116,7 +118,7 @@ async def test_another_node_may_answer_the_way_back(page_client, company, tmp_pa
         assert answer.status == 200, await answer.text()
 
 
-async def test_what_somebody_may_follows_their_groups_at_each_sign_in(company):
+async def test_permissions_follow_the_groups_at_each_sign_in(company):
     rules = ["ops=admin", "web=operator:shop", "news=operator:blog", "all=viewer"]
     told = {
         ("ops", "web"): ("admin", ()),
@@ -135,7 +137,7 @@ async def test_what_somebody_may_follows_their_groups_at_each_sign_in(company):
         assert page_client.backend.replica.state.digest() == before
 
 
-async def test_a_name_that_somebody_has_here_stays_theirs(page_client, company):
+async def test_the_name_of_a_local_user_stays_theirs(page_client, company):
     await page_client.backend.add_user("ada", "admin")
     status, page = await come_in(page_client)
     assert (status, "belongs to another account" in page) == (409, True)
@@ -152,7 +154,7 @@ async def test_a_name_that_somebody_has_here_stays_theirs(page_client, company):
     assert set(users(page_client)) == {"ada", "ada.l"}
 
 
-async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(page_client):
+async def test_a_removed_user_is_signed_out_and_returns_as_a_new_user(page_client):
     users, access = page_client.backend.services.users, page_client.backend.services.access
     await come_in(page_client)
     cookie = next(c.value for c in page_client.client.session.cookie_jar)
@@ -165,7 +167,7 @@ async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(page_client
 
 
 @pytest.mark.full
-async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(page_client):
+async def test_a_user_without_a_local_password_cannot_sign_in_with_one_or_get_one(page_client):
     await come_in(page_client)
     assert (await page_client.post("/login", name="ada", password="")).status == 401
     with pytest.raises(Conflict, match="managed by the identity provider"):
@@ -200,7 +202,7 @@ async def test_a_form_whose_session_had_ended_waits_in_its_tab(page_client):
     assert page_client.backend.replica.state.job_named("night").updated_by == "user:ada"
 
 
-async def test_claims_that_the_token_lacks_are_asked_for(page_client, company):
+async def test_claims_that_the_token_lacks_are_requested(page_client, company):
     company.employee = {"sub": "007"}
     company.beside = {"email": "ada@example.com", "groups": "ops"}
     assert (await come_in(page_client))[0] == 200
@@ -321,7 +323,7 @@ async def test_an_answer_counts_once_and_in_the_browser_that_asked(page_client, 
     await _is_refused(page_client, own, 502, "invalid_grant", cookies=kept)
 
 
-async def test_a_provider_that_says_no_is_quoted_and_nobody_else_can_write_on_the_page(page_client):
+async def test_a_provider_rejection_is_quoted_and_others_cannot_write_on_the_page(page_client):
     said = "Example &amp; Co denied the sign-in"
     await _is_refused(
         page_client, f"{CALLBACK}?error=access_denied", 401, f"{said}: access_denied."
@@ -329,7 +331,7 @@ async def test_a_provider_that_says_no_is_quoted_and_nobody_else_can_write_on_th
     await _is_refused(page_client, f"{CALLBACK}?error=Call+0123+now", 401, f"{said}.")
 
 
-async def test_nobody_is_sent_to_a_foreign_site(page_client):
+async def test_no_user_is_redirected_to_a_foreign_site(page_client):
     answer = await page_client.get("/login/oidc", headers={"Host": "evil.example"})
     assert answer.status == 421
     for target in ("https://evil.example", "//evil.example", "/\\evil.example", "/" + "a" * 4000):
@@ -347,7 +349,7 @@ async def test_nobody_is_sent_to_a_foreign_site(page_client):
         ({"padding": "x" * 1024 * 1024}, "is larger than"),
     ],
 )
-async def test_a_provider_that_is_not_as_it_should_be_is_told_and_passwords_still_work(
+async def test_a_misbehaving_provider_is_reported_and_passwords_still_work(
     page_client, company, described, words
 ):
     company.described = described
@@ -374,7 +376,7 @@ async def test_without_a_provider_there_is_no_button_and_no_way(backend):
         assert (await page_client.get(CALLBACK)).status == 404
 
 
-async def test_the_provider_sends_people_back_to_the_public_address(page_client):
+async def test_the_provider_redirects_users_to_the_public_url(page_client):
     url = "https://cron.example/tools/cron"
     await page_client.backend.do(SetPublicUrl(at=page_client.backend.clock.now(), url=url))
     answer = await page_client.get("/login/oidc", headers={"Host": "cron.example"})

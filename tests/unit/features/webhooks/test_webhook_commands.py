@@ -17,7 +17,7 @@ def post(url):
 @pytest.mark.parametrize(
     ("options", "does", "status"), [((), "webhook", 202), (("--report",), "ping URL", 204)]
 )
-def test_an_address_is_printed_alone_and_listed_until_it_is_withdrawn(
+def test_a_url_is_printed_alone_and_listed_until_it_is_revoked(
     croncord, node, options, does, status
 ):
     node.do(node.backend.job("deploy"))

@@ -67,7 +67,7 @@ async def test_a_pipeline_gets_the_result_in_the_same_call(api):
     assert (status, told["state"], told["exit_code"], told["ended"]) == (200, "failed", 1, True)
 
 
-async def test_the_address_to_look_again_tells_of_one_run_and_starts_nothing(api):
+async def test_the_status_url_reports_one_run_and_starts_nothing(api):
     path, made = await make(api)
     _, told = await start(api, path)
     again = urlsplit(told["again"]).path
@@ -110,7 +110,7 @@ async def test_a_repeated_call_with_its_key_starts_one_run(api):
 
 
 @pytest.mark.parametrize("end", ["withdrawn", "job deleted", "job made anew"])
-async def test_an_address_ends(api, end):
+async def test_a_webhook_expires(api, end):
     path, made = await make(api)
     if end == "withdrawn":
         assert (await api.ask("DELETE", f"{ADDRESSES}/{made['id']}")).status == 204
@@ -124,7 +124,7 @@ async def test_an_address_ends(api, end):
 
 
 @pytest.mark.parametrize("loss", ["removed", "viewer", "another person of that name"])
-async def test_it_is_worth_nothing_once_who_made_it_may_not_run_the_job(api, loss):
+async def test_a_webhook_is_invalid_once_its_creator_may_not_run_the_job(api, loss):
     headers, csrf = await api.cookie()
     await api.backend.job("deploy")
     answer = await api.ask(
@@ -150,7 +150,7 @@ async def test_it_is_worth_nothing_once_who_made_it_may_not_run_the_job(api, los
     assert (await api.get(ADDRESSES))["items"][0]["problem"] == told["detail"]
 
 
-async def test_who_guesses_has_to_wait_like_at_sign_in(api):
+async def test_guessing_is_throttled_as_at_sign_in(api):
     path, _ = await make(api)
     wrong = path[:-1] + ("a" if path[-1] != "a" else "b")
     for _ in range(SHARED_FREE_FAILURES):
@@ -249,7 +249,7 @@ async def test_values_alone_are_no_file(api):
     assert status == 403, told
 
 
-async def test_a_stranger_s_file_is_not_read(api):
+async def test_the_file_of_an_unauthenticated_caller_is_not_read(api):
     path, _ = await make(api, parameters=[FILE])
     status, _ = await start(api, path[:-1], data=b"0" * 1000)
     assert status == 404

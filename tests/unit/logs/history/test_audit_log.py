@@ -53,7 +53,7 @@ async def test_the_newest_come_first_whether_on_disk_or_not(trail, flushed):
     assert indexes(trail.page(AuditFilter(), limit=9)) == [5, 4, 3, 2, 1]
 
 
-async def test_pages_go_on_where_the_last_ended(trail):
+async def test_pages_continue_where_the_last_ended(trail):
     trail.put([entry(n) for n in range(7)])
     await trail.flush()
     seen, cursor = [], ""

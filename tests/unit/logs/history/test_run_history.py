@@ -52,7 +52,7 @@ def row(minute=0, *, job="j1", state="succeeded", reason=None, node="n1", trigge
     )
 
 
-async def test_a_row_is_seen_at_once_and_after_a_restart(tmp_path):
+async def test_a_record_is_visible_at_once_and_after_a_restart(tmp_path):
     async with ledger_at(tmp_path) as ledger:
         ledger.put([row()])
         assert ledger.get(row().id) == row()
@@ -66,7 +66,7 @@ async def test_a_row_is_seen_at_once_and_after_a_restart(tmp_path):
         assert ledger.get("0" * 24) is None
 
 
-async def test_a_page_is_newest_first_and_the_next_one_goes_on_below_it(tmp_path):
+async def test_a_page_is_newest_first_and_the_next_one_continues_below_it(tmp_path):
     async with ledger_at(tmp_path) as ledger:
         ledger.put([row(minute) for minute in range(25)])
         await ledger.flush()
@@ -122,7 +122,7 @@ async def test_two_filters_that_never_agree_end_in_bounded_cost(tmp_path, monkey
         assert ledger.page(RunFilter(node="n0", job_id="j1"), limit=9) == []
 
 
-async def test_skipped_ticks_without_skipped_ticks_are_none_before_and_after_the_disk(tmp_path):
+async def test_skipped_runs_without_skipped_runs_are_none_before_and_after_the_disk(tmp_path):
     async with ledger_at(tmp_path) as ledger:
         ledger.put([row(state="skipped", reason="overlap")])
         for _ in range(2):
@@ -195,12 +195,12 @@ def test_whatever_is_put_pages_equal_a_filtered_sorted_list(tmp_path_factory, st
     asyncio.run(play())
 
 
-def test_rows_survive_being_written_down_with_every_field():
+def test_records_are_stored_with_every_field():
     run = msgspec.structs.replace(row(), exit_code=-9, environment={"A": "b"}, cpu_seconds=0.25)
     assert unpack_run(pack_run(run)) == run
 
 
-async def test_the_failed_runs_of_a_job_that_rarely_fails_are_not_looked_for_in_all_its_rows(
+async def test_the_failed_runs_of_a_job_that_rarely_fails_are_found_without_reading_all_its_records(
     tmp_path, monkeypatch
 ):
     rows = [row(n, state="failed" if n in (100, 101) else "succeeded") for n in range(300)]
@@ -216,7 +216,7 @@ async def test_the_failed_runs_of_a_job_that_rarely_fails_are_not_looked_for_in_
     assert len(seeks) <= 4
 
 
-async def test_a_ledger_of_an_older_version_gets_its_missing_index_when_it_is_opened(tmp_path):
+async def test_a_run_history_of_an_older_version_gets_its_missing_index_when_it_is_opened(tmp_path):
     rows = [row(minute) for minute in range(30)]
     async with ledger_at(tmp_path) as ledger:
         ledger.put(rows)

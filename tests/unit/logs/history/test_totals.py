@@ -227,7 +227,7 @@ async def test_days_expire_after_thirteen_months_and_are_not_copied_back(members
     assert await counted(history) == expected(runs[1:])
 
 
-async def test_busy_day_has_exact_figures_and_is_copied_in_pieces(members, monkeypatch):
+async def test_busy_day_has_exact_totals_and_is_copied_in_pieces(members, monkeypatch):
     monkeypatch.setattr(totals_cell, "SUMMED_FROM", 50)
     monkeypatch.setattr(totals_cell, "_PIECE_RUNS", 25)
     monkeypatch.setattr(totals_cell, "_PIECE_BYTES", 10)

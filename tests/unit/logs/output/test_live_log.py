@@ -57,7 +57,7 @@ async def test_the_beginning_of_a_frame_is_not_readable_but_need_not_be_fed_agai
     assert log.read(0, 100) == A + B
 
 
-async def test_a_hole_is_refused_with_the_place_to_go_on(log):
+async def test_a_gap_is_rejected_with_the_offset_to_continue_from(log):
     log.feed(0, A)
     with pytest.raises(Conflict, match="missing") as refused:
         log.feed(len(A) + 1, B)
@@ -83,7 +83,7 @@ async def test_what_was_dropped_is_counted_and_its_place_is_marked(log):
     assert log.source_end == len(A + B + C + end(9))
 
 
-async def test_the_feeder_goes_on_in_its_own_count_after_a_drop(log):
+async def test_the_writer_continues_at_its_own_offset_after_a_drop(log):
     log.feed(0, A)
     log.feed(len(A), B, drop=WHY)
     assert log.taken == len(A + B)
@@ -113,7 +113,7 @@ async def test_a_reader_may_begin_at_any_frame_and_nowhere_else(log):
                 log.read(offset, 10)
 
 
-async def test_a_reader_gets_no_more_than_about_what_it_asked_for(log):
+async def test_a_reader_gets_about_as_much_as_it_requested_at_most(log):
     data = b"".join(out(b"x" * 1000) for _ in range(500))
     log.feed(0, data)
     assert 1 <= len(log.read(0, 100_000)) <= 100_000 + CHUNK_BYTES + 1008
@@ -156,7 +156,7 @@ async def test_blocks_hold_whole_frames_and_counters_that_add_up(log):
     assert all(BLOCK_BYTES <= block.header.size < 3 * BLOCK_BYTES for block in cut)
 
 
-async def test_one_closed_while_the_disk_writes_that_nobody_feeds_it_is_closed_on_disk(log):
+async def test_a_log_that_is_closed_while_its_idle_state_is_written_is_closed_on_disk(log):
     logs = LiveLogs(1, lambda: 0.0)
     logs.add(log, is_new=True)
     logs.feed(log, 0, A)

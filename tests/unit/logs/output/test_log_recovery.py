@@ -93,7 +93,7 @@ async def test_a_damaged_journal_entry_costs_what_follows_and_nothing_before(tmp
     assert "is missing bytes" in caplog.text
 
 
-async def test_a_damaged_output_is_written_anew_when_its_feeder_comes_back(tmp_path, caplog):
+async def test_a_damaged_log_is_written_again_when_its_writer_returns(tmp_path, caplog):
     data = numbered(9000)
     async with store_at(tmp_path) as store:
         await write(store, KEY, data, close=False)
@@ -113,7 +113,7 @@ async def test_a_damaged_output_is_written_anew_when_its_feeder_comes_back(tmp_p
         assert await store.open(OTHER, started_at=NOMINAL) == len(data)
 
 
-async def test_an_output_opened_while_its_deletion_waits_begins_anew(tmp_path):
+async def test_a_log_opened_while_its_deletion_is_pending_starts_empty(tmp_path):
     async with store_at(tmp_path) as store:
         await write(store, KEY, numbered(3), end())
         store.local._live.delete(pack(KEY))

@@ -50,7 +50,7 @@ async def test_a_line_is_found_with_its_number_and_offset_live_and_closed(tmp_pa
         assert await found(store, order("two", after=4)) == expected[1:]
 
 
-async def test_a_line_that_comes_in_pieces_is_one_line(tmp_path):
+async def test_a_line_that_arrives_in_pieces_is_one_line(tmp_path):
     pieces = b"".join(encode_frame(STDOUT, bytes([byte]), 0) for byte in b"needle in hay\nno\n")
     async with store_at(tmp_path) as store:
         await write(store, KEY, numbered(9000), pieces, numbered(9000), end())

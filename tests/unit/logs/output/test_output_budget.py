@@ -50,7 +50,7 @@ async def test_beyond_its_budget_output_is_dropped_and_the_place_and_the_reason_
     assert gap_bytes(gap) == info.truncated_bytes
 
 
-async def test_a_script_waits_for_nothing_and_goes_on_being_kept_when_there_is_room(small):
+async def test_a_script_never_waits_and_its_log_is_kept_again_when_there_is_room(small):
     at = await fill(small)
     small.budget._bytes_max = 100_000_000
     rest = out("there is room again\n")

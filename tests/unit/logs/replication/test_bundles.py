@@ -44,7 +44,7 @@ async def test_a_long_output_among_them_is_copied_by_itself(tmp_path):
         assert len(n1.server.asked) == 2
 
 
-async def test_a_node_of_an_older_release_is_asked_for_each(tmp_path):
+async def test_a_node_of_an_older_release_gets_one_request_per_log(tmp_path):
     async def unknown(_address, _keys):
         raise NotFound("there is no such call")
 
@@ -58,7 +58,7 @@ async def test_a_node_of_an_older_release_is_asked_for_each(tmp_path):
         assert all(n2.store.status(key).info == infos[key] for key in KEYS)
 
 
-async def test_what_does_not_have_the_agreed_digest_is_not_kept(tmp_path):
+async def test_what_does_not_have_the_committed_digest_is_not_kept(tmp_path):
     key = KEYS[0]
     async with members(tmp_path) as (n1, n2):
         info = await write(n1.store, key, out("a\n"), out("b\n"), end())
@@ -90,7 +90,7 @@ async def test_what_another_node_does_not_hold_comes_once_it_does(tmp_path):
         assert n2.store.status(late).info == info
 
 
-async def test_runs_that_have_not_begun_are_asked_for_in_one_call(tmp_path):
+async def test_runs_that_have_not_started_are_queried_in_one_call(tmp_path):
     async with members(tmp_path) as (n1, n2):
         for key in KEYS:
             n2.replicator.want(key, ["n1", "n2"], None)
@@ -106,7 +106,7 @@ async def test_runs_that_have_not_begun_are_asked_for_in_one_call(tmp_path):
         await eventually(lambda: n2.replicator.wanted == {KEYS[0]})
 
 
-async def test_a_run_is_not_asked_for_before_its_time_unless_it_ended(tmp_path):
+async def test_a_run_is_not_queried_before_its_time_unless_it_ended(tmp_path):
     async with members(tmp_path) as (n1, n2):
         n2.replicator.want(KEYS[0], ["n1", "n2"], None, starts_in_seconds=3600)
         infos = await small_outputs(n1, KEYS[:1])
@@ -115,7 +115,7 @@ async def test_a_run_is_not_asked_for_before_its_time_unless_it_ended(tmp_path):
         assert n1.server.asked == [WHOLE]
 
 
-async def test_what_is_dropped_is_not_asked_for(tmp_path):
+async def test_a_dropped_log_is_not_requested(tmp_path):
     async with members(tmp_path) as (n1, n2):
         infos = await small_outputs(n1, KEYS[:2])
         n2.replicator.want(KEYS[0], ["n1", "n2"], infos[KEYS[0]])
@@ -126,7 +126,7 @@ async def test_what_is_dropped_is_not_asked_for(tmp_path):
         assert n2.store.status(KEYS[0]) is None
 
 
-async def test_in_a_burst_only_what_prints_and_goes_on_is_followed(tmp_path):
+async def test_in_a_burst_only_active_runs_with_output_are_followed(tmp_path):
     silent, loud, *ended = KEYS
     async with members(tmp_path) as (n1, n2):
         await n1.store.open(silent, started_at=NOMINAL)

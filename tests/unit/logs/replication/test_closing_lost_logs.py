@@ -287,7 +287,7 @@ async def test_a_writer_whose_disk_lost_the_end_gets_it_from_the_others(tmp_path
         await it.until_whole(it.writer, it.one, it.two)
 
 
-async def test_a_writer_that_comes_back_with_something_else_takes_what_was_agreed(tmp_path):
+async def test_a_writer_that_returns_with_other_data_takes_the_committed_log(tmp_path):
     async with scene(tmp_path) as it:
         await it.write(INLINE)
         await it.until_held(len(INLINE), it.one, it.two)
@@ -353,7 +353,7 @@ async def test_log_that_a_rebooted_worker_uploads_to_another_member_reaches_all_
         assert await framed(it.two.store, it.key) == LINES + rest
 
 
-async def test_a_byte_is_confirmed_once_a_majority_has_it_on_disk(tmp_path):
+async def test_a_byte_is_confirmed_once_a_quorum_has_it_on_disk(tmp_path):
     async with scene(tmp_path) as it:
         await it.write(LINES)
         printed = it.writer.store.status(it.key).info.bytes

@@ -41,7 +41,7 @@ def test_a_removed_keeper_is_replaced_by_one_node_the_same_wherever_it_is_comput
 
 
 @pytest.mark.parametrize("members", [[], ["n8", "n9"]])
-def test_nobody_replaces_keepers_that_are_all_gone(members):
+def test_a_replica_set_that_is_entirely_gone_is_not_replaced(members):
     assert keepers("r", ("n1", "n2"), members) == ()
 
 
@@ -103,7 +103,7 @@ def test_the_executing_node_and_a_replacement_ask_too(name):
     assert set(node.asked) == {KEY}
 
 
-def test_what_is_whole_given_up_or_somebody_elses_is_not_asked_for():
+def test_a_log_that_is_complete_abandoned_or_not_ours_is_not_requested():
     whole = LogStatus(size=9, complete=True, info=WHOLE)
     given_up = Node("n2", rows=[RUN])
     given_up.given_up = True

@@ -233,7 +233,7 @@ async def test_the_replacement_of_a_removed_member_copies_its_logs_also_after_a_
 
 
 @pytest.mark.full
-async def test_logs_that_the_others_deleted_are_given_up_for_good_and_block_nothing(site):
+async def test_logs_that_the_others_deleted_are_given_up_permanently_and_block_nothing(site):
     n3, count = site.n3, survey.COPYING_MAX + 20
     deleted = await site.ran(count, days_ago=1)
     (oldest,) = await site.ran(1, on=[site.n2], days_ago=2)

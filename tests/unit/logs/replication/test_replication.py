@@ -81,7 +81,9 @@ async def test_both_nodes_restart_at_random_and_the_copy_is_equal_in_the_end(tmp
         assert n2.store.status(KEY).info == info
 
 
-async def test_when_the_writer_dies_the_prefix_stays_readable_and_its_followers_are_told(tmp_path):
+async def test_when_the_writer_dies_the_prefix_stays_readable_and_its_followers_get_an_error(
+    tmp_path,
+):
     async with members(tmp_path, 3) as (n1, n2, n3):
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
@@ -133,7 +135,7 @@ async def test_a_finished_output_is_taken_from_any_node_that_has_it(tmp_path):
         assert await framed(n3.store, KEY) == numbered(8000) + end()
 
 
-async def test_a_copy_that_is_there_is_not_asked_for_again(tmp_path):
+async def test_an_existing_copy_is_not_requested_again(tmp_path):
     async with members(tmp_path) as (n1, n2):
         info = await write(n1.store, KEY, numbered(10), end())
         n2.replicator.want(KEY, ["n1", "n2"], info)
@@ -217,7 +219,7 @@ async def test_any_node_reads_what_another_holds(tmp_path):
             await text(n3.store, KEY, holders=["n1", "n2"])
 
 
-async def test_a_reader_elsewhere_follows_and_goes_on_with_another_node_when_one_dies(tmp_path):
+async def test_a_reader_elsewhere_follows_and_continues_with_another_node_when_one_dies(tmp_path):
     async with members(tmp_path, 3) as (n1, n2, n3):
         at = await n1.store.open(KEY, started_at=NOMINAL)
         n2.replicator.want(KEY, ["n1", "n2"], None)
@@ -340,7 +342,7 @@ async def test_a_copy_with_all_bytes_of_a_finished_log_needs_no_other_node(tmp_p
         assert await text(n2.store, KEY, holders=["n1"], expected_bytes=info.bytes) == b"all\n"
 
 
-async def test_a_change_of_mind_reaches_a_copy_that_follows_a_silent_writer(tmp_path):
+async def test_a_changed_request_reaches_a_copy_that_follows_an_idle_writer(tmp_path):
     async with members(tmp_path, 3) as (n1, n2, n3):
         await write(n1.store, KEY, out("never closed\n"), close=False)
         info = await write(n3.store, KEY, out("never closed\n"), out("more\n"), end())

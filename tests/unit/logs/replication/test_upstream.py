@@ -123,7 +123,7 @@ async def collect(stream):
     return b"".join([data async for data in stream])
 
 
-async def test_what_goes_wrong_is_told_to_every_reader_and_the_next_one_begins_anew():
+async def test_an_error_reaches_every_reader_and_the_next_one_starts_over():
     deleted = asyncio.Event()
 
     class Broken(Source):

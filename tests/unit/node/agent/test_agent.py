@@ -45,7 +45,7 @@ async def test_an_assigned_run_is_claimed_started_and_reported(world):
         (Play(seconds=9), {"timeout_seconds": 2}, RunState.TIMED_OUT, Reason.TIMEOUT),
     ],
 )
-async def test_an_end_is_told_as_it_was(world, play, spec, state, reason):
+async def test_the_result_is_reported_as_it_was(world, play, spec, state, reason):
     await world.job(**spec)
     run_id = await world.trigger(play)
     await world.pass_time(4)
@@ -134,7 +134,7 @@ async def test_a_node_that_is_held_up_after_a_look_at_a_clock_starts_nothing_ear
     assert instant >= world.run(run_id).due_at
 
 
-async def test_no_row_says_that_a_script_began_before_its_instant(world):
+async def test_no_record_says_that_a_script_started_before_its_time(world):
     run_id = await world.trigger(Play(seconds=2), due_in=1)
     await world.pass_time(2)
     world.offset_ms = 3  # it is measured again and again, on busy machines
@@ -172,7 +172,7 @@ async def test_what_arrives_while_a_claim_is_under_way_goes_into_one_next_claim(
     assert len(world.commands(ClaimRuns)) <= 3
 
 
-async def test_the_results_of_scripts_that_end_together_are_agreed_together(world):
+async def test_the_results_of_scripts_that_end_together_are_committed_together(world):
     run_ids = [await world.trigger(Play(seconds=600)) for _ in range(20)]
     await world.pass_time(1)
     for part in world.machine.parts.values():
@@ -193,7 +193,7 @@ async def test_a_claim_or_result_that_gets_lost_is_repeated_and_nothing_starts_t
     assert world.machine.starts == [LogKey(run_id, 1)]
 
 
-async def test_without_a_majority_nothing_starts(world):
+async def test_without_a_quorum_nothing_starts(world):
     run_id = await world.trigger()
     world.replica.no_leader = True
     await world.pass_time(30)
@@ -289,7 +289,9 @@ async def test_what_the_leader_gave_out_earlier_is_made_ready_earlier(world, giv
     ("jobs", "jitter_seconds", "head_start"),
     [(1, 0, HEAD_START_SECONDS), (1, 60, HEAD_START_SECONDS), (90, 60, BURST_HEAD_START_SECONDS)],
 )
-def test_one_of_many_is_known_by_when_its_tick_was_decided(jobs, jitter_seconds, head_start):
+def test_one_of_many_is_known_by_when_its_scheduled_run_was_decided(
+    jobs, jitter_seconds, head_start
+):
     cluster = Cluster("n1")
     for number in range(jobs):
         cluster.add_job(f"job{number}", jitter_seconds=jitter_seconds)

@@ -19,7 +19,7 @@ from tests.support.builders import node
 ME = "n1"
 
 
-async def test_a_result_waits_for_a_majority_even_over_a_restart(world):
+async def test_a_result_waits_for_a_quorum_even_over_a_restart(world):
     run_id = await world.trigger(Play(seconds=1, exit_code=4))
     await world.pass_time(0.5)
     world.replica.no_leader = True
@@ -44,7 +44,7 @@ async def test_a_kill_is_carried_out_after_a_restart(world):
     assert world.run(run_id).state is RunState.KILLED
 
 
-async def test_a_kill_that_was_agreed_needs_no_majority_to_be_carried_out_after_a_restart(world):
+async def test_a_kill_that_was_committed_needs_no_quorum_to_be_carried_out_after_a_restart(world):
     run_id = await world.trigger(Play(seconds=60))
     await world.pass_time(1)
     await world.crash()
@@ -119,7 +119,7 @@ async def test_a_claimed_run_that_never_started_is_too_late_after_its_window(wor
     assert world.machine.starts == []
 
 
-async def test_a_late_start_waits_for_the_word_of_a_majority(world):
+async def test_a_late_start_waits_for_confirmation_by_a_quorum(world):
     run_id = await world.trigger(due_in=1.5)
     await world.pass_time(0.5)
     await world.crash()
@@ -178,7 +178,7 @@ async def test_a_run_the_runner_never_heard_of_is_not_started_on_a_guess(
         ("the disk went back", RunState.LOST),
     ],
 )
-async def test_a_due_run_whose_claim_was_agreed_when_its_node_died(world, since, state):
+async def test_a_due_run_whose_claim_was_committed_when_its_node_died(world, since, state):
     unsubscribe = world.replica.subscribe(
         lambda _index, command, _outcome: isinstance(command, ClaimRuns) and world.life.cancel()
     )
@@ -244,7 +244,7 @@ async def test_notes_of_a_disk_that_went_back_start_nothing(world):
     assert (world.run(run_id).state, world.machine.starts) == (RunState.LOST, [])
 
 
-async def test_a_run_declared_lost_goes_on_and_the_truth_replaces_it(world):
+async def test_a_run_declared_lost_continues_and_its_real_result_replaces_that(world):
     run_id = await world.trigger(Play(seconds=10))
     await world.pass_time(1)
     await world.declare_lost(run_id)
@@ -309,7 +309,7 @@ async def test_no_other_run_of_the_job_starts_beside_one_that_was_taken_for_lost
     assert world.machine.starts == [LogKey(lost, 1), LogKey(other, 1)]
 
 
-async def test_what_waits_for_another_run_goes_on_when_its_job_allows_both(world):
+async def test_what_waits_for_another_run_continues_when_its_job_allows_both(world):
     await know(world)
     await world.job(overlap="queue_all")
     lost = await world.trigger(Play(seconds=1000))
@@ -349,7 +349,7 @@ async def test_an_attempt_that_was_replaced_elsewhere_is_ended(world):
     assert world.machine.parts == {}
 
 
-async def test_an_attempt_whose_row_the_state_has_let_go_of_is_ended(world):
+async def test_an_attempt_whose_record_the_state_has_dropped_is_ended(world):
     await world.job(delivery="at_least_once")
     run_id = await world.trigger(Play(seconds=1000))
     await world.pass_time(1)

@@ -43,7 +43,7 @@ async def test_the_last_note_about_an_attempt_is_there_after_a_restart(path):
     again.close()
 
 
-async def test_notes_tell_whether_the_machine_was_restarted_since(path):
+async def test_notes_show_whether_the_machine_was_restarted_since(path):
     path.parent.mkdir()
     path.write_text("starting ra 1\n")  # as the first release wrote them
     told = []
@@ -141,7 +141,7 @@ async def test_a_file_that_grows_is_written_afresh_and_loses_nothing(path, monke
     again.close()
 
 
-async def test_a_disk_that_refuses_is_told_and_the_note_is_not_taken_as_made(path, monkeypatch):
+async def test_a_disk_error_is_reported_and_the_note_does_not_count_as_written(path, monkeypatch):
     journal = opened(path)
     await journal.write(Note.CLAIMING, [A])
 

@@ -27,7 +27,7 @@ from tests.support.manual_clock import ManualClock
         ),
     ],
 )
-def test_what_refuses_is_told_until_it_takes_writes_again(refusal, failure, told):
+def test_an_unwritable_disk_is_reported_until_it_accepts_writes_again(refusal, failure, told):
     status = SimpleNamespace(refusal=refusal, rolled_back=False)
     check = DiskCheck(
         replica=SimpleNamespace(status=lambda: status),
@@ -37,7 +37,7 @@ def test_what_refuses_is_told_until_it_takes_writes_again(refusal, failure, told
     assert [(found.verdict, found.message) for found in check.look()] == told
 
 
-async def test_a_disk_that_went_back_is_told_for_a_while_after_it_was_filled():
+async def test_a_rolled_back_disk_is_reported_for_a_while_after_it_caught_up():
     clock = ManualClock(datetime(2026, 3, 1, tzinfo=UTC))
     status = SimpleNamespace(refusal="", rolled_back=True, is_settled=False)
     check = DiskCheck(replica=SimpleNamespace(status=lambda: status), clock=clock, stores={})
@@ -51,7 +51,7 @@ async def test_a_disk_that_went_back_is_told_for_a_while_after_it_was_filled():
     assert check.look() == ()
 
 
-def test_output_that_is_dropped_for_want_of_room_is_told():
+def test_output_that_is_dropped_for_want_of_room_is_reported():
     status = SimpleNamespace(refusal="", rolled_back=False)
     check = DiskCheck(
         replica=SimpleNamespace(status=lambda: status),

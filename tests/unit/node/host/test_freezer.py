@@ -37,7 +37,7 @@ def sleeper():
     process.wait()
 
 
-def test_it_stands_still_and_goes_on_though_a_watcher_and_the_request_die(sleeper):
+def test_a_frozen_node_continues_though_a_watcher_and_the_request_die(sleeper):
     command = [sys.executable, "-I", "-S", "-c", WORKER, freezer_worker.__file__]
     with subprocess.Popen([*command, str(sleeper.pid), "600"], stdin=subprocess.PIPE) as watcher:
         wait_for_state(sleeper.pid, "T")

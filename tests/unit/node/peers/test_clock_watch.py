@@ -78,7 +78,7 @@ async def test_of_a_leader_with_an_older_release_its_own_estimate_is_taken(other
     assert others.watch.ahead_of_leader_ms() == -7
 
 
-async def test_who_does_not_answer_is_not_waited_for_for_ever(others):
+async def test_the_wait_for_an_unresponsive_node_is_bounded(others):
     others.trouble = {node(name).http: Unreachable("no answer") for name in ("n2", "n3")}
     await others.watch.look()
     assert others.clock.is_settled

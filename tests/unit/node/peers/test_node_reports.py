@@ -43,7 +43,7 @@ async def test_a_clock_is_called_slow_only_when_reports_say_so_for_some_time(rep
     assert await offsets_after(reports) == believed
 
 
-async def test_who_has_not_reported_since_the_election_or_for_a_while_is_quiet():
+async def test_a_node_without_a_report_since_the_election_or_for_a_while_is_quiet():
     clock = ManualClock(NOON)
     book = NodeReports(clock)
     book.record(told_at(clock.now()))

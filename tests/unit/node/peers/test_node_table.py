@@ -170,7 +170,7 @@ async def test_one_report_recovers_from_a_lost_reply_a_restart_and_an_election(l
     assert fleet.tables[leader].scripts().keys() == {"w1"}
 
 
-async def test_a_silent_worker_ages_and_a_removed_one_disappears():
+async def test_an_unreachable_worker_ages_and_a_removed_one_disappears():
     fleet = Fleet(3)
     await fleet.second()
     del fleet.workers["w0"], fleet.workers["w1"]

@@ -47,14 +47,14 @@ async def answers_of(backend, **told):
     return check.answers()
 
 
-async def test_each_node_is_asked_who_leads(backend):
+async def test_each_node_is_asked_for_its_leader(backend):
     assert await answers_of(backend, n2=LED, n3=Unreachable("no")) == {
         "n2": PeerAnswer(LED),
         "n3": PeerAnswer(None, "is not responding"),
     }
 
 
-async def test_an_older_release_tells_only_whether_it_is_ready(backend):
+async def test_an_older_release_reports_only_whether_it_is_ready(backend):
     told = await answers_of(backend, n2=NotFound("no"), n3=NotFound("no"), ready=[N2])
     assert told == {
         "n2": PeerAnswer(PeerStatus(has_leader=True)),
@@ -75,12 +75,12 @@ async def test_a_member_that_leads_another_cluster_is_not_taken_for_the_leader(b
     assert answers["n2"] == PeerAnswer(None, "belongs to a different cluster")
 
 
-async def test_while_a_leader_is_heard_nobody_is_asked(backend):
+async def test_no_node_is_asked_while_a_leader_is_heard(backend):
     backend.replica.state_of_things = ""
     assert await answers_of(backend, n2=AssertionError("asked"), n3=AssertionError("asked")) == {}
 
 
-async def test_nodes_that_moved_are_met_by_what_a_person_gave_and_tell_where_they_are_now(backend):
+async def test_moved_nodes_are_found_at_the_given_address_and_report_their_new_one(backend):
     """Only members of this cluster count, whoever has got an old address meanwhile."""
     met = {}
     own = backend.replica.state.cluster_id

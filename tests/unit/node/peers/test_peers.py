@@ -68,7 +68,7 @@ async def streamed(peers, url, *, offset=0, follow=False):
     return b"".join([data async for data in stream])
 
 
-async def test_a_node_tells_who_leads_to_those_that_know_the_secret(stack, store):
+async def test_a_node_names_the_leader_to_callers_that_know_the_secret(stack, store):
     told = PeerStatus(name="n2", leader="n1", has_leader=True)
     server = await serve(stack, store, status=lambda: told)
     assert await (await call(stack)).status(server.url) == told
@@ -159,7 +159,7 @@ async def test_a_quiet_output_is_followed_through_reconnections(stack, store, mo
     assert await reading == out("0\n") + out("1\n") + out("2\n") + end()
 
 
-async def test_a_copy_that_nobody_feeds_is_broken_off_and_not_taken_for_complete(stack, store):
+async def test_a_copy_without_a_writer_is_interrupted_and_not_taken_for_complete(stack, store):
     await write(store, KEY, out("half\n"), close=False)
     server = await serve(stack, store)
     peers = await call(stack)
@@ -210,7 +210,7 @@ async def test_an_answer_that_makes_no_sense_is_an_error_of_that_node(stack, ans
         await peers.log_status(f"http://127.0.0.1:{port}", KEY)
 
 
-async def test_without_the_right_secret_and_clock_nothing_is_told(stack, store):
+async def test_without_the_right_secret_and_clock_nothing_is_disclosed(stack, store):
     await write(store, KEY, numbered(10), end())
     server = await serve(stack, store)
     long_ago = ManualClock(datetime(2020, 1, 1, tzinfo=UTC))
@@ -223,7 +223,7 @@ async def test_without_the_right_secret_and_clock_nothing_is_told(stack, store):
             await peers.send_vitals(server.url, VITALS)
 
 
-async def test_the_time_is_told_also_to_a_node_whose_clock_is_wrong(stack, store):
+async def test_the_time_is_returned_also_to_a_node_whose_clock_is_wrong(stack, store):
     server = await serve(stack, store)
     wrong = ManualClock(datetime(2020, 1, 1, tzinfo=UTC))
     before = SystemClock().now()

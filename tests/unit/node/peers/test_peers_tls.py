@@ -86,7 +86,7 @@ async def test_while_tls_is_allowed_an_address_is_called_as_it_is_written(serve,
     assert await peers.log_status(server.url, KEY) is None
 
 
-async def test_who_allows_tls_answers_nodes_without_it(serve, caller):
+async def test_a_node_that_allows_tls_answers_nodes_without_it(serve, caller):
     server, peers = await serve(required=False), caller(tls=False)
     assert await peers.log_status(server.url.replace("https", "http"), KEY) is None
 
@@ -116,7 +116,7 @@ async def test_a_certificate_for_another_host_gets_no_call(serve, caller):
         await peers.log_status(server.url.replace("127.0.0.1", "0.0.0.0"), KEY)  # noqa: S104
 
 
-async def test_a_caller_of_another_authority_is_not_answered(serve, caller):
+async def test_a_caller_of_another_ca_is_not_answered(serve, caller):
     server = await serve()
     outsider = caller(authority=OUTSIDER)
     outsider._tls.contexts.caller.load_verify_locations(server._tls.files.ca)

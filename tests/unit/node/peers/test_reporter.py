@@ -62,7 +62,7 @@ def measure(_runs, _index):
     return vitals("n3", NOON)
 
 
-async def test_a_new_leader_is_told_at_once_and_the_old_one_is_not_waited_for(monkeypatch):
+async def test_a_new_leader_gets_a_report_at_once_and_the_old_one_is_not_waited_for(monkeypatch):
     monkeypatch.setattr("croncord.node.peers.reporter.PERIOD_SECONDS", 3600)
     replica = SoloReplica("n3")
     await replica.start()

@@ -17,12 +17,12 @@ def test_without_a_name_it_is_the_user_of_this_program():
     assert find_account(own.pw_name) == account
 
 
-def test_a_name_nobody_has_is_refused():
+def test_an_unknown_user_name_is_rejected():
     with pytest.raises(StartRefused, match="the user zaphod does not exist on this node"):
         find_account("zaphod")
 
 
-def test_only_root_may_start_scripts_as_somebody_else(monkeypatch):
+def test_only_root_may_start_scripts_as_another_user(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: pwd.getpwnam("daemon").pw_uid)
     assert not find_account("daemon").is_other
     with pytest.raises(StartRefused, match="is not running as root on this node"):

@@ -139,7 +139,7 @@ async def test_of_another_users_run_only_that_users_files_are_taken(memory_logs,
     assert told == '1 artifact was not stored ("mine": owned by another user)'
 
 
-async def test_a_storing_that_was_broken_off_goes_on_with_the_same_bytes(
+async def test_a_storing_that_was_broken_off_continues_with_the_same_bytes(
     memory_logs, tmp_path, monkeypatch
 ):
     left = {"big": random.Random(1).randbytes(MEGABYTE), "small": b"before"}

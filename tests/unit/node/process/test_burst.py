@@ -58,7 +58,7 @@ async def test_output_and_result_wait_for_the_last_start_and_are_whole(
 
 
 @pytest.mark.parametrize(("apart_seconds", "patience_seconds"), [(1, 600), (0, 0.1)])
-async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
+async def test_a_start_that_hangs_delays_only_its_own_burst_and_for_a_limited_time(
     bench, straggler, monkeypatch, apart_seconds, patience_seconds
 ):
     monkeypatch.setattr(burst, "PATIENCE_SECONDS", patience_seconds)
@@ -71,7 +71,7 @@ async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
     await slow
 
 
-async def test_one_that_is_ended_before_the_instant_waits_for_nobody():
+async def test_a_start_that_is_cancelled_before_its_time_waits_for_nothing():
     instant = time.monotonic() + 600
     both = burst.Burst(0.0).joined_by(instant).joined_by(instant)
     both.note_start()

@@ -208,7 +208,7 @@ def test_limits_in_the_words_of_version_2(tmp_path):
     }
 
 
-def test_who_could_not_leave_the_group_again_does_not_kill_itself_with_it(tmp_path):
+def test_a_process_that_could_not_leave_the_group_does_not_kill_itself_with_it(tmp_path):
     files(tmp_path, "cgroup.procs", "cgroup.kill")
     group = Cgroup({"members": str(tmp_path), "outside": str(tmp_path / "gone")})
     group.join()
@@ -255,7 +255,7 @@ def test_which_limit_the_kernel_had_to_hold(tmp_path, name, text, told):
         assert group.broken(memory=True, processes=True) == ""
 
 
-def test_a_group_that_is_gone_has_nobody_and_is_removed(tmp_path):
+def test_a_group_that_is_gone_has_no_processes_and_is_removed(tmp_path):
     group = Cgroup({"members": str(tmp_path / "gone")})
     group.kill()
     assert (group.pids(), group.broken(memory=True, processes=True), group.cpu_seconds()) == (

@@ -153,7 +153,7 @@ def test_a_mount_point_stays_reachable_through_a_link(data, monkeypatch, caplog)
     assert "cannot move" in caplog.text
 
 
-def test_a_person_s_home_is_not_rearranged(tmp_path):
+def test_the_home_of_a_real_user_is_not_rearranged(tmp_path):
     shell(tmp_path, "mkdir -p home/ada; echo 1 >home/ada/notes")
     assert job(tmp_path / "home/ada", "cat notes; test ! -L ../notes") == ["1"]
 

@@ -360,7 +360,7 @@ async def test_a_store_that_refuses_for_a_while_loses_nothing(bench, monkeypatch
     assert bench.logs.output(key) == b"kept\n"
 
 
-async def test_a_store_that_goes_on_refusing_does_not_hold_the_result_for_ever(bench, monkeypatch):
+async def test_a_store_that_keeps_failing_does_not_hold_the_result_forever(bench, monkeypatch):
     monkeypatch.setattr(supervision, "_RETRY_SECONDS", 0.01)
     monkeypatch.setattr(supervision, "STORE_SECONDS", 0.05)
 
@@ -397,7 +397,7 @@ async def test_the_same_attempt_is_started_once(bench, tmp_path):
     assert (tmp_path / "witness").read_text() == "x\n"
 
 
-async def test_an_attempt_nobody_knows_is_not_found(bench):
+async def test_an_unknown_attempt_is_not_found(bench):
     for call in (
         bench.runner.wait(LogKey("x", 1)),
         bench.runner.kill(LogKey("x", 1), grace_seconds=0),
@@ -454,7 +454,7 @@ async def test_what_a_zygote_had_no_room_for_starts_once(bench, tmp_path, then):
     assert sorted(map(int, witness.read_text().split())) == list(range(20))
 
 
-async def test_a_long_path_to_the_runs_is_no_trouble(tmp_path, bench):
+async def test_a_long_path_to_the_runs_works(tmp_path, bench):
     bench.runs = tmp_path / ("d" * 120) / ("e" * 120)
     await bench.runner.stop()
     bench.runner = bench.fresh_runner()
@@ -464,7 +464,7 @@ async def test_a_long_path_to_the_runs_is_no_trouble(tmp_path, bench):
     assert (await bench.runner.wait(key)).outcome == "killed"
 
 
-async def test_what_a_script_tells_about_itself_comes_back_with_its_result(bench):
+async def test_annotations_of_a_script_are_returned_with_its_result(bench):
     gate = bench.gate()
     script = f"echo ::progress 10; echo ::notice half >&2; printf '::pro'; {gate}; "
     script += "echo gress 50; echo ::output file=x; echo ::unknown y; echo ::metric rows=7"
@@ -491,7 +491,7 @@ async def test_progress_is_known_while_the_script_runs_and_not_afterwards(bench,
     await bench.runner.kill(silent, grace_seconds=0)
 
 
-async def test_what_a_script_told_before_the_daemon_restarted_is_not_forgotten(bench):
+async def test_annotations_from_before_a_daemon_restart_are_kept(bench):
     gate = bench.gate()
     key = await bench.launch(f"echo ::notice before; echo ready; {gate}; echo ::notice after")
     await bench.logs.until_output(key, b"ready")

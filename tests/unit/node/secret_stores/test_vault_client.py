@@ -55,7 +55,7 @@ async def test_deleted_and_destroyed_version(reader, vault):
         assert text in await failure(reader, "vault:secret/data/shop/old#key")
 
 
-async def test_token_file_as_people_save_it(configured, vault, tmp_path):
+async def test_token_file_as_users_save_it(configured, vault, tmp_path):
     file, token = tmp_path / "token", vault.new_token()
     reader = configured(vault_address=vault.url, vault_token_file=file)
     assert "cannot be read" in await failure(reader, DB)
@@ -153,7 +153,7 @@ async def test_temporary_errors_are_retried(mock):
 
 
 @pytest.mark.usefixtures("retries")
-async def test_retry_after_beyond_the_time_limit_ends_the_read(mock):
+async def test_retry_after_beyond_the_timeout_ends_the_read(mock):
     it = await mock(web.Response(status=429, headers={"Retry-After": "3600"}))
     assert "Raise the quota" in await failure(it, MOCKED)
 

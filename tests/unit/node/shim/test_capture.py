@@ -125,7 +125,7 @@ def test_head_and_tail_are_kept_whatever_the_pieces(spool, pieces, head, tail):
     assert frames[-1].stream == END
 
 
-def test_the_cut_lies_between_head_and_tail_and_the_reader_was_told_when_it_began(spool):
+def test_the_cut_lies_between_head_and_tail_and_the_reader_is_informed_when_it_begins(spool):
     capture = Capture(spool, 4, 3)
     for data in (b"abcd", b"efgh", b"ijkl"):
         capture.take(STDOUT, data)

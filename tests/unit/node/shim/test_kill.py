@@ -189,7 +189,7 @@ async def test_a_second_kill_shortens_the_grace(bench):
     assert (end.outcome, end.signal) == ("killed", signal.SIGKILL)
 
 
-async def test_a_script_is_ended_at_its_time_limit_and_keeps_what_it_printed(bench):
+async def test_a_script_is_ended_at_its_timeout_and_keeps_what_it_printed(bench):
     key, end = await bench.run_to_timeout(
         "trap '' TERM\necho before; setsid sleep 60 &",
         "while :; do sleep 1; done",
@@ -294,7 +294,7 @@ def test_a_name_full_of_parentheses_and_spaces_does_not_confuse_the_process_tabl
         child.wait()
 
 
-def test_without_lists_of_children_the_process_table_tells_the_same(monkeypatch):
+def test_without_lists_of_children_the_process_table_gives_the_same_result(monkeypatch):
     child = subprocess.Popen(["/bin/sh", "-c", "sleep 60 & wait"], start_new_session=True)
     try:
         wait_until(lambda: below(child.pid))
@@ -314,7 +314,7 @@ def test_the_search_spares_the_searcher_and_its_ancestors(monkeypatch):
     assert 1 not in found
 
 
-def test_where_nobody_can_look_the_script_is_ended_and_the_rest_is_not_said_to_be_gone():
+def test_without_access_to_the_process_table_the_script_is_ended_and_the_rest_is_not_reported_gone():
     def fail():
         raise OSError(errno.EMFILE, "Too many open files")
         yield

@@ -46,7 +46,7 @@ async def test_a_run_has_a_group_of_its_own_that_is_gone_when_it_has_ended(group
     assert not home.exists() or (home / "cgroup.subtree_control").read_text().strip()
 
 
-async def test_processor_time_is_that_of_the_whole_tree_also_when_nobody_waited_for_it(
+async def test_processor_time_is_that_of_the_whole_tree_also_for_unawaited_children(
     grouped_bench,
 ):
     work = "import time\nwhile time.process_time() < 0.2: pass\nprint('done', flush=True)"
@@ -66,7 +66,7 @@ async def test_more_memory_than_allowed_ends_the_whole_tree_with_the_reason(grou
     assert grouped_bench.processes_of(key) == []
 
 
-async def test_a_script_that_hides_that_a_child_ran_out_of_memory_is_told_all_the_same(
+async def test_an_out_of_memory_kill_of_a_child_is_reported_though_the_script_hides_it(
     grouped_bench,
 ):
     needs(grouped_bench.groups, "memory")

@@ -90,7 +90,7 @@ async def test_a_worker_that_does_not_know_the_message_never_gets_it(site):
     assert not any(isinstance(it, AskHost) for it in received)
 
 
-async def test_a_reply_after_the_time_limit_is_not_taken_for_the_next_one(site):
+async def test_a_reply_after_the_timeout_is_not_taken_for_the_next_one(site):
     worker = await BareWorker().connect(site)
     with pytest.raises(Unreachable, match="did not respond"):
         await ask(site, seconds=0.01)

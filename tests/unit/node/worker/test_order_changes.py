@@ -23,6 +23,6 @@ def test_no_command_of_the_scenes_overlooks_a_worker():
     assert list(overlooked()) == []
 
 
-def test_the_comparison_notices_a_run_that_leaves_its_node_unseen(monkeypatch):
+def test_the_comparison_detects_a_run_that_leaves_its_node_unseen(monkeypatch):
     monkeypatch.setattr(worker_orders.OrderTracker, "run_ids", frozenset())
     assert any(overlooked())

@@ -74,7 +74,7 @@ async def test_a_kill_reaches_the_worker_and_is_confirmed(site):
     assert run.kill.confirmed_at
 
 
-async def test_a_script_goes_on_without_the_connection_and_is_reported_when_it_is_back(site):
+async def test_a_script_continues_without_the_connection_and_is_reported_when_it_is_back(site):
     site.begin()
     id_ = await site.run(Play(seconds=600, output=b"done\n"))
     await site.in_state(id_, RunState.RUNNING)
@@ -89,7 +89,7 @@ async def test_a_script_goes_on_without_the_connection_and_is_reported_when_it_i
     assert len(site.machine.starts) == 1
 
 
-async def test_a_new_life_of_the_worker_goes_on_with_what_runs(site):
+async def test_a_restarted_worker_continues_its_active_runs(site):
     site.begin()
     id_ = await site.run(Play(seconds=600))
     await eventually(site.machine.running)
@@ -198,7 +198,7 @@ async def test_a_run_waits_for_another_that_came_back_elsewhere(site):
     await site.in_state(mine, RunState.SUCCEEDED)
 
 
-async def test_a_worker_tells_how_it_is_and_learns_the_leaders_time(site):
+async def test_a_worker_reports_its_status_and_learns_the_leaders_time(site):
     site.begin()
     told = await eventually(lambda: site.desk.added_to(vitals)(0, 0).workers)
     assert [(each.name, each.member) for each in told] == [(ME, "n1")]
@@ -206,7 +206,7 @@ async def test_a_worker_tells_how_it_is_and_learns_the_leaders_time(site):
     await eventually(lambda: abs(site.attachment.ahead_of_leader_ms() - 3000) < 200)
 
 
-async def test_a_worker_that_was_removed_is_told_so(site):
+async def test_a_removed_worker_is_informed(site):
     site.begin()
     await eventually(lambda: site.attachment.state.nodes)
     await site.propose(RemoveNode, name=ME, force=True)

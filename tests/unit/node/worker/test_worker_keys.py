@@ -165,7 +165,7 @@ async def test_removal_closes_all_connections_and_is_proved_to_a_worker_that_was
         await site.connect()
 
 
-async def test_a_worker_ignores_a_removal_notice_without_the_proof(site, monkeypatch):
+async def test_a_worker_ignores_a_removal_message_without_the_proof(site, monkeypatch):
     site.begin()
     await is_using_own_key(site)
     await site.end()

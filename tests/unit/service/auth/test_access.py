@@ -97,7 +97,7 @@ async def test_a_wrong_token_is_refused_with_the_field(backend, fields, field):
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_only_admins_see_and_change_who_may_come_in(backend):
+async def test_only_admins_see_and_change_users_and_tokens(backend):
     access, users = backend.services.access, backend.services.users
     for caller in (VIEWER, OPERATOR):
         for ask in (
@@ -170,14 +170,14 @@ async def test_a_session_follows_its_user(backend):
     assert backend.services.access.session(cookie, HERE) is None, "the user was removed"
 
 
-async def test_wrong_names_and_wrong_passwords_are_told_alike(backend):
+async def test_wrong_names_and_wrong_passwords_get_the_same_error(backend):
     await backend.add_user("eve")
     for name, password in (("eve", "wrong"), ("nobody", PASSWORD), ("", ""), ("\udcff", "\udcff")):
         with pytest.raises(Unauthenticated, match="incorrect username or password"):
             await backend.services.access.sign_in(name, password, f"the place of {name!r}")
 
 
-async def test_guessing_is_slowed_down_and_the_wait_is_told(timed):
+async def test_guessing_is_slowed_down_and_the_wait_is_reported(timed):
     await timed.add_user("eve")
     access = timed.services.access
     known = access.known_browser_cookie("eve")
@@ -193,7 +193,7 @@ async def test_guessing_is_slowed_down_and_the_wait_is_told(timed):
     await access.sign_in("eve", PASSWORD, HERE)
 
 
-async def test_who_guesses_keeps_nobody_out_who_knows_the_password(timed):
+async def test_guessing_does_not_lock_out_a_user_who_knows_the_password(timed):
     access = timed.services.access
     for name in ("eve", "bob"):
         await timed.add_user(name)
@@ -399,7 +399,7 @@ async def test_a_user_s_role_grants_and_password_change_at_once(backend):
         await users.change_user(ADMIN, UserUpdate(name="nobody", body={"role": "viewer"}))
 
 
-async def test_long_lists_of_tokens_and_users_come_in_pages(backend):
+async def test_long_lists_of_tokens_and_users_are_paginated(backend):
     users = backend.services.users
     for number in range(5):
         await users.create_token(ADMIN, {"name": f"t{number}"})
@@ -457,7 +457,7 @@ async def test_a_token_that_may_only_read_changes_no_password(backend):
         )
 
 
-async def test_before_there_is_a_cluster_nobody_is_refused_for_good():
+async def test_before_there_is_a_cluster_no_token_is_rejected_permanently():
     replica = SoloReplica("n1")
     await replica.start()
     state_client, policy = StateClient(replica, SystemClock()), SecurityPolicy()

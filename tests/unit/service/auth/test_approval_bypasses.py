@@ -523,7 +523,7 @@ async def test_resuming_an_after_end_job_does_not_start_it_early(backend, ci):
     assert states(backend, "pay") == ["succeeded", "running"]
 
 
-async def test_the_approver_is_told_the_business_date_and_that_the_run_does_not_wait(backend, ci):
+async def test_the_approver_sees_the_business_date_and_that_the_run_does_not_wait(backend, ci):
     await backend.job("pay", approver="admin", wait_for=FILE)
     await start(backend, ci, "pay", business_date="2026-01-30", wait_for=False)
     assert backend.notifications("pay")[0].detail.splitlines()[1:] == [

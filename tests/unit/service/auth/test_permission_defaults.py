@@ -39,7 +39,7 @@ async def test_a_token_without_a_role_is_a_viewer_s(backend, fields, role):
 
 
 @pytest.mark.heavy
-async def test_a_new_person_is_a_viewer(backend):
+async def test_a_new_user_is_a_viewer(backend):
     made = await backend.services.users.create_user(
         ADMIN, Creation(body={"name": "carol", "password": PASSWORD})
     )

@@ -30,7 +30,7 @@ async def test_a_session_of_the_node_s_own_token_ends_when_the_file_is_replaced(
     assert replaced.session(cookie, HERE) is None
 
 
-async def test_a_link_signs_in_as_who_made_it_and_ends_with_them(backend):
+async def test_a_link_signs_in_as_its_creator_and_ends_with_that_user(backend):
     access, users = backend.services.access, backend.services.users
     await backend.add_user("ada", "admin")
     ada, _ = await access.sign_in("ada", PASSWORD, HERE)
@@ -123,7 +123,7 @@ async def test_a_request_under_way_is_refused_once_its_reason_has_ended(backend,
     assert backend.replica.state.digest() == before
 
 
-async def test_tokens_of_one_name_are_told_apart_and_leave_nothing_to_the_next(backend):
+async def test_tokens_of_one_name_are_distinguished_and_leave_nothing_to_the_next(backend):
     users, access = backend.services.users, backend.services.access
     made = [await users.create_token(ADMIN, {"name": name}) for name in ("ci", "ci", "admin")]
     assert [token.name for token in made] == ["ci", "ci (2)", "admin (2)"]

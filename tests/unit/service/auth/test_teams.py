@@ -36,7 +36,7 @@ async def shared(backend):
     return backend
 
 
-async def test_a_list_has_nothing_of_the_one_that_somebody_else_asked_for_before(shared):
+async def test_a_list_contains_nothing_from_the_earlier_request_of_another_user(shared):
     for caller, before in ((ADMIN, [HIDDEN]), (TEAM_A, []), (ADMIN, [HIDDEN])):
         (report,) = (await shared.services.jobs.list(caller, JobsQuery(q="report"))).items
         assert [entry.job for entry in report.after] == before
@@ -58,7 +58,7 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
         await jobs.delete(TEAM_A, "grab")
 
 
-async def test_a_name_that_is_taken_and_a_version_that_changed_are_told_as_ever(shared):
+async def test_a_taken_name_and_a_changed_version_are_still_reported(shared):
     jobs = shared.services.jobs
     with pytest.raises(Conflict, match="'payroll' already exists"):
         await jobs.patch(TEAM_A, "grab", {"name": HIDDEN})
@@ -66,7 +66,7 @@ async def test_a_name_that_is_taken_and_a_version_that_changed_are_told_as_ever(
         await jobs.delete(TEAM_A, "grab", if_match=7)
 
 
-async def test_a_job_that_follows_a_hidden_one_does_not_name_it_and_goes_on_following_it(shared):
+async def test_a_job_that_follows_a_hidden_one_does_not_name_it_and_keeps_following_it(shared):
     services, state = shared.services, shared.replica.state
     await shared.ran(HIDDEN)
     (run,) = (await services.runs.list(TEAM_A, RunsQuery(job="report"))).items
@@ -96,7 +96,7 @@ async def test_an_old_version_does_not_name_a_hidden_job_that_is_gone(shared):
     assert HIDDEN in str((await jobs.versions(ADMIN, JobRef(job="report"))).items)
 
 
-async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(backend):
+async def test_a_lock_that_a_hidden_run_holds_is_reported_without_that_run(backend):
     services, now = backend.services, backend.clock.now()
     await backend.job(HIDDEN, tags=["team-b"], locks=["db"])
     await backend.job("ours", tags=["team-a"], locks=["db"])

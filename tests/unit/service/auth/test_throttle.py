@@ -58,7 +58,7 @@ def test_a_million_keys_do_not_fill_the_memory(clock):
     assert len(throttle._failures) == KEYS_MAX
 
 
-def test_failures_count_for_a_name_from_an_address_and_for_a_browser_that_was_let_in():
+def test_failures_count_per_name_and_ip_address_and_per_known_browser():
     key = b"session key"
     mark = known_browser_cookie("ada", key)
     same = [

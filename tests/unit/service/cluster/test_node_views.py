@@ -75,7 +75,7 @@ async def test_a_voter_whose_connection_broke_is_down_at_once_until_it_reports_a
     assert (await states(backend))["n2"] == ("up", None)  # it reaches the leader, if not us
 
 
-async def test_who_has_not_reported_for_long_is_down_though_nobody_agreed_on_it(backend):
+async def test_a_node_that_has_not_reported_for_long_is_down_without_a_committed_change(backend):
     backend.node_reports = (report(backend, "n2", 7.0), report(backend, "n3", 0.5))
     assert (await states(backend))["n2"] == ("down", "has not reported for 7 s")
     backend.node_reports = (report(backend, "n2", 7.0), report(backend, "n3", 7.5))
@@ -97,7 +97,7 @@ async def test_without_a_leader_old_reports_count_for_nothing(backend):
     assert backend.services.cluster.peers()[1] == ("n2", "http://n2.example:8470", False)
 
 
-async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(backend):
+async def test_reports_of_the_others_distinguish_a_cut_off_node_from_a_lost_quorum(backend):
     backend.replica.leader = None
     backend.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
     backend.peer_answers = {

@@ -36,7 +36,7 @@ def report(backend, name, **fields):
     return NodeReport(vitals=vitals, age_seconds=2.0, clock_offset_ms=-7, **fields)
 
 
-async def test_the_cluster_says_who_leads_and_what_it_survives(backend):
+async def test_the_cluster_reports_its_leader_and_its_fault_tolerance(backend):
     backend.node_reports = (report(backend, "n2"),)
     shown = await backend.services.cluster.show(ADMIN, ReadInput())
     assert (shown.leader, shown.quorum, shown.paused) == ("n1", True, False)
@@ -61,7 +61,7 @@ async def test_running_runs_are_counted_per_node(backend):
     assert (await backend.services.cluster.node("n1")).running_runs == 0
 
 
-async def test_an_admin_drains_and_removes_machines_and_nobody_else_does(backend):
+async def test_only_an_admin_drains_and_removes_machines(backend):
     for caller in (VIEWER, OPERATOR):
         for change in (
             backend.services.cluster.drain(caller, NodeRef(name="n2")),
@@ -127,7 +127,7 @@ async def test_pausing_the_cluster_shows(backend):
     assert await backend.services.cluster.resume(ADMIN, Input()) == Paused(paused=False)
 
 
-async def test_a_cluster_of_one_has_nobody_to_hand_leadership_to(backend):
+async def test_a_cluster_of_one_cannot_transfer_leadership(backend):
     with pytest.raises(Conflict, match="no other voter"):
         await backend.services.cluster.transfer_leader(ADMIN, Input())
 
@@ -168,7 +168,7 @@ async def leaderless_backend():
         await backend.close()
 
 
-async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(leaderless_backend):
+async def test_without_a_leader_reads_continue_and_say_how_old_they_are(leaderless_backend):
     await leaderless_backend.job()
     note = ReadNote()
     token = read_note.set(note)
@@ -185,7 +185,7 @@ async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(leaderless_
         await leaderless_backend.job("other")
 
 
-async def test_the_own_copy_can_be_asked_for_on_purpose(backend):
+async def test_the_local_copy_can_be_requested_explicitly(backend):
     note = ReadNote()
     token = read_note.set(note)
     await backend.services.jobs.list(VIEWER, JobsQuery(stale="allow"))
@@ -193,13 +193,13 @@ async def test_the_own_copy_can_be_asked_for_on_purpose(backend):
     read_note.reset(token)
 
 
-async def test_a_refusal_for_want_of_a_term_is_told_as_try_again(leaderless_backend):
+async def test_a_rejection_for_lack_of_a_term_is_reported_as_try_again(leaderless_backend):
     leaderless_backend.replica.refusal = Refusal("stale_term", "term 1 ended")
     with pytest.raises(NotReady, match="term 1 ended"):
         await leaderless_backend.job()
 
 
-async def test_without_a_leader_nobody_can_hand_leadership_over(leaderless_backend):
+async def test_without_a_leader_leadership_cannot_be_transferred(leaderless_backend):
     leaderless_backend.replica.cut = True
     with pytest.raises(NoLeader, match="the cluster has no leader"):
         await leaderless_backend.services.cluster.transfer_leader(ADMIN, Input())

@@ -25,7 +25,9 @@ def spec(schedule, **fields):
         ("@manual", "0 13 * * *", 1, 0),
     ],
 )
-def test_saving_tells_which_ticks_of_the_next_day_appear_and_vanish(old, new, added, removed):
+def test_saving_reports_which_scheduled_times_of_the_next_day_appear_and_vanish(
+    old, new, added, removed
+):
     job = Cluster().add_job(schedule=old) if old else None
     told = tick_changes(spec(new), job, {}, NOON)
     assert (told.added_count, told.removed_count) == (added, removed)
@@ -47,7 +49,7 @@ def test_a_job_that_runs_every_second_is_compared_as_far_as_it_is_worth():
     assert told.until < (NOON + timedelta(days=1)).isoformat()
 
 
-async def test_validating_an_edit_tells_its_ticks(backend):
+async def test_validating_an_edit_reports_its_scheduled_times(backend):
     job = await backend.job(schedule="0 0 * * *")
     told = await backend.services.jobs.checks.validate(
         VIEWER, JobFields(body={**to_builtins(job), "schedule": "0 12 * * *"})
@@ -59,7 +61,7 @@ async def test_validating_an_edit_tells_its_ticks(backend):
     assert told.ticks is None
 
 
-async def test_versions_tell_what_changed_line_by_line_and_can_be_restored(backend):
+async def test_versions_show_what_changed_line_by_line_and_can_be_restored(backend):
     jobs = backend.services.jobs
     await backend.job(script="one\ntwo\n", description="first")
     await jobs.patch(OPERATOR, "backup", {"script": "one\n2\n", "description": "second"})

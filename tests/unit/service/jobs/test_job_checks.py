@@ -119,7 +119,7 @@ async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(b
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("exists", [False, True], ids=["create", "update"])
-async def test_checking_a_chain_looks_up_each_job_a_fixed_number_of_times(
+async def test_checking_a_workflow_looks_up_each_job_a_fixed_number_of_times(
     backend, monkeypatch, exists
 ):
     chain = [job("j0"), job("j1", "j0")]

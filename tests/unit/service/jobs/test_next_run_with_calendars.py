@@ -47,7 +47,7 @@ def by_looking(state, job):
 @pytest.mark.full
 @pytest.mark.heavy
 @pytest.mark.parametrize("at_once", [7, 10_000])
-def test_the_next_run_is_the_first_tick_that_is_open(cluster, monkeypatch, at_once):
+def test_the_next_run_is_the_first_scheduled_time_that_is_open(cluster, monkeypatch, at_once):
     monkeypatch.setattr(next_allowed_time, "LOOKED_AT", at_once)
     known, state = OpenTicks(), cluster.state
     for job in state.jobs.values():

@@ -39,7 +39,7 @@ def test_the_interpreter_is_found(text, interpreter, language):
         ("\n\n#!/bin/sh\n", 3, "not at the very start"),
     ],
 )
-def test_likely_mistakes_are_told_with_their_line(text, line, words):
+def test_likely_mistakes_are_reported_with_their_line(text, line, words):
     facts = script_facts(text)
     findings = facts.notes + facts.findings
     assert [found for found, _ in findings] == [line]

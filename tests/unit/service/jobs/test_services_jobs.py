@@ -71,7 +71,7 @@ async def test_an_unknown_job_is_not_found_and_a_near_name_is_suggested(backend)
     assert caught.value.hint == "Did you mean backup-db?"
 
 
-async def test_replacing_creates_what_is_missing_under_the_name_in_the_address(backend):
+async def test_replacing_creates_a_missing_job_under_the_name_in_the_url(backend):
     made = await backend.services.jobs.replace(ADMIN, "new", {"script": "true"})
     assert (made.name, made.version) == ("new", 1)
     with pytest.raises(Invalid, match="'other' in the URL"):
@@ -147,7 +147,7 @@ async def test_the_script_may_be_sent_as_a_file(backend):
         await backend.services.jobs.set_script(ADMIN, "backup", b"\xff")
 
 
-async def test_versions_tell_who_changed_what(backend):
+async def test_versions_show_the_author_and_the_change(backend):
     await backend.services.jobs.create(OPERATOR, GOOD)
     await backend.services.jobs.patch(ADMIN, "backup", {"script": "false\n", "tags": ["x"]})
     newest, oldest = (await backend.services.jobs.versions(VIEWER, JobRef(job="backup"))).items
@@ -217,7 +217,7 @@ async def test_a_change_of_timing_waits_until_what_was_due_is_decided(manual_bac
     assert (await patching).schedule == "30 2 * * *"
 
 
-async def test_a_run_by_hand_waits_for_a_node_and_counts_as_open(backend):
+async def test_a_manual_run_waits_for_a_node_and_counts_as_active(backend):
     await backend.job()
     run = await backend.services.jobs.run(
         OPERATOR, "backup", environment={"MONTH": "10"}, node="n2"
@@ -346,7 +346,7 @@ async def test_the_order_that_is_kept_is_that_of_a_list_sorted_when_asked(backen
     assert kept.total == 5
 
 
-async def test_a_list_that_is_asked_for_again_shows_each_change(backend):
+async def test_a_list_that_is_requested_again_shows_each_change(backend):
     jobs = backend.services.jobs
     for name in ("a", "b", "c", "d"):
         await backend.job(name, schedule="@manual")
@@ -421,7 +421,7 @@ async def test_a_wrong_question_names_its_field(backend, where, field):
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_validation_tells_what_will_happen_without_doing_it(backend):
+async def test_validation_reports_what_will_happen_without_doing_it(backend):
     told = await backend.services.jobs.checks.validate(
         VIEWER,
         JobFields(body={**GOOD, "timezone": "Europe/Berlin", "target": {"labels": {"disk": "n2"}}}),
@@ -436,7 +436,7 @@ async def test_validation_tells_what_will_happen_without_doing_it(backend):
     assert not backend.replica.state.jobs
 
 
-async def test_validation_tells_what_it_can_in_spite_of_wrong_fields(backend):
+async def test_validation_reports_what_it_can_in_spite_of_wrong_fields(backend):
     told = await backend.services.jobs.checks.validate(
         VIEWER, JobFields(body={"name": "a/b", "script": "", "schedule": "@daily", "tags": 3})
     )
@@ -458,7 +458,7 @@ async def test_validation_of_an_edit_does_not_trip_over_the_jobs_own_name(backen
     ).valid
 
 
-async def test_validation_warns_of_runs_that_take_longer_than_there_is_between_ticks(backend):
+async def test_validation_warns_of_runs_that_take_longer_than_the_interval(backend):
     job = await backend.job(schedule="@daily")
     run = await backend.run()
     await backend.launch(run.id)

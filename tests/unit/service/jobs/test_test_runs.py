@@ -25,7 +25,7 @@ async def start(backend, caller=OPERATOR, **fields):
     return run.id
 
 
-async def test_nothing_follows_from_a_trial(backend):
+async def test_nothing_follows_from_a_test_run(backend):
     job = await backend.job(
         "load", retries={"count": 3}, pause_after_failures=1, notify={"on": ["failure"]}
     )
@@ -47,7 +47,7 @@ async def test_nothing_follows_from_a_trial(backend):
     assert told == (run, "load", "trial", "failed", "user:bob")
 
 
-async def test_a_trial_needs_neither_name_nor_schedule_and_ends_soon(backend):
+async def test_a_test_run_needs_neither_name_nor_schedule_and_ends_soon(backend):
     run = await start(
         backend,
         name="",
@@ -86,14 +86,16 @@ async def test_a_job_with_values_by_schedule_is_tried_with_the_usual_ones(backen
         (OPERATOR, {"secrets": ["KEY"]}, Invalid, "no secret is named 'KEY'"),
     ],
 )
-async def test_who_may_not_save_and_run_it_may_not_try_it(backend, caller, fields, error, said):
+async def test_a_test_run_needs_permission_to_save_and_run_the_job(
+    backend, caller, fields, error, said
+):
     with pytest.raises(error) as refused:
         await start(backend, caller, **fields)
     assert said in f"{refused.value.message} {getattr(refused.value, 'errors', '')}"
     assert not backend.replica.state.open_runs
 
 
-async def test_who_is_limited_to_some_jobs_sees_and_ends_their_own_trials(backend):
+async def test_a_limited_user_sees_and_ends_their_own_test_runs(backend):
     run = await start(backend, TEAM, tags=["web"])
     runs = backend.services.runs
     assert (await runs.get(TEAM, run)).trigger == "trial"

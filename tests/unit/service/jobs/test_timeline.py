@@ -63,14 +63,14 @@ async def test_three_jobs_of_one_minute_collide_until_they_are_spread(backend):
     assert (await backend.services.timeline.ahead(VIEWER, TimelineQuery())).collisions == []
 
 
-async def test_who_looks_at_the_same_time_waits_for_one_count(backend):
+async def test_concurrent_readers_wait_for_one_count(backend):
     await backend.job("hourly", schedule="5 * * * *")
     timeline = backend.services.timeline
     answers = await asyncio.gather(*(timeline.ahead(VIEWER, TimelineQuery()) for _ in range(5)))
     assert all(answer is answers[0] for answer in answers)
 
 
-async def test_the_same_jobs_at_many_times_are_told_once_and_what_is_past_not_at_all(backend):
+async def test_the_same_jobs_at_many_times_are_listed_once_and_past_times_not_at_all(backend):
     for name in ("a", "b", "c"):
         await backend.job(name, schedule="*/15 * * * *")
     (collision,) = (await backend.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
@@ -78,7 +78,7 @@ async def test_the_same_jobs_at_many_times_are_told_once_and_what_is_past_not_at
     assert at(collision.at) >= backend.clock.now() - timedelta(minutes=1)
 
 
-async def test_what_comes_next_is_told_by_name_or_by_its_pace(backend):
+async def test_what_comes_next_is_listed_by_name_or_by_its_pace(backend):
     for name, schedule in (("a", "*/5 * * * *"), ("b", "1-59/5 * * * *"), ("hourly", "@hourly")):
         await backend.job(name, schedule=schedule)
     await backend.job("nightly", schedule="0 3 * * *", timezone="Europe/Berlin")
@@ -92,7 +92,7 @@ async def test_what_comes_next_is_told_by_name_or_by_its_pace(backend):
     assert {job.name for job in coming.often[0].jobs} == {"a", "b"}
 
 
-async def test_what_starts_often_and_not_soon_is_told_by_name_while_there_is_room(backend):
+async def test_what_starts_often_and_not_soon_is_listed_by_name_while_there_is_room(backend):
     tomorrow = backend.clock.now() + timedelta(days=1)
     await backend.job("now", schedule="* * * * *")
     await backend.job("from tomorrow", schedule="* * * * *", start_at=tomorrow.isoformat())

@@ -23,7 +23,7 @@ from tests.support.state.why_cluster import WhyCluster, launched, rules_of, text
 # States
 
 
-async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
+async def test_a_successful_scheduled_run_is_explained_from_decision_to_end():
     cluster, run = launched()
     cluster.term = 7
     cluster.now = at(65)
@@ -50,20 +50,20 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
     assert told.runs[0].id == run.id
 
 
-async def test_a_tick_that_failed_tells_the_exit_status():
+async def test_a_scheduled_run_that_failed_reports_the_exit_status():
     cluster, run = launched()
     cluster.finish(run, RunState.FAILED)
     assert (await cluster.why(at(60))).summary == "The run failed with exit code 1."
 
 
-async def test_a_tick_that_is_running_names_the_node():
+async def test_a_scheduled_run_that_is_running_names_the_node():
     cluster, run = launched()
     told = await cluster.why(at(60))
     assert told.summary == f"The run is in progress on {run.node}."
     assert f"Run {run.id} is running on {run.node}" in told.now[0].text
 
 
-async def test_a_pending_tick_says_what_it_waits_for():
+async def test_a_pending_scheduled_run_says_what_it_waits_for():
     cluster = WhyCluster()
     cluster.add_job(target=Target(labels={"gpu": "yes"}))
     cluster.run_until(at(60))
@@ -76,7 +76,7 @@ async def test_a_pending_tick_says_what_it_waits_for():
     )
 
 
-async def test_an_assigned_tick_waits_for_its_node():
+async def test_an_assigned_scheduled_run_waits_for_its_node():
     cluster = WhyCluster()
     cluster.add_job()
     cluster.run_until(at(59.5))
@@ -87,7 +87,7 @@ async def test_an_assigned_tick_waits_for_its_node():
     )
 
 
-async def test_every_attempt_of_a_retried_tick_is_told():
+async def test_every_attempt_of_a_retried_scheduled_run_is_listed():
     cluster, run = launched(retries=Retries(count=1, delay_seconds=5))
     cluster.finish(run, RunState.FAILED)
     cluster.run_until(at(70))
@@ -145,7 +145,7 @@ async def test_an_unreported_run_is_not_said_to_have_started_or_not():
     assert "has not reported whether it started" in end.text
 
 
-async def test_overlap_names_the_run_that_was_in_hand():
+async def test_overlap_names_the_run_that_was_active():
     cluster, run = launched()
     cluster.run_until(at(120))
     told = await reason_told(cluster, "overlap", "overlap", at(120))
@@ -160,7 +160,7 @@ async def test_cluster_delay_says_what_was_late():
     assert f"run {run.id} had no result from node {run.node} yet" in told.summary
 
 
-async def test_paused_tells_who_paused():
+async def test_paused_names_the_user_who_paused():
     cluster = WhyCluster()
     job = cluster.add_job()
     cluster.do(PauseJob(at=NOON, by="user:ada", job_id=job.id, paused=True))
@@ -170,7 +170,7 @@ async def test_paused_tells_who_paused():
     assert told.next.text == "No run is scheduled."
 
 
-async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
+async def test_a_pause_after_the_decision_names_the_user_who_ended_it():
     cluster = WhyCluster()
     job = cluster.add_job()
     cluster.run_until(at(59.5))
@@ -211,7 +211,7 @@ async def test_replaced():
         ),
     ],
 )
-async def test_late_tells_the_misfire_policy(policy, sentence):
+async def test_late_names_the_misfire_policy(policy, sentence):
     cluster = WhyCluster()
     cluster.add_job(misfire=Misfire(policy=policy, window_seconds=100))
     cluster.now = at(300)
@@ -228,7 +228,7 @@ async def test_no_quorum():
     await reason_told(cluster, "no_quorum", "misfire")
 
 
-async def test_a_tick_that_was_caught_up_says_how_late_and_why():
+async def test_a_scheduled_run_that_was_caught_up_says_how_late_and_why():
     cluster = WhyCluster()
     cluster.add_job()
     cluster.now = at(130)
@@ -274,7 +274,7 @@ async def test_limit_unsupported():
     assert told.runs[0].state == "missed"
 
 
-async def test_node_down_for_the_row_of_a_node_that_is_silent():
+async def test_node_down_for_the_run_of_an_unreachable_node():
     cluster = WhyCluster("n1", "n2")
     cluster.add_job(target=Target(every_node=True))
     cluster.silent = {"n2": 10}
@@ -306,14 +306,14 @@ async def test_node_down_for_a_run_that_was_lost():
         (RunState.TIMED_OUT, None, "timeout_seconds"),
     ],
 )
-async def test_what_a_node_reports_is_told(state, reason, rule):
+async def test_what_a_node_reports_is_shown(state, reason, rule):
     cluster, run = launched(timeout_seconds=30)
     cluster.finish(run, state, reason=reason, detail="what the node saw")
     told = await reason_told(cluster, reason or "timeout", rule)
     assert "(what the node saw)" in told.summary
 
 
-async def test_requested_names_who_asked_for_the_end():
+async def test_requested_names_the_user_who_killed_the_run():
     cluster, run = launched()
     cluster.do(RequestKill(at=at(61), by="user:ada", run_id=run.id))
     cluster.finish(run, RunState.KILLED)
@@ -322,7 +322,7 @@ async def test_requested_names_who_asked_for_the_end():
 
 
 @pytest.mark.parametrize("reason", ["expired", "refused"])
-async def test_a_run_that_nobody_approved(reason):
+async def test_a_run_that_was_not_approved(reason):
     cluster = WhyCluster()
     run = cluster.trigger(cluster.add_job("job", "@manual", approver="admin"))
     told = await cluster.why(NOON)
@@ -399,7 +399,7 @@ async def test_dependency_failed_names_the_run_that_failed():
 
 
 @pytest.mark.heavy
-async def test_the_moment_at_which_the_clock_was_set_back_is_told():
+async def test_the_moment_at_which_the_clock_was_set_back_is_reported():
     cluster, _run = launched()
     cluster.be_ahead(2 * 86400)
     back = cluster.rows[-1].nominal_time

@@ -29,7 +29,7 @@ async def test_a_skipped_wall_time_is_dst_gap():
     assert rules_of(told) == {"dst skip"}
 
 
-async def test_a_skipped_wall_time_that_ran_at_the_change_tells_its_row():
+async def test_a_skipped_wall_time_that_ran_at_the_change_shows_its_record():
     cluster = WhyCluster(now=datetime(2026, 3, 29, tzinfo=UTC))
     cluster.add_job(**BERLIN, dst="once")
     cluster.run_until(datetime(2026, 3, 29, 1, tzinfo=UTC))
@@ -51,7 +51,7 @@ async def test_a_repeated_wall_time_is_dst_repeat():
     assert "runs once, the first time (CEST)" in second.summary
 
 
-async def test_a_time_between_ticks_names_its_neighbours():
+async def test_a_time_between_scheduled_times_names_its_neighbours():
     cluster = WhyCluster()
     cluster.add_job(schedule="*/5 * * * *")
     cluster.run_until(at(301))
@@ -64,7 +64,7 @@ async def test_a_time_between_ticks_names_its_neighbours():
     assert told.kind == "row"
 
 
-async def test_a_tick_to_come_is_said_to_be_in_the_future():
+async def test_a_coming_scheduled_time_is_said_to_be_in_the_future():
     cluster = WhyCluster("n1", "n2", "n3")
     cluster.add_job()
     cluster.do(DrainNode(at=NOON, name="n2", draining=True))
@@ -77,13 +77,13 @@ async def test_a_tick_to_come_is_said_to_be_in_the_future():
     )
 
 
-async def test_a_tick_before_the_job_existed():
+async def test_a_scheduled_time_before_the_job_existed():
     cluster = WhyCluster()
     cluster.add_job()
     assert (await cluster.why(at(-600))).kind == "before_creation"
 
 
-async def test_a_tick_before_the_schedule_was_changed():
+async def test_a_scheduled_time_before_the_schedule_was_changed():
     cluster = WhyCluster()
     cluster.add_job(schedule="0 13 * * *")
     cluster.now = at(600)
@@ -92,7 +92,7 @@ async def test_a_tick_before_the_schedule_was_changed():
     assert (await cluster.why(at(300))).kind == "before_edit"
 
 
-async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
+async def test_a_scheduled_time_that_is_due_and_undecided_is_not_called_missed():
     cluster = WhyCluster()
     cluster.add_job()
     cluster.now = at(300)
@@ -104,7 +104,7 @@ async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
     )
 
 
-async def test_a_tick_that_the_ledger_keeps_no_more():
+async def test_a_scheduled_run_that_the_history_no_longer_retains():
     cluster, run = launched(overlap="allow")
     cluster.finish(run)
     cluster.run_until(at(600))
@@ -150,7 +150,7 @@ async def test_a_retry_that_waits_is_named():
     assert told.now[0].rule == "retries"
 
 
-async def test_a_run_asked_for_by_hand_names_who_asked():
+async def test_a_manual_run_names_its_user():
     cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual")
     cluster.trigger(job)
@@ -158,7 +158,7 @@ async def test_a_run_asked_for_by_hand_names_who_asked():
     assert "user:ada requested the run." in text_of(told)
 
 
-async def test_without_a_time_the_last_row_is_told_even_when_the_next_tick_is_nearer():
+async def test_without_a_time_the_last_run_is_explained_even_when_the_next_is_nearer():
     cluster, run = launched()
     cluster.finish(run)
     cluster.now = at(118)
@@ -167,7 +167,7 @@ async def test_without_a_time_the_last_row_is_told_even_when_the_next_tick_is_ne
     assert told.sentences[0].text.startswith("The run was scheduled")
 
 
-async def test_a_run_after_another_tells_what_it_follows_from():
+async def test_a_run_after_another_names_its_upstream_run():
     cluster = WhyCluster()
     cluster.add_job("first", "1 12 * * *")
     cluster.add_job("job", "@manual", after=(Dependency(job="first"),))
@@ -197,7 +197,7 @@ async def test_a_run_at_the_start_of_a_machine_says_so():
     assert "n9 booted" in text_of(told)
 
 
-async def test_a_time_that_is_none_and_a_job_that_is_not_there_are_told():
+async def test_an_invalid_time_and_an_unknown_job_are_reported():
     cluster = WhyCluster()
     cluster.add_job()
     with pytest.raises(Invalid):

@@ -23,7 +23,7 @@ class NoHistory:
         return (run_id, attempt) in self.rows
 
 
-async def test_a_tick_in_the_gap_says_that_a_restore_passed_over_it():
+async def test_a_scheduled_time_in_the_gap_says_that_a_restore_passed_over_it():
     cluster = WhyCluster()
     cluster.add_job()
     cluster.run_until(at(30))

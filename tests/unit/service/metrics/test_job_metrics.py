@@ -33,7 +33,7 @@ async def test_a_job_that_never_ran_has_no_time_of_success(backend):
     }
 
 
-async def test_the_last_success_is_told_after_any_number_of_failures(backend):
+async def test_the_last_success_is_reported_after_any_number_of_failures(backend):
     await backend.job()
     run_id = await backend.ran(state="succeeded")
     ended_at = backend.ledger.get(run_id).finished_at.timestamp()

@@ -40,7 +40,7 @@ async def test_ends_are_counted_by_state_reason_and_trigger(backend):
     }
 
 
-async def test_a_row_whose_output_is_agreed_later_is_not_counted_twice(backend):
+async def test_a_record_whose_log_is_committed_later_is_not_counted_twice(backend):
     await backend.job()
     row = backend.ledger.get(await backend.ran())
     tally = backend.services.metrics._tally

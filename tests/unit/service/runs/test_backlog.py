@@ -16,7 +16,7 @@ from tests.support.builders import Cluster, at
         (Misfire(policy="run_all", window_seconds=190), 3),
     ],
 )
-def test_before_anything_is_decided_it_is_told_what_will_be_launched(misfire, launches):
+def test_what_will_be_launched_is_reported_before_anything_is_decided(misfire, launches):
     cluster = Cluster()
     cluster.add_job(misfire=misfire, overlap="allow")
     cluster.now = at(10 * 60 + 40)

@@ -303,7 +303,7 @@ async def test_a_job_that_became_a_join_keeps_its_record_for_a_loss(backend):
     assert backend.ledger.get(first.id).state == "failed"
 
 
-async def test_a_workflow_is_incomplete_until_a_rerun_in_vain_is_acknowledged(backend):
+async def test_a_workflow_is_incomplete_until_an_unsuccessful_rerun_is_acknowledged(backend):
     await backend.job("extract")
     await backend.job("load", **AFTER_EXTRACT, **IDLE)
     first = await backend.start("extract")

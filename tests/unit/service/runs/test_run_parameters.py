@@ -87,7 +87,7 @@ async def test_what_is_not_given_has_its_default_also_on_a_schedule(backend):
         ({"CUSTOMER": "a-1", "PASSWORD": "abc"}, {"PASSWORD": "must have at least 4 characters"}),
     ],
 )
-async def test_each_wrong_value_is_told(backend, values, errors):
+async def test_each_wrong_value_is_reported(backend, values, errors):
     await restore(backend)
     with pytest.raises(Invalid) as caught:
         await backend.services.jobs.run(OPERATOR, "restore", parameters=values)
@@ -96,7 +96,7 @@ async def test_each_wrong_value_is_told(backend, values, errors):
     assert all(told[name].startswith(message) for name, message in errors.items())
 
 
-async def test_a_pattern_that_takes_for_ever_is_told_within_seconds(backend):
+async def test_an_endless_pattern_is_reported_within_seconds(backend):
     slow = {"name": "A", "pattern": "(a|a)*b"}
     await backend.job("slow", parameters=[slow])
     with pytest.raises(Invalid, match="the value of A against its pattern takes too long"):

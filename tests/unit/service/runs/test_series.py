@@ -54,7 +54,7 @@ def test_a_long_series_is_one_entry(letters, shown, counts):
     letters=st.lists(st.sampled_from(["r", "s", "s" * 7]), max_size=12).map("".join),
     limit=st.integers(1, 6),
 )
-def test_the_pages_together_have_every_row_once(letters, limit):
+def test_the_pages_together_have_every_record_once(letters, limit):
     rows, page = history(letters)
     seen, cursor = [], ""
     while cursor is not None:

@@ -96,7 +96,7 @@ async def test_a_wrong_question_about_runs_names_its_field(backend, where, field
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_a_run_tells_its_times_and_who_holds_its_output(backend):
+async def test_a_run_reports_its_times_and_the_nodes_that_hold_its_log(backend):
     await backend.job()
     run_id = await backend.ran("backup", b"one\n", b"two\n")
     run = await backend.services.runs.get(VIEWER, run_id)
@@ -110,7 +110,7 @@ async def test_a_run_tells_its_times_and_who_holds_its_output(backend):
     assert run.kill is None
 
 
-async def test_a_running_run_tells_how_much_it_has_written_so_far(backend):
+async def test_a_running_run_reports_how_much_it_has_written_so_far(backend):
     await backend.job()
     run_id = (await backend.run()).id
     await backend.launch(run_id, replicas=("n1", "n2"))
@@ -184,7 +184,7 @@ async def test_running_again_keeps_the_runs_own_environment(backend):
         await backend.services.reruns.rerun(OPERATOR, first.id)
 
 
-async def test_a_lost_run_is_closed_by_who_knows_how_it_ended(backend):
+async def test_a_lost_run_is_resolved_by_a_user_who_knows_its_result(backend):
     await backend.job()
     run_id = (await backend.run()).id
     await backend.launch(run_id)
@@ -218,7 +218,7 @@ async def test_the_output_of_every_attempt_can_be_found(backend):
         await backend.services.runs.log(VIEWER, run_id, attempt=3)
 
 
-async def test_the_strip_of_a_job_holds_its_newest_rows(backend):
+async def test_the_strip_of_a_job_holds_its_newest_runs(backend):
     job = await backend.job()
     ids = [await backend.ran() for _ in range(4)]
     waiting = (await backend.run()).id
@@ -228,7 +228,7 @@ async def test_the_strip_of_a_job_holds_its_newest_rows(backend):
     assert rows["nobody"] == []
 
 
-async def test_events_tell_what_changed_in_order(backend):
+async def test_events_report_what_changed_in_order(backend):
     seen = []
     stop = backend.services.watch(seen.append)
     await backend.job()
@@ -286,7 +286,9 @@ async def test_only_nodes_that_say_so_are_named_as_holders(monkeypatch):
         await backend.close()
 
 
-async def test_who_holds_the_output_of_an_attempt_is_told_after_the_next_has_begun(monkeypatch):
+async def test_the_holders_of_the_log_of_an_attempt_are_reported_after_the_next_has_begun(
+    monkeypatch,
+):
     monkeypatch.setattr(runs, "COPIES_SECONDS", 0.01)
     with fast_directory() as path:
         backend = await Backend.open(path, peers=SomePeers())

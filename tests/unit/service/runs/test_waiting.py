@@ -31,7 +31,7 @@ def report(name, **said):
     return NodeReport(vitals=heard, age_seconds=0.0, clock_offset_ms=0)
 
 
-def test_a_run_asked_for_by_hand_waits_for_its_turn():
+def test_a_manual_run_waits_for_its_turn():
     cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual", overlap="queue_all")
     first = cluster.trigger(job, key="a")
@@ -45,7 +45,7 @@ def test_a_run_asked_for_by_hand_waits_for_its_turn():
     assert "is running on" in told(cluster, second)[0]
 
 
-def test_a_run_asked_for_by_hand_waits_for_a_lock():
+def test_a_manual_run_waits_for_a_lock():
     cluster = WhyCluster()
     other = cluster.add_job("other", "@manual", locks=("db",))
     held = cluster.trigger(other)
@@ -69,7 +69,7 @@ def test_a_run_asked_for_by_hand_waits_for_a_lock():
         ),
     ],
 )
-def test_a_run_asked_for_by_hand_waits_for_a_node(nodes, text, rule):
+def test_a_manual_run_waits_for_a_node(nodes, text, rule):
     cluster = WhyCluster("n1", "n2")
     target = Target(nodes=("n9",)) if nodes == "none match" else Target()
     if nodes == "all full":
@@ -177,7 +177,7 @@ def test_what_has_a_node_may_wait_for_a_run_that_was_taken_for_lost():
     assert f"is waiting: the lock db is held by run {lost.id}." in told(cluster, run)[0]
 
 
-async def test_calendars_do_not_hold_back_what_is_asked_for_by_hand():
+async def test_calendars_do_not_hold_back_manual_runs():
     cluster = WhyCluster()
     closed = read_calendar({"name": "always", "times": ["00:00-24:00"]})
     cluster.do(PutCalendar(at=NOON, calendar=closed))
@@ -186,7 +186,7 @@ async def test_calendars_do_not_hold_back_what_is_asked_for_by_hand():
     assert cluster.state.open_runs[run.id].node is not None
 
 
-async def test_why_tells_it_too():
+async def test_why_reports_it_too():
     cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual", overlap="queue_all")
     first = cluster.trigger(job, key="a")

@@ -62,7 +62,7 @@ async def test_each_part_says_how_it_stands_and_what_it_waits_for(backend):
     assert [part.go_on_from for part in whole.parts if part.go_on_from] == [[left]]
 
 
-async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(backend):
+async def test_it_resumes_from_the_failed_step_also_from_the_run_history_alone(backend):
     flow = await nightly(backend)
     await end(backend, "right")
     failed = await end(backend, "left", "failed")
@@ -82,7 +82,7 @@ async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(b
     assert (state, told["join"]) == ("succeeded", ("succeeded", ""))
 
 
-async def test_only_who_may_start_the_job_goes_on_from_it(backend):
+async def test_resuming_from_a_step_needs_permission_to_run_its_job(backend):
     await nightly(backend)
     failed = await end(backend, "left", "failed")
     with pytest.raises(Forbidden):
@@ -103,7 +103,9 @@ async def test_a_limited_caller_sees_their_parts_and_no_id_of_others(backend):
         await backend.services.flows.get(team, flow)
 
 
-async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_from_three_on(backend):
+async def test_a_single_run_has_no_workflow_link_and_usual_times_are_known_from_three_runs_on(
+    backend,
+):
     await backend.job("alone")
     run = await backend.ran("alone")
     assert not backend.services.flows.is_in_workflow(ADMIN, run)
@@ -117,7 +119,7 @@ async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_fro
     assert backend.services.flows.is_in_workflow(ADMIN, run)
 
 
-async def test_a_job_is_told_when_those_it_waits_for_are_never_in_one_flow(backend):
+async def test_a_job_gets_a_warning_when_its_upstream_jobs_are_never_in_one_workflow(backend):
     await nightly(backend)
     await backend.job("elsewhere", schedule="@daily")
 

@@ -193,7 +193,7 @@ def test_a_node_that_was_let_in_and_has_not_come_holds_the_level_back_until_it_i
     assert next_level(cluster.state) == 2
 
 
-def test_holding_the_level_is_agreed_on_with_commands_that_every_release_knows():
+def test_holding_the_level_is_committed_with_commands_that_every_release_knows():
     cluster = cluster_of(NEW, NEW)
     hold = hold_level(NOON, "user:ada")
     assert isinstance(hold, PutView)
@@ -207,7 +207,7 @@ def test_holding_the_level_is_agreed_on_with_commands_that_every_release_knows()
     assert raise_to(cluster, 2).value == 2
 
 
-def test_what_the_level_does_not_know_is_refused_with_the_names_of_those_who_hold_it_back():
+def test_what_the_level_does_not_know_is_rejected_with_the_nodes_that_hold_it_back():
     cluster = cluster_of(NEW, OLD, OLD)
     wanted = Paint(at=NOON, what=Outer(colour="green"))
     with pytest.raises(NeedsUpgrade, match=r"CronCord 0\.2\.0 .*n2 \(0\.1\.0\), n3 \(0\.1\.0\)"):
@@ -247,7 +247,7 @@ def format_of(path):
     return bytes(found)
 
 
-def test_a_journal_says_its_level_at_once_and_is_left_alone_by_who_does_not_know_it(
+def test_a_journal_says_its_level_at_once_and_an_older_release_leaves_it_alone(
     tmp_path, monkeypatch
 ):
     journal = LmdbJournal(tmp_path)

@@ -58,7 +58,7 @@ def test_a_token_for_two_lets_two_in_and_says_what_they_are_to_be(cluster):
 
 
 @pytest.mark.parametrize("fields", [{"at": at(60)}, {"token": "unknown"}])
-def test_a_token_that_expired_or_was_never_made_lets_nobody_in(cluster, fields):
+def test_an_expired_or_unknown_token_admits_no_node(cluster, fields):
     give_token(cluster)
     assert admit(cluster, "n3", **fields).refusal.code == "forbidden"
     assert "n3" not in cluster.state.nodes
@@ -71,7 +71,7 @@ def test_expired_tokens_are_forgotten_when_a_new_one_is_made(cluster):
     assert list(cluster.state.join_tokens) == ["u"]
 
 
-def test_a_machine_that_joins_gets_no_work_until_it_has_told_of_itself(cluster):
+def test_a_machine_that_joins_gets_no_work_until_it_has_registered(cluster):
     admit(cluster, "n3", token="")
     joining = cluster.state.nodes["n3"]
     assert (joining.joining, joining.up) == (True, False)
@@ -81,14 +81,14 @@ def test_a_machine_that_joins_gets_no_work_until_it_has_told_of_itself(cluster):
     assert (cluster.state.nodes["n3"].joining, cluster.state.nodes["n3"].up) == (False, True)
 
 
-def test_nobody_takes_the_name_of_a_node_that_answers(cluster):
+def test_the_name_of_a_responding_node_cannot_be_taken(cluster):
     give_token(cluster)
     refusal = admit(cluster, "n2").refusal
     assert (refusal.code, refusal.field) == ("conflict", "name")
     assert cluster.state.join_tokens["t"].uses_left == 1
 
 
-def test_the_old_disk_of_a_machine_that_comes_back_empty_is_out_for_good(cluster):
+def test_the_old_disk_of_a_machine_that_comes_back_empty_is_excluded_permanently(cluster):
     cluster.do(MarkNodes(at=NOON, term=1, down=("n2",)))
     admit(cluster, "n2", token="")
     assert cluster.state.removed["disk of n2"].name == "n2"
@@ -115,7 +115,7 @@ def test_removed_disks_are_remembered_up_to_a_bound(cluster):
     assert "d0" not in cluster.state.removed
 
 
-def test_who_is_in_is_told_to_the_engine():
+def test_the_members_are_passed_to_the_engine():
     cluster = Cluster("n1", "n2")
     cluster.do(PutNode(at=NOON, node=node("n2", disk="d2")))
     cluster.do(RemoveNode(at=NOON, name="n2"))

@@ -55,7 +55,7 @@ def waiting(cluster):
     return list(cluster.state.deliveries.values())
 
 
-def test_a_failure_and_its_end_are_told_to_every_channel_of_the_job():
+def test_a_failure_and_its_recovery_are_sent_to_every_channel_of_the_job():
     cluster = cluster_with("ops", "mail")
     job = cluster.add_job("job", "@manual")
     run = ends(cluster, job, "failed", excerpt="no space left")
@@ -69,14 +69,14 @@ def test_a_failure_and_its_end_are_told_to_every_channel_of_the_job():
     assert job.id not in cluster.state.watches
 
 
-def test_a_job_with_channels_of_its_own_tells_only_those():
+def test_a_job_with_channels_of_its_own_notifies_only_those():
     cluster = cluster_with("ops", "team")
     ends(cluster, cluster.add_job("a", "@manual", notify=Notify(channels=("team",))), "failed")
     ends(cluster, cluster.add_job("b", "@manual", notify=Notify(muted=True)), "failed", key="b")
     assert told(cluster) == [("failure", "team")]
 
 
-def test_a_failure_that_is_tried_again_is_told_when_the_last_attempt_failed():
+def test_a_failure_that_is_retried_is_notified_when_the_last_attempt_failed():
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual", retries=Retries(count=1, delay_seconds=1))
     ends(cluster, job, "failed")
@@ -87,7 +87,7 @@ def test_a_failure_that_is_tried_again_is_told_when_the_last_attempt_failed():
     assert told(cluster) == [("failure", "ops")]
 
 
-def test_the_late_truth_about_a_lost_run_is_told_too():
+def test_the_late_result_of_a_lost_run_is_notified_too():
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual")
     cluster.trigger(job)
@@ -100,7 +100,7 @@ def test_the_late_truth_about_a_lost_run_is_told_too():
     assert told(cluster) == [("lost", "ops"), ("recovery", "ops")]
 
 
-def test_ticks_that_were_missed_together_are_told_together():
+def test_runs_that_were_missed_together_are_notified_together():
     cluster = cluster_with()
     cluster.add_job("job", "* * * * *", misfire=Misfire(policy="skip"))
     cluster.now += timedelta(minutes=30)
@@ -112,7 +112,7 @@ def test_ticks_that_were_missed_together_are_told_together():
     assert delivery.notice.more == len(missed) - 1
 
 
-def test_what_was_missed_while_the_notice_was_on_its_way_is_told_by_another():
+def test_what_was_missed_while_a_notification_was_being_sent_gets_another():
     cluster = cluster_with()
     cluster.add_job("job", "* * * * *", misfire=Misfire(policy="skip"))
     cluster.now += timedelta(minutes=30)
@@ -123,7 +123,7 @@ def test_what_was_missed_while_the_notice_was_on_its_way_is_told_by_another():
     assert rest.notice.more == delivery.notice.more - 5 - 1
 
 
-def test_silence_is_told_once_and_then_its_end():
+def test_a_missing_run_is_notified_once_and_then_its_recovery():
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual", expect_within_seconds=60)
 
@@ -157,7 +157,7 @@ def test_a_pause_stops_the_clock_of_the_dead_mans_switch():
     assert told(cluster) == []
 
 
-def test_a_run_that_goes_on_is_told_once():
+def test_a_run_that_takes_too_long_is_notified_once():
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual", notify=Notify(too_long_seconds=60))
     run = cluster.trigger(job)
@@ -185,14 +185,14 @@ def test_what_failed_waits_longer_each_time_and_every_attempt_is_kept():
     assert [bool(attempt.error) for attempt in done.attempts] == [True, True, True, False]
 
 
-def test_what_nobody_heard_waits_for_its_channel_only():
+def test_an_undelivered_notification_waits_for_its_channel_only():
     cluster = cluster_with()
     ends(cluster, cluster.add_job("job", "@manual"), "failed")
     record(cluster, waiting(cluster)[0], error="nobody there")
     assert waiting(cluster)[0].next_at == cluster.now
 
 
-def test_who_has_a_notice_and_who_refused_it_is_remembered():
+def test_recipients_that_accepted_or_rejected_a_notification_are_remembered():
     cluster = cluster_with()
     ends(cluster, cluster.add_job("job", "@manual"), "failed")
     later = {"error": "450", "reached": True, "left": ("ada@example.com",)}
@@ -236,7 +236,7 @@ def test_a_leader_of_an_older_term_confirms_nothing():
     assert len(waiting(cluster)) == 1
 
 
-def test_a_channel_that_somebody_names_stays():
+def test_a_channel_that_is_in_use_stays():
     cluster = cluster_with("ops")
     put_channel(cluster, "team")
     job = cluster.add_job("job", "@manual", notify=Notify(channels=("team",)))
@@ -293,7 +293,7 @@ def test_a_snapshot_from_before_notifications_loads():
     assert load_snapshot(data).notify_rule == NotifySettings()
 
 
-def test_a_cluster_that_begins_with_a_backup_tells_no_old_news_and_silence_counts_anew():
+def test_a_restored_cluster_sends_no_old_notifications_and_restarts_its_missed_run_timers():
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual", expect_within_seconds=60)
     ends(cluster, job, "failed")

@@ -34,7 +34,7 @@ def echo(cluster, run, by="user:bob", *, yes=True, note=""):
     return cluster.do(command)
 
 
-def test_it_starts_when_somebody_else_approves_it():
+def test_it_starts_when_another_user_approves_it():
     cluster, run = waiting()
     cluster.now = at(3600)
     cluster.decide()
@@ -49,7 +49,7 @@ def test_it_starts_when_somebody_else_approves_it():
     assert run.due_at == at(3600)
 
 
-def test_it_is_skipped_when_somebody_refuses_it():
+def test_it_is_skipped_when_a_user_rejects_it():
     cluster, run = waiting()
     said = echo(cluster, run, yes=False, note="not today")
     assert said.rows == (said.value,)
@@ -105,7 +105,7 @@ def test_no_leader_can_give_it_to_a_node_before():
     assert cluster.do(AssignRuns(at=cluster.now, term=1, assignments=(given,))).value == ()
 
 
-def test_a_word_is_for_all_nodes_and_for_one_wish():
+def test_a_decision_applies_to_all_nodes_and_to_one_request():
     cluster = Cluster()
     cluster.do(PutNode(at=at(0), node=node("n3", up=False)))
     job = cluster.add_job("each", "@manual", approver="admin", target=Target(every_node=True))
@@ -119,7 +119,7 @@ def test_a_word_is_for_all_nodes_and_for_one_wish():
     assert len(echo(cluster, other, yes=False).rows) == 3
 
 
-def test_ticks_and_following_jobs_wait_for_nobody():
+def test_scheduled_runs_and_downstream_jobs_need_no_approval():
     cluster = Cluster()
     first = cluster.add_job("first", "* * * * *", approver="operator")
     cluster.add_job("second", "@manual", approver="operator", after=(Dependency(job="first"),))
@@ -139,7 +139,7 @@ def test_a_run_that_waits_is_in_no_other_runs_way():
     assert [run.node is None for run in cluster.open_runs()] == [True, False]
 
 
-def test_who_made_a_secret_address_cannot_approve_what_it_started():
+def test_the_creator_of_a_webhook_cannot_approve_what_it_started():
     cluster = Cluster()
     job = cluster.add_job("job", "@manual", approver="operator")
     made = JobAddress(id="1", name="ci", sha256="", created_at=at(0), created_by="user:bob")
@@ -150,14 +150,14 @@ def test_who_made_a_secret_address_cannot_approve_what_it_started():
     assert echo(cluster, run, "user:ada").value.approval.by == "user:ada"
 
 
-def test_ticks_of_the_past_need_an_approval_each():
+def test_past_scheduled_runs_need_an_approval_each():
     cluster, run = waiting()
     asked = Backfill(at=at(0), job_id=run.job_id, backfill_id="1", ticks=(at(-60),))
     assert cluster.do(asked).refusal.code == "conflict"
 
 
 @pytest.mark.parametrize("muted", [False, True])
-def test_the_channels_of_the_job_are_told_once(muted):
+def test_the_channels_of_the_job_are_notified_once(muted):
     cluster = Cluster()
     channel = Channel(name="ops", kind="webhook", shown="", updated_at=at(0), updated_by="")
     cluster.do(PutChannel(at=at(0), channel=channel))

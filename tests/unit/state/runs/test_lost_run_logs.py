@@ -49,7 +49,7 @@ def test_a_lost_run_gets_the_size_and_digest_that_the_others_found():
     assert unclosed(cluster) == []
 
 
-def test_of_two_who_close_it_the_first_wins():
+def test_the_first_of_two_closings_wins():
     cluster, run = lost()
     close(cluster, run)
     outcome = close(cluster, run, MORE)
@@ -57,7 +57,7 @@ def test_of_two_who_close_it_the_first_wins():
     assert cluster.state.run(run.id).log == FOUND
 
 
-def test_who_names_what_was_agreed_may_add_to_it_while_the_run_is_lost():
+def test_a_closing_that_names_the_committed_log_may_extend_it_while_the_run_is_lost():
     cluster, run = lost()
     close(cluster, run)
     assert close(cluster, run, MORE, expect="c" * 64).value == ()
@@ -85,7 +85,7 @@ def test_nothing_is_closed_without_a_digest_or_before_the_run_is_lost():
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
-def test_an_attempt_that_was_taken_over_is_closed_for_good(has_ended):
+def test_an_attempt_that_was_taken_over_is_closed_permanently(has_ended):
     cluster, run = lost(delivery="at_least_once")
     cluster.decide()
     (second,) = cluster.claim_all()

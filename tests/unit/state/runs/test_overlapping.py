@@ -36,7 +36,7 @@ def test_two_assignments_of_one_job_both_take_effect_only_if_it_may_overlap(over
     assert assign(cluster, first, "n3") == (first.id,), "it is not in its own way"
 
 
-def test_runs_on_every_node_are_in_the_way_on_their_own_node_only():
+def test_runs_on_every_node_overlap_on_their_own_node_only():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", target=Target(every_node=True), overlap="queue_one")
     for key in "ab":
@@ -88,7 +88,7 @@ def test_a_node_that_began_with_a_snapshot_names_the_same_run_as_the_others():
     assert copy.digest() == cluster.state.digest()
 
 
-def test_a_tick_decided_for_a_node_waits_when_another_run_turns_out_to_be_in_hand():
+def test_a_scheduled_run_decided_for_a_node_waits_when_another_run_turns_out_to_be_active():
     cluster = Cluster()
     job = cluster.add_job(overlap="queue_one")
     by_hand = cluster.trigger(job)

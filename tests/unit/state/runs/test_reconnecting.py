@@ -77,7 +77,7 @@ def test_what_was_given_out_meanwhile_and_not_begun_is_skipped():
     assert run.id in row.detail
 
 
-def test_it_holds_its_locks_again_beside_who_got_them_meanwhile():
+def test_it_holds_its_locks_again_beside_the_run_that_got_them_meanwhile():
     cluster, run = lost_run(locks=("db",), overlap="queue_all")
     other = cluster.add_job("other", "@manual", locks=("db",), overlap="queue_all")
     cluster.trigger(other)
@@ -104,7 +104,7 @@ def test_what_follows_from_its_end_happens_once():
     assert cluster.state.jobs[job.id].failures == 1
 
 
-def test_with_at_least_once_it_goes_on_as_long_as_the_next_attempt_has_not_begun():
+def test_with_at_least_once_it_continues_as_long_as_the_next_attempt_has_not_begun():
     cluster, run = lost_run(delivery="at_least_once")
     assert cluster.state.open_runs[run.id].attempt == 2
     assert back(cluster, run) == (run.id,)
@@ -114,7 +114,7 @@ def test_with_at_least_once_it_goes_on_as_long_as_the_next_attempt_has_not_begun
 
 
 @pytest.mark.parametrize("case", ["claimed elsewhere", "still silent", "deleted", "another node"])
-def test_it_does_not_go_on(case):
+def test_it_does_not_continue(case):
     delivery = "at_least_once" if case == "claimed elsewhere" else "at_most_once"
     cluster, run = lost_run(delivery=delivery)
     if case == "claimed elsewhere":

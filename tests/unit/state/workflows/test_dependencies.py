@@ -61,7 +61,7 @@ def test_the_end_of_a_run_starts_what_runs_after_it(on, state, becomes):
         assert row.id == run_id(row.job_id, run.nominal_time, f"after:{run.id}")
 
 
-def test_the_row_is_made_once_whoever_leads_and_however_often_the_result_is_told():
+def test_the_record_is_made_once_under_any_leader_and_however_often_the_result_is_reported():
     cluster, run = chain()
     cluster.finish(run)
     cluster.finish(run)
@@ -84,7 +84,7 @@ def test_a_retry_is_not_an_end():
     assert [row.state for row in of_job(cluster, "second")] == ["pending"]
 
 
-def test_a_missed_tick_fails_what_runs_after_it_and_a_skipped_one_does_not():
+def test_a_missed_scheduled_run_fails_what_runs_after_it_and_a_skipped_one_does_not():
     cluster = Cluster()
     first = cluster.add_job("first", misfire=Misfire(policy="skip"))
     cluster.add_job("second", "@manual", after=after("first"))
@@ -98,7 +98,7 @@ def test_a_missed_tick_fails_what_runs_after_it_and_a_skipped_one_does_not():
 
 @pytest.mark.full
 @pytest.mark.heavy
-def test_a_failure_is_passed_on_along_the_chain_and_every_job_has_its_row():
+def test_a_failure_is_passed_on_along_the_workflow_and_every_job_has_its_record():
     cluster = Cluster()
     cluster.add_job("j0", "1 12 * * *")
     for number in range(1, 300):
@@ -140,7 +140,7 @@ def test_a_pause_keeps_dependents_from_starting_and_says_so(pause):
     assert [row.reason for row in of_job(cluster, "second")] == [expected]
 
 
-def test_a_run_by_hand_may_leave_its_dependents_alone():
+def test_a_manual_run_may_leave_its_dependents_alone():
     for fire in (True, False):
         cluster = Cluster()
         first = cluster.add_job("first", "@manual")
@@ -163,7 +163,7 @@ def test_an_every_node_job_runs_after_another_on_every_node():
     }
 
 
-def test_a_run_by_hand_of_an_every_node_job_has_one_row_per_node():
+def test_a_manual_run_of_an_every_node_job_has_one_record_per_node():
     cluster = Cluster("n1", "n2")
     cluster.do(PutNode(at=NOON, node=node("n3", up=False)))
     job = cluster.add_job(schedule="@manual", target=Target(every_node=True))

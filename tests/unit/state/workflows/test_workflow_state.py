@@ -126,7 +126,7 @@ def test_a_job_named_twice_is_waited_for_once_and_either_end_will_do():
     assert told(cluster, "join") == ["pending"]
 
 
-def test_flows_do_not_mix():
+def test_workflows_do_not_mix():
     cluster = nightly()
     for name in ("load", "left", "right"):
         job = cluster.state.job_named(name)
@@ -161,7 +161,7 @@ def test_a_retry_in_the_middle_is_waited_for():
     assert told(cluster, "join") == ["pending"]
 
 
-def test_what_is_skipped_by_a_rule_has_not_ended_until_somebody_goes_on_from_it():
+def test_what_is_skipped_by_a_rule_has_not_ended_until_a_user_resumes_from_it():
     cluster = nightly()
     cluster.do(PauseJob(at=cluster.now, job_id="id-left", paused=True))
     begin(cluster)
@@ -197,7 +197,7 @@ def test_an_every_node_job_has_ended_when_it_has_on_all_nodes():
     assert told(cluster, "join")[1:] == ["pending"]
 
 
-def test_going_on_runs_the_failed_part_and_what_follows():
+def test_resuming_runs_the_failed_step_and_what_follows():
     cluster = nightly()
     flow = begin(cluster)
     end(cluster, "load")
@@ -216,7 +216,7 @@ def test_going_on_runs_the_failed_part_and_what_follows():
     assert told(cluster, "right") == ["succeeded"]
 
 
-def test_going_on_from_the_beginning_decides_a_far_join_after_all_before_it():
+def test_resuming_from_the_beginning_decides_a_far_join_after_all_before_it():
     """`far` waits for the beginning and for the end of a chain: what that did before counts no more."""
     cluster = Cluster()
     cluster.add_job("a", "@manual")
@@ -260,7 +260,7 @@ def test_a_kill_in_the_middle_is_a_failure():
     assert told(cluster, "join") == ["skipped dependency_failed"]
 
 
-def test_old_flows_are_forgotten(monkeypatch):
+def test_old_workflows_are_forgotten(monkeypatch):
     monkeypatch.setattr(joins, "FLOWS_KEPT", 3)
     cluster = nightly()
     flows = []

@@ -23,7 +23,7 @@ async def next_event(answer):
             lines[name] = value
 
 
-async def test_a_stream_begins_with_hello_and_tells_what_happens(api):
+async def test_a_stream_begins_with_hello_and_reports_events(api):
     answer = await api.ask("GET", "/api/v1/events", role="viewer")
     assert answer.content_type == "text/event-stream"
     kind, hello = await next_event(answer)

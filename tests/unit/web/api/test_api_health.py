@@ -59,7 +59,7 @@ async def test_without_a_leader_reads_are_answered_and_say_how_old_they_are(lead
         assert answer.headers["Croncord-Leader"] == ""
 
 
-async def test_a_token_that_others_may_know_is_not_refused_for_good(leaderless_api):
+async def test_a_token_that_others_may_know_is_not_refused_permanently(leaderless_api):
     outsider = {"Authorization": "Bearer made-a-moment-ago"}
     leaderless_api.backend.replica.cut = True
     answer = await leaderless_api.ask("GET", "/api/v1/jobs", headers=outsider)
@@ -92,14 +92,14 @@ async def test_a_node_is_ready_when_it_has_a_leader(leaderless_api):
     assert (alive.status, await alive.json()) == (200, {"status": "ok"})
 
 
-async def test_the_own_copy_can_be_asked_for_on_purpose(api):
+async def test_the_local_copy_can_be_requested_explicitly(api):
     await api.backend.job()
     answer = await api.ask("GET", "/api/v1/jobs?stale=allow")
     assert answer.headers["Croncord-Stale"] == "0.0"
     assert (await answer.json())["total"] == 1
 
 
-async def test_every_answer_tells_browsers_what_not_to_do(api):
+async def test_every_response_has_security_headers(api):
     for path, role in (("/healthz", None), ("/api/v1/jobs", "viewer"), ("/api/v1/nope", None)):
         headers = (await api.ask("GET", path, role=role)).headers
         assert headers["Content-Security-Policy"].startswith(

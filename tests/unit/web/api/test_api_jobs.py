@@ -12,7 +12,7 @@ JOBS = "/api/v1/jobs"
 GOOD = {"name": "night job", "script": "true\n", "schedule": "30 2 * * *"}
 
 
-async def test_a_created_job_tells_its_address_and_version(api):
+async def test_creating_a_job_returns_its_url_and_version(api):
     answer = await api.ask("POST", JOBS, role="operator", json=GOOD)
     assert answer.status == 201
     assert answer.headers["Location"] == f"{JOBS}/night%20job"
@@ -139,7 +139,7 @@ async def test_if_none_match_star_only_creates(api):
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-async def test_who_has_the_version_gets_304_and_no_body(api, method):
+async def test_a_caller_with_the_current_version_gets_304_and_no_body(api, method):
     tag = f'"1-{(await api.backend.job()).id}"'
     for known in (tag, f"W/{tag}", '"1"', 'W/"1"', '"7", "1"', "*"):
         answer = await api.ask(method, f"{JOBS}/backup", headers={"If-None-Match": known})
@@ -241,7 +241,7 @@ async def test_a_run_may_have_its_own_environment_and_node(api):
     ],
 )
 @pytest.mark.usefixtures("fixed_date")
-async def test_a_run_may_be_asked_for_at_a_later_time(api, at, starts):
+async def test_a_run_may_be_requested_for_a_later_time(api, at, starts):
     await api.backend.job(schedule="@manual", timezone="Europe/Berlin")
     body = {"at": at, "environment": {"MONTH": "10"}}
     if starts is None:

@@ -145,7 +145,7 @@ async def test_a_run_that_never_started_has_an_empty_output(api):
     assert await read(api, path) == b""
 
 
-async def test_output_that_nobody_has_any_more_is_not_found(api):
+async def test_a_log_that_no_node_has_any_more_is_not_found(api):
     await api.backend.job()
     run_id = (await api.backend.run()).id
     await api.backend.launch(run_id)
@@ -241,7 +241,7 @@ async def test_a_last_event_id_that_is_none_of_ours_is_refused(api, seen):
     assert status in {400, 422}
 
 
-async def test_an_offset_between_two_frames_is_told_in_the_stream(api):
+async def test_an_offset_between_two_frames_is_reported_in_the_stream(api):
     path = await finished(api, b"hello\n")
     answer = await api.ask("GET", path + "?offset=3", headers={"Accept": "text/event-stream"})
     ((kind, _, problem),) = events(await answer.text())
@@ -271,7 +271,7 @@ async def test_streams_end_when_the_application_shuts_down(api):
         await answer.content.read()
 
 
-async def test_the_size_of_output_that_still_grows_is_told(api):
+async def test_the_size_of_output_that_still_grows_is_reported(api):
     run_id, path = await running(api)
     await api.backend.write(run_id, b"12345")
     answer = await api.ask("HEAD", path)

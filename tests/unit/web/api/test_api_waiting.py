@@ -29,7 +29,7 @@ async def waiting_run(backend):
 
 
 @pytest.mark.parametrize(("state", "exit_code"), [("succeeded", 0), ("failed", 1)])
-async def test_who_waits_gets_the_end_in_the_same_call(api, state, exit_code):
+async def test_a_waiting_caller_gets_the_result_in_the_same_call(api, state, exit_code):
     await api.backend.job()
     asked = asyncio.create_task(api.ask("POST", START, params=FOREVER))
     await end(api.backend, await waiting_run(api.backend), state)
@@ -38,7 +38,7 @@ async def test_who_waits_gets_the_end_in_the_same_call(api, state, exit_code):
     assert (answer.status, run["state"], run["exit_code"]) == (200, state, exit_code)
 
 
-async def test_who_waited_in_vain_is_told_so_and_looks_again(api):
+async def test_a_wait_that_times_out_says_so_and_can_be_repeated(api):
     await api.backend.job()
     answer = await api.ask("POST", START, params={"wait": "1"})
     run = await answer.json()
@@ -49,7 +49,7 @@ async def test_who_waited_in_vain_is_told_so_and_looks_again(api):
     assert (await (await again).json())["state"] == "succeeded"
 
 
-async def test_a_run_that_ended_is_told_at_once(api):
+async def test_a_finished_run_is_returned_at_once(api):
     await api.backend.job()
     run = (await api.backend.run()).id
     await end(api.backend, run)
@@ -65,7 +65,7 @@ async def test_a_wait_that_makes_no_sense_starts_nothing(api, wait):
     assert not api.backend.replica.state.open_runs
 
 
-async def test_a_node_that_stops_answers_who_waits(api):
+async def test_a_node_that_stops_answers_waiting_callers(api):
     await api.backend.job()
     asked = asyncio.create_task(api.ask("POST", START, params=FOREVER))
     await waiting_run(api.backend)

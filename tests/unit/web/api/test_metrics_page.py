@@ -47,7 +47,7 @@ async def test_names_and_units_are_as_prometheus_wants_them(api):
     assert [name for name in kinds if re.search(r"_(ms|minutes|percent|kb|mb)\b", name)] == []
 
 
-async def test_requests_are_counted_by_what_was_asked_for(api):
+async def test_requests_are_counted_by_route(api):
     await api.ask("GET", "/healthz")
     await api.ask("GET", "/api/v1/jobs")
     await api.ask("GET", "/api/v1/nothing")

@@ -156,7 +156,7 @@ async def test_answers_have_exactly_the_fields_that_are_published(api, name):
     assert unset.isdisjoint(schema["required"])
 
 
-async def test_a_job_without_newer_settings_is_told_as_the_first_release_tells_it(api):
+async def test_a_job_without_newer_settings_is_returned_as_by_the_first_release(api):
     """Its command line, still in use on other machines, refuses a field that it does not know."""
     await api.backend.job()
     job = await api.get("/api/v1/jobs/backup")

@@ -78,7 +78,7 @@ def filled(run):
 @pytest.mark.full
 @pytest.mark.parametrize("state", FINAL)
 @pytest.mark.parametrize("fill", [lambda run: run, filled], ids=["bare", "filled"])
-async def test_no_row_breaks_a_page(page_client, state, fill, capsys):
+async def test_no_run_record_breaks_a_page(page_client, state, fill, capsys):
     backend = page_client.backend
     job = await backend.job("nightly backup")
     rows = [fill(row) for row in bare_rows(job, state, backend.clock.now())]

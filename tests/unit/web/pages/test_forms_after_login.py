@@ -84,7 +84,7 @@ async def test_passwords_and_tokens_are_not_written_into_the_page(page_client):
     assert "password, value" in await answer.text()
 
 
-async def test_a_secret_value_and_a_file_for_a_run_are_asked_for_again(page_client):
+async def test_a_secret_value_and_a_file_for_a_run_must_be_entered_again(page_client):
     asked = [{"name": "KEY", "kind": "secret"}, {"name": "REPORT", "kind": "file"}, {"name": "DAY"}]
     await page_client.backend.job("load", schedule="@manual", parameters=asked)
     form = await page_client.text("/jobs/load/run")
@@ -109,7 +109,7 @@ async def test_a_secret_value_and_a_file_for_a_run_are_asked_for_again(page_clie
     assert not page_client.backend.replica.state.open_runs
 
 
-async def test_nothing_is_carried_in_an_address(page_client):
+async def test_nothing_is_carried_in_a_url(page_client):
     await end_session(page_client)
     answer = await page_client.post("/jobs/new", JOB)
     assert "Location" not in answer.headers

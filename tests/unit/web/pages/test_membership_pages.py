@@ -31,7 +31,7 @@ async def test_an_admin_removes_a_machine_from_its_page(page_client, backend):
     assert list(backend.replica.state.nodes) == ["n1"]
 
 
-async def test_nobody_else_adds_or_removes_machines(page_client, backend):
+async def test_only_admins_add_or_remove_machines(page_client, backend):
     await page_client.sign_in("operator")
     for page in ("/nodes", "/cluster"):
         text = await page_client.text(page)

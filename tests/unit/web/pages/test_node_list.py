@@ -85,7 +85,7 @@ async def test_a_drain_that_names_no_nodes_is_refused(page_client, backend):
     assert draining(backend) == []
 
 
-async def test_who_is_no_admin_drains_nothing(page_client, backend):
+async def test_a_non_admin_drains_nothing(page_client, backend):
     await page_client.sign_in("operator")
     assert "Drain all" not in await page_client.text("/nodes?q=n2")
     assert (await page_client.post("/nodes/drain", q="n2")).status == 403

@@ -81,7 +81,7 @@ async def test_upcoming_runs_name_each_time_zone_but_the_viewers(page_client):
     assert "Berlin" not in coming
 
 
-async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(page_client):
+async def test_the_first_steps_are_checked_off_automatically_and_lead_to_a_first_run(page_client):
     await page_client.sign_in()
     page = await page_client.text("/")
     check_html(page)
@@ -139,7 +139,7 @@ def test_the_last_line_leaves_out_the_path_that_a_shell_calls_the_script_by():
         ({"role": "viewer"}, False),
     ],
 )
-async def test_who_may_start_a_job_that_failed_is_offered_to(backend, reach, may):
+async def test_a_user_who_may_start_a_failed_job_is_offered_a_rerun(backend, reach, may):
     await backend.job(tags=["team-a"])
     await backend.ran(state="failed")
     made = await backend.services.users.create_token(ADMIN, {"name": "t", **reach})

@@ -106,7 +106,7 @@ async def test_the_theme_and_the_kind_of_times_are_kept_by_the_server(page_clien
     assert '<html lang="en" data-theme="dark">' in await page_client.text("/")
 
 
-async def test_assets_may_be_kept_for_a_year_under_an_address_with_their_hash(page_client):
+async def test_assets_may_be_cached_for_a_year_under_a_url_with_their_hash(page_client):
     page = await page_client.text("/login")
     for path in re.findall(r'"(/static/[^"#]+)', page):
         answer = await page_client.get(path)
@@ -117,7 +117,7 @@ async def test_assets_may_be_kept_for_a_year_under_an_address_with_their_hash(pa
     assert (await page_client.get("/static/0123/passwd")).status == 404
 
 
-async def test_a_missing_page_a_missing_job_and_a_wrong_method_are_told_as_pages(page_client):
+async def test_a_missing_page_a_missing_job_and_a_wrong_method_are_shown_as_pages(page_client):
     await page_client.backend.job("backup")
     await page_client.sign_in()
     for path, words in (

@@ -63,7 +63,7 @@ def test_importing_again_finds_everything_there(croncord, node, cron_d):
     assert all(job.version == 1 for job in node.state.jobs.values())
 
 
-def test_what_a_person_added_to_an_imported_job_stays(croncord, node, cron_d):
+def test_what_a_user_added_to_an_imported_job_stays(croncord, node, cron_d):
     run_import(croncord, cron_d)
     croncord("job", "edit", "sysstat-debian-sa1", "--tag", "stats", "--timeout", "60")
     crontab = cron_d / "sysstat"
@@ -131,9 +131,7 @@ def test_two_files_of_one_name_do_not_fight_over_a_job(croncord, node, tmp_path)
     assert len(node.state.jobs) == 2
 
 
-def test_bytes_that_are_no_text_are_refused_and_told_without_breaking_the_terminal(
-    croncord, tmp_path
-):
+def test_invalid_bytes_are_rejected_and_reported_without_breaking_the_terminal(croncord, tmp_path):
     (tmp_path / "odd").write_bytes(b"@daily echo caf\xe9\n@daily echo \x1b[2J\n")
     status, out, _ = croncord("crontab", "import", str(tmp_path / "odd"), "--dry-run")
     assert status == 1
@@ -208,7 +206,7 @@ def test_a_copied_zone_file_is_recognized_by_its_content(tmp_path, monkeypatch, 
     assert machine_zone() == zone
 
 
-def test_a_machine_that_does_not_tell_its_zone_makes_the_person_name_it(tmp_path, monkeypatch):
+def test_the_user_must_name_the_time_zone_if_the_machine_does_not_report_it(tmp_path, monkeypatch):
     (tmp_path / "localtime").write_bytes(b"TZif2")
     monkeypatch.setattr(host_files, "_ZONE_LINK", tmp_path / "localtime")
     monkeypatch.setattr(host_files, "_ZONE_FILE", tmp_path / "timezone")

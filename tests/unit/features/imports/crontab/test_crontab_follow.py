@@ -67,7 +67,7 @@ def test_a_dry_run_shows_the_difference_and_changes_nothing(node, imported):
     assert schedules(node)["app-sync-2"] == ("0 18 * * *",)
 
 
-def test_what_was_changed_here_stays_and_is_told(croncord, node, imported):
+def test_what_was_changed_here_stays_and_is_reported(croncord, node, imported):
     imported(BEFORE)
     croncord(
         "job", "edit", "app-sync-2", "--overlap", "skip", "--description", "noon", "--tag", "a"
@@ -118,7 +118,7 @@ def test_a_node_that_there_is_not_is_refused(node, imported):
     assert not node.state.jobs
 
 
-def test_a_move_begins_paused_and_goes_on_with_a_second_import(node, imported):
+def test_a_migration_begins_paused_and_continues_with_a_second_import(node, imported):
     _, out, _ = imported(BEFORE, "--paused")
     assert "(`systemctl disable --now cron`), then import again without --paused.\n" in out
     assert all(job.spec.paused for job in node.state.jobs.values())
@@ -126,7 +126,7 @@ def test_a_move_begins_paused_and_goes_on_with_a_second_import(node, imported):
     assert not any(job.spec.paused for job in node.state.jobs.values())
 
 
-def test_who_paused_a_job_by_hand_finds_it_paused(croncord, node, imported):
+def test_a_manually_paused_job_stays_paused(croncord, node, imported):
     imported(BEFORE)
     croncord("job", "pause", "app-report")
     imported(BEFORE.replace("5 5", "6 6"))
@@ -151,7 +151,7 @@ def test_a_job_stays_while_it_is_doubtful_that_it_should_end(node, imported, tex
     assert len(node.state.jobs) == 1
 
 
-def test_a_file_that_is_gone_from_its_directory_is_told(croncord, node, tmp_path):
+def test_a_file_that_is_gone_from_its_directory_is_reported(croncord, node, tmp_path):
     (tmp_path / "d").mkdir()
     for name in ("a", "b"):
         (tmp_path / "d" / name).write_text("@daily root true\n")
@@ -219,7 +219,7 @@ def test_what_runs_at_the_start_of_a_machine_stays_there(node, imported):
     assert node.job("app-a").target.nodes == ()
 
 
-def test_of_a_crontab_that_nobody_names_no_job_is_removed(croncord, node, tmp_path, monkeypatch):
+def test_no_job_of_an_unnamed_crontab_is_removed(croncord, node, tmp_path, monkeypatch):
     for command in ("a", "b"):
         (tmp_path / "list").write_text(f"0 2 * * * {command}\n")
         with (tmp_path / "list").open() as source:

@@ -71,7 +71,7 @@ def test_a_system_crontab_in_debians_manner_is_read_whole():
     assert all(e.notes == () for e in found)
 
 
-def test_jobs_have_the_fields_of_the_api_and_telling_names():
+def test_jobs_have_the_fields_of_the_api_and_descriptive_names():
     jobs = [
         job
         for _, job in job_fields(
@@ -215,7 +215,7 @@ def test_cronies_random_delays_become_jitter_and_spread():
         ("* * * * * root", "Line 1 is not imported: there is no command after the user."),
     ],
 )
-def test_what_was_understood_is_told_in_words(text, words):
+def test_what_was_understood_is_described_in_words(text, words):
     assert describe(read_crontab(text + "\n", system=True, cron=CRONS["cronie"])[-1]) == words
 
 
@@ -230,7 +230,7 @@ def test_what_was_understood_is_told_in_words(text, words):
         ("true", "x-true"),
     ],
 )
-def test_a_name_tells_what_a_job_does(command, name):
+def test_a_name_describes_what_a_job_does(command, name):
     lines = read_crontab(f"0 1 * * * {command}\n", system=False)
     [(_, job)] = job_fields(lines, file="x.crontab", timezone="UTC")
     assert job["name"] == name

@@ -67,7 +67,7 @@ def test_what_is_said_of_a_run(history, seconds, lines, said):
     assert (found.words if found else "") == said
 
 
-def test_of_a_run_that_goes_on_only_its_length_can_be_judged():
+def test_an_active_run_is_judged_only_by_its_duration():
     running = run(0, 0, state="running")
     assert find(running, STEADY, NOON + timedelta(minutes=20)) is None
     found = find(running, STEADY, NOON + timedelta(minutes=25))

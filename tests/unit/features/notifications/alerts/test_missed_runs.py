@@ -46,7 +46,7 @@ def test_only_silence_that_the_schedule_does_not_make_counts(
     assert late is None or expected.is_late(cluster.state, job, day(succeeded), day(late))
 
 
-def test_closed_days_do_not_count_however_many_ticks_they_have(monkeypatch):
+def test_closed_days_do_not_count_however_many_scheduled_times_they_have(monkeypatch):
     monkeypatch.setattr(missed_runs, "_AT_ONCE", 10)
     cluster = Cluster()
     cluster.now = day("Mon 00:00:00")

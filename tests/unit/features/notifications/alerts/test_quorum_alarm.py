@@ -29,7 +29,7 @@ async def watched(harness, tmp_path, name="n2"):
     await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_loss_is_told_once_and_its_end(harness, tmp_path):
+async def test_a_quorum_loss_and_its_end_are_each_notified_once(harness, tmp_path):
     async with watched(harness, tmp_path) as (seat, sink):
         seat.has_quorum = False
         await harness.passes(19)
@@ -85,7 +85,7 @@ async def test_an_election_is_no_loss(harness, tmp_path):
         assert sink.calls == 0
 
 
-async def test_what_nobody_took_comes_later_and_in_order(harness, tmp_path):
+async def test_undelivered_notifications_arrive_later_and_in_order(harness, tmp_path):
     async with watched(harness, tmp_path) as (seat, sink):
         sink.fault = DOWN
         seat.has_quorum = False
@@ -98,7 +98,7 @@ async def test_what_nobody_took_comes_later_and_in_order(harness, tmp_path):
 
 
 @pytest.mark.parametrize("why", ["an observer", "nobody wants to know", "no channel"])
-async def test_who_has_nothing_to_tell_is_silent(harness, tmp_path, why):
+async def test_nothing_is_sent_without_a_change(harness, tmp_path, why):
     if why != "an observer":
         channels = () if why == "no channel" else ("ops",)
         rule = NotifySettings(channels=channels, no_quorum=why == "no channel")
@@ -111,7 +111,7 @@ async def test_who_has_nothing_to_tell_is_silent(harness, tmp_path, why):
         assert sink.calls == 0
 
 
-async def test_only_a_leader_with_a_majority_gives_signs_of_life(caplog):
+async def test_only_a_leader_with_a_quorum_gives_signs_of_life(caplog):
     async with open_harness() as harness:
         beats = []
 

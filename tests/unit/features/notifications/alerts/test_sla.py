@@ -30,9 +30,7 @@ def with_history(must_end_by, minutes=30):
         ("", []),
     ],
 )
-def test_a_deadline_is_told_of_as_soon_as_it_can_hardly_be_kept_and_once_it_was_not(
-    must_end_by, told
-):
+def test_a_deadline_is_notified_when_it_is_at_risk_and_once_when_it_is_missed(must_end_by, told):
     cluster, job = with_history(must_end_by)
     cluster.start(job)
     cluster.wait(150)
@@ -50,7 +48,7 @@ def test_a_run_may_pass_its_deadline_and_take_too_long_at_one_look():
     assert said == ["report is taking too lon", "report missed its deadli"]
 
 
-def test_the_notices_say_by_when_and_why():
+def test_the_notifications_state_the_deadline_and_the_reason():
     cluster, job = with_history("20m")
     run = cluster.start(job)
     cluster.wait(21)

@@ -50,7 +50,7 @@ async def nights():
         yield Nights(harness)
 
 
-async def test_a_run_that_ends_far_sooner_is_told_once_until_one_is_as_usual(nights):
+async def test_a_run_that_ends_far_sooner_is_notified_once_until_a_run_is_normal(nights):
     assert not await nights.pass_days(*[10, 11] * 4, 1)  # nobody knows yet what is usual
     assert not await nights.pass_days(10, 11, 10)
     said = "took 60 s; 10 of the last 12 took 10 to 11 min"
@@ -61,7 +61,7 @@ async def test_a_run_that_ends_far_sooner_is_told_once_until_one_is_as_usual(nig
     assert nights.ledger.get(row.id).unusual == said
 
 
-async def test_a_run_that_goes_on_is_told_while_it_does(nights):
+async def test_an_unusually_long_run_is_notified_while_it_is_active(nights):
     await nights.pass_days(*[10] * 12)
     run = await nights.harness.starts("job")
     for _ in range(60):
@@ -81,7 +81,7 @@ async def test_what_is_so_each_week_is_usual(nights):
     assert not await nights.pass_days(180)
 
 
-async def test_a_job_may_wish_not_to_be_looked_at(nights):
+async def test_a_job_can_opt_out_of_the_check(nights):
     await nights.harness.job("wild", notify=Notify(ignore_unusual=True))
     await nights.harness.job("quiet", notify=Notify(muted=True))
     for name in ("wild", "quiet"):
@@ -91,7 +91,7 @@ async def test_a_job_may_wish_not_to_be_looked_at(nights):
     assert nights.told() == []
 
 
-async def test_another_leader_tells_what_the_last_one_could_not(nights, monkeypatch):
+async def test_a_new_leader_sends_what_the_last_one_could_not(nights, monkeypatch):
     await nights.pass_days(*[10] * 12)
     next_leader = nights.watch()
 

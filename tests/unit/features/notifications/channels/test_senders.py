@@ -133,7 +133,7 @@ async def test_a_webhook_gets_a_body_of_ones_own(sinks):
 @pytest.mark.parametrize(
     ("status", "reached"), [(400, True), (302, True), (410, True), (429, False), (500, False)]
 )
-async def test_a_webhook_that_says_no_is_quoted_without_its_address(sinks, status, reached):
+async def test_a_webhook_rejection_is_quoted_without_its_url(sinks, status, reached):
     with http_sink() as sink:
         sink.status, sink.headers = status, {"Location": "/elsewhere"}
         sink.body = f"no to {sink.url}\x07 ".encode() + b"x" * 1_000_000
@@ -146,7 +146,7 @@ async def test_a_webhook_that_says_no_is_quoted_without_its_address(sinks, statu
     assert "secret" not in told[0]
 
 
-async def test_a_webhook_that_is_not_there_does_not_give_its_address_away(sinks):
+async def test_an_unreachable_webhook_does_not_reveal_its_url(sinks):
     with http_sink() as sink:
         url = sink.url
     words, reached = await refused(sinks.send(state(), channel("webhook", url), delivery()))
@@ -165,7 +165,7 @@ async def test_a_webhook_that_never_answers_is_given_up(sinks, monkeypatch):
     assert not reached
 
 
-async def test_a_webhook_whose_certificate_nobody_trusts_gets_nothing(sinks, tmp_path):
+async def test_a_webhook_with_an_untrusted_certificate_gets_nothing(sinks, tmp_path):
     files = write_files(tmp_path)
     with http_sink() as sink:
         sink.server.socket = server_tls(files.cert, files.key).wrap_socket(
@@ -177,21 +177,21 @@ async def test_a_webhook_whose_certificate_nobody_trusts_gets_nothing(sinks, tmp
     assert sink.requests == []
 
 
-async def test_an_https_address_that_speaks_no_tls_is_said_to_be_one(sinks):
+async def test_an_https_url_that_speaks_no_tls_is_reported_as_such(sinks):
     with http_sink() as sink:
         url = sink.url.replace("http:", "https:")
         words, _ = await refused(sinks.send(state(), channel("webhook", url), delivery()))
     assert "TLS handshake failed: the other side does not use TLS" in words
 
 
-async def test_an_address_that_was_sealed_under_another_secret_is_said_to_be_unreadable(sinks):
+async def test_a_url_encrypted_under_another_secret_is_reported_as_unreadable(sinks):
     sealed = SecretVault(b"another secret").seal(f"{CHANNEL_SEAL}ops", "http://127.0.0.1/")
     odd = msgspec.structs.replace(channel("webhook"), sealed=sealed)
     words, _ = await refused(sinks.send(state(), odd, delivery()))
     assert "save the channel again" in words
 
 
-async def test_the_heartbeat_is_a_call_of_its_address(sinks):
+async def test_the_heartbeat_is_a_request_to_its_url(sinks):
     agreed = state()
     with http_sink() as sink:
         sealed = VAULT.seal(HEARTBEAT_SEAL, sink.url)
@@ -263,14 +263,14 @@ async def test_mail_is_not_given_to_a_server_that_is_not_trusted(sinks, tmp_path
     assert (sink.logins, sink.mails) == ([], [])
 
 
-async def test_mail_is_not_sent_in_the_clear_when_encryption_is_asked_for(sinks):
+async def test_mail_is_not_sent_in_the_clear_when_encryption_is_required(sinks):
     with smtp_sink() as sink:
         to = channel("email", to=("ops@example.com",))
         await refused(sinks.send(state(sink.port), to, delivery()))
     assert sink.mails == []
 
 
-async def test_a_receiver_that_the_server_does_not_know_is_told(sinks):
+async def test_a_receiver_that_the_server_does_not_know_is_reported(sinks):
     with smtp_sink() as sink:
         sink.refuse = "550 no such user"
         to = channel("email", to=("nobody@example.com",))
@@ -305,7 +305,7 @@ async def test_a_mail_server_is_greeted_with_a_full_name_or_an_address(sinks):
     assert "." in sink.greeted_by
 
 
-async def test_chats_and_mails_get_output_as_people_read_it(sinks):
+async def test_chats_and_mails_get_logs_in_readable_form(sinks):
     output = "\x1b[31mred\x1b[0m 10%\r50%\r100% done\r\n@channel and @HERE, ada@here.example\x07"
     with http_sink() as sink:
         await sinks.send(state(), channel("webhook", sink.url), delivery(excerpt=output))
@@ -379,7 +379,7 @@ async def test_only_commands_that_the_node_allows_are_run(sinks):
         ("exec sleep 600", "page did not finish within 0 s"),
     ],
 )
-async def test_a_command_that_fails_or_hangs_is_told_of(tmp_path, monkeypatch, text, told):
+async def test_a_command_that_fails_or_hangs_is_reported(tmp_path, monkeypatch, text, told):
     monkeypatch.setattr(command, "TIMEOUT_SECONDS", 0.3 if "exec" in text else 30)
     path = program(tmp_path / "page", text)
     sinks = Senders(node="n1", vault=VAULT, commands={"page": path})

@@ -79,7 +79,7 @@ def test_each_kind_is_served_and_has_its_rules():
 
 
 @pytest.mark.parametrize("kind", SERVICES)
-async def test_a_service_takes_and_shows_every_notice(senders, kind):
+async def test_a_service_accepts_and_shows_every_notification(senders, kind):
     with service(kind) as there:
         for what in (*TROUBLE, *GOOD):
             receipt = await senders.send(state(), channel(kind, there.url), delivery(what))
@@ -214,7 +214,7 @@ async def test_the_response_of_a_slack_workflow_confirms_the_delivery(senders):
         ("teams", 200, "Webhook message delivery failed", "200: Webhook message delivery failed"),
     ],
 )
-async def test_what_is_not_taken_is_told_in_the_words_of_the_service(
+async def test_a_rejection_is_reported_in_the_words_of_the_service(
     senders, kind, status, said, told
 ):
     with http_sink() as sink:
@@ -257,7 +257,7 @@ async def test_a_service_is_left_alone_for_as_long_as_it_asks(senders, headers, 
         ("https://notdiscord.com/", None),
     ],
 )
-def test_the_service_of_an_address_is_known(url, kind):
+def test_the_service_of_a_url_is_recognized(url, kind):
     assert service_at(url) == kind
 
 

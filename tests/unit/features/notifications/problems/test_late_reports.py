@@ -189,7 +189,7 @@ async def test_times_that_stay_lost_are_news_at_the_return(world):
     assert world.events("chat") == ["node_down", "node_up", "lost"]
 
 
-async def test_successes_of_other_nodes_do_not_hide_a_silent_one(world):
+async def test_successes_of_other_nodes_do_not_hide_an_unreachable_one(world):
     job = world.own(target=Target(every_node=True))
     for number in range(1, 5):
         await world.cut(1)

@@ -43,7 +43,7 @@ async def test_the_skipped_step_alerts_until_it_succeeds(cluster, is_still_runni
     assert "upload recovered" in cluster.last_text("chat")
 
 
-async def test_a_step_that_wants_no_missed_event_stays_silent(cluster):
+async def test_a_step_that_wants_no_missed_event_sends_none(cluster):
     run, upload = await lose_dump(cluster, notify=Notify(on=("failure",)))
     cluster.finish(run, RunState.SUCCEEDED)
     await cluster.passes(20)

@@ -19,7 +19,7 @@ FRAME_BUTTONS = {
 
 
 @pytest.mark.parametrize("path", PAGES)
-async def test_who_is_not_signed_in_is_asked_to_and_comes_back(page_client, path):
+async def test_an_anonymous_user_is_asked_to_sign_in_and_returns(page_client, path):
     answer = await page_client.get(path)
     assert answer.status == 303
     assert answer.headers["Location"].startswith("/login")
@@ -45,7 +45,7 @@ BY_BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
         ({}, False),
     ],
 )
-async def test_a_link_of_another_site_opens_its_page_for_who_is_signed_in(
+async def test_a_link_of_another_site_opens_its_page_for_a_signed_in_user(
     page_client, headers, led_on
 ):
     """Browsers hold the session back on the way from there, but not from a page of ours."""
@@ -73,7 +73,7 @@ async def test_a_wrong_password_says_so_and_keeps_the_name(page_client):
     assert 'value="ada"' in page
 
 
-async def test_after_signing_in_nobody_is_sent_to_another_site(page_client):
+async def test_signing_in_never_redirects_to_another_site(page_client):
     await page_client.backend.add_user("ada")
     answer = await page_client.post("/login", name="ada", password=PASSWORD, next="//evil.example/")
     assert answer.headers["Location"] == "/"
@@ -100,7 +100,7 @@ async def test_any_token_signs_in_with_its_role_until_it_is_revoked(page_client,
     assert (await page_client.get("/cluster")).status == 303
 
 
-async def test_wrong_tokens_keep_nobody_out(page_client):
+async def test_wrong_tokens_lock_out_no_user(page_client):
     for _ in range(30):
         assert (await page_client.post("/login", token="croncord_wrong")).status == 401
     assert (await page_client.post("/login", token=ADMIN_TOKEN)).status == 303

@@ -85,7 +85,7 @@ async def test_deleting_wants_the_number_typed(page_client):
     assert await states(page_client) == {}
 
 
-async def test_each_refusal_is_told_with_its_reason_and_the_others_are_done(
+async def test_each_refusal_is_reported_with_its_reason_and_the_others_are_done(
     page_client, monkeypatch
 ):
     jobs = page_client.backend.services.jobs

@@ -16,17 +16,17 @@ BEFORE = {"script": "a\n", "tags": ["x"], "retries": {"count": 0, "backoff": 1.0
         ({}, []),
     ],
 )
-def test_fields_that_differ_are_told_as_text(changed, told):
+def test_fields_that_differ_are_shown_as_text(changed, told):
     assert compare(BEFORE, BEFORE | changed).changes == told
 
 
-def test_variables_are_told_as_lines():
+def test_variables_are_shown_as_lines():
     before = {"script": "", "environment": {"A": "1"}}
     after = {"script": "", "environment": {"A": "2", "B": ""}}
     assert compare(before, after).changes == [("environment", "A=1", "A=2\nB=")]
 
 
-def test_a_script_is_told_by_its_lines_with_a_few_around_them():
+def test_a_script_is_shown_by_its_changed_lines_with_context():
     before = "".join(f"{n}\n" for n in range(20))
     after = before.replace("10\n", "ten\n").replace("12\n", "")
     lines = script_lines(before, after)

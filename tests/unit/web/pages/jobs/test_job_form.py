@@ -233,7 +233,7 @@ def test_lengths_of_time_may_have_a_unit(text, seconds):
     assert fields["timeout_seconds"] == seconds
 
 
-def test_pairs_are_read_as_people_type_them():
+def test_pairs_accept_the_usual_spellings():
     variables = "A='x y'\nB=\"x y\"\nC = 1\nD=a,b=c"
     labels = "site=koeln rack=b2, zone = eu"
     fields = fields_from(typed_from_post([("environment", variables), ("target.labels", labels)]))
@@ -278,7 +278,7 @@ def test_what_cannot_be_read_is_named_and_kept():
     assert typed.get("environment") == "A=1\nnonsense"
 
 
-def test_no_time_limit_is_an_empty_field():
+def test_no_timeout_is_an_empty_field():
     assert fields_from(typed_from_post([("timeout_seconds", " ")]))["timeout_seconds"] is None
 
 
@@ -297,7 +297,7 @@ def test_several_boxes_of_one_name_are_a_list():
     assert "unknown" not in typed.values
 
 
-def test_an_uploaded_file_wins_and_its_windows_marks_are_told():
+def test_an_uploaded_file_wins_and_its_windows_marks_are_reported():
     typed = Typed({"script": "old"})
     load_script_file(typed, b"\xef\xbb\xbf#!/usr/bin/env python3\r\nprint(1)\r\n", "job.py")
     assert typed.get("script") == "#!/usr/bin/env python3\nprint(1)\n"
@@ -307,14 +307,14 @@ def test_an_uploaded_file_wins_and_its_windows_marks_are_told():
     ]
 
 
-def test_a_utf16_file_is_read_and_told():
+def test_a_utf16_file_is_read_and_reported():
     typed = Typed()
     load_script_file(typed, "echo ä\r\n".encode("utf-16"), "x.sh")
     assert typed.get("script") == "echo ä\n"
     assert typed.notes[0] == "x.sh was converted from UTF-16 to UTF-8."
 
 
-def test_a_file_with_mixed_line_ends_is_kept_and_told():
+def test_a_file_with_mixed_line_ends_is_kept_and_reported():
     typed = Typed()
     load_script_file(typed, b"a\r\nb\n", "x.sh")
     assert typed.get("script") == "a\r\nb\n"

@@ -128,7 +128,7 @@ async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(page_client)
 
 
 @pytest.mark.parametrize("mebibytes", [1, 2, 5])
-async def test_a_file_that_is_too_large_is_told_at_its_field_and_the_form_kept(
+async def test_a_file_that_is_too_large_is_reported_at_its_field_and_the_form_kept(
     page_client, mebibytes
 ):
     await page_client.sign_in()
@@ -170,7 +170,7 @@ async def test_a_job_named_like_a_page_of_ours_is_reachable(page_client):
     assert f"/jobs/{made.id}/edit" in await page_client.text(f"/jobs/{made.id}")
 
 
-async def test_an_id_leads_to_the_address_with_the_name(page_client):
+async def test_an_id_redirects_to_the_url_with_the_name(page_client):
     made = await page_client.backend.job("a ü")
     await page_client.sign_in()
     answer = await page_client.get(f"/jobs/{made.id}")
@@ -179,7 +179,7 @@ async def test_an_id_leads_to_the_address_with_the_name(page_client):
 
 
 @pytest.mark.usefixtures("fixed_date")
-async def test_the_preview_tells_times_words_and_what_is_wrong(page_client):
+async def test_the_preview_shows_times_words_and_errors(page_client):
     await page_client.sign_in()
     page = await page_client.text("/jobs/preview?schedule=30+2+*+*+*&timezone=Europe/Berlin")
     assert "At 02:30 every day." in page
@@ -193,7 +193,7 @@ async def test_the_preview_tells_times_words_and_what_is_wrong(page_client):
     assert "Enter a valid schedule" in await page_client.text("/jobs/preview")
 
 
-async def test_the_preview_and_the_next_run_keep_to_calendars(page_client):
+async def test_the_preview_and_the_next_run_use_calendars(page_client):
     backend = page_client.backend
     days = [(backend.clock.now() + timedelta(days=n)).date().isoformat() for n in range(4)]
     await backend.put_calendar("freeze", {"dates": [f"{days[0]}/{days[2]}"]})
@@ -265,7 +265,7 @@ async def test_sixty_jobs_a_page_and_the_way_there_and_back(page_client):
     assert "1–60 of 125 jobs" in await page_client.text(first)
 
 
-async def test_a_filter_that_finds_nothing_tells_which_term_shuts_jobs_out(page_client):
+async def test_a_filter_that_finds_nothing_shows_which_term_excludes_jobs(page_client):
     await page_client.backend.job("backup", tags=["prod"])
     await page_client.sign_in()
     page = await page_client.text("/jobs?q=backup+tag:dev")
@@ -305,7 +305,7 @@ async def test_a_job_is_copied_saved_and_run_with_one_button(page_client):
     assert "Job again saved. This page shows its first run." in run
 
 
-async def test_the_preview_tells_which_nodes_match_now(page_client):
+async def test_the_preview_shows_which_nodes_match_now(page_client):
     await page_client.sign_in("operator")
     path = "/jobs/preview?schedule=@daily&timezone=UTC"
     assert "2 of 2 nodes match: n1, n2." in await page_client.text(path)
@@ -370,7 +370,7 @@ async def test_the_approval_card_shows_every_value_in_full_and_quoted(page_clien
     assert '>AMOUNT="99999"<' in card
 
 
-async def test_a_second_person_approves_a_run_on_its_page(page_client):
+async def test_a_second_user_approves_a_run_on_its_page(page_client):
     await page_client.backend.job("load", approver="operator")
     runs = [(await page_client.backend.run("load")).id for _ in range(2)]
     await page_client.sign_in("operator")

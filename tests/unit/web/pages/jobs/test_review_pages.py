@@ -36,7 +36,7 @@ async def job(page_client):
     return await page_client.backend.services.jobs.get(ADMIN, "backup")
 
 
-async def test_a_review_tells_fields_script_and_ticks_and_saves_nothing(page_client):
+async def test_a_review_shows_fields_script_and_scheduled_times_and_saves_nothing(page_client):
     fields = await form_of(page_client, schedule="0 */6 * * *", script="echo <two>\n", tags="a, b")
     answer = await page_client.post("/jobs/backup/edit/review", fields)
     page = await answer.text()

@@ -36,7 +36,7 @@ async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(page_client)
     assert 'value="2027-03-28T' in page
 
 
-async def test_without_a_time_it_tells_what_holds_it_now(page_client):
+async def test_without_a_time_it_shows_what_holds_the_job_now(page_client):
     page_client.live_in("Europe/Berlin")
     page = await page_client.text("/jobs/backup/why")
     check_html(page)

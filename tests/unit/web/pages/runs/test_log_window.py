@@ -70,11 +70,11 @@ async def test_what_is_not_there_is_said_and_the_end_is_shown(page_client):
 @pytest.mark.parametrize(
     "query", ["first=99999", "first=-1", "first=x", "hit=0", "find=", "first="]
 )
-async def test_an_odd_address_shows_the_end(page_client, query):
+async def test_an_odd_url_shows_the_end(page_client, query):
     assert shown(await page_client.text(f"/runs/{page_client.run}?{query}"))[-1] == LINES
 
 
-async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_next_number(
+async def test_a_live_run_shows_its_progress_and_its_stream_continues_with_the_next_number(
     page_client,
 ):
     run = (await page_client.backend.run()).id
@@ -93,7 +93,7 @@ async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_nex
     assert "<progress" not in await page_client.text(f"/runs/{run}")
 
 
-async def test_matches_stay_highlighted_while_a_live_run_goes_on(page_client):
+async def test_matches_stay_highlighted_while_a_live_run_continues(page_client):
     run = (await page_client.backend.run()).id
     await page_client.backend.launch(run)
     await page_client.backend.write(run, b"R&D 1")

@@ -73,7 +73,7 @@ parts = st.lists(
 
 @pytest.mark.heavy
 @given(parts, st.integers(0, 2**32))
-def test_a_reader_that_breaks_off_anywhere_and_goes_on_loses_and_repeats_nothing(parts, seed):
+def test_a_reader_that_stops_anywhere_and_resumes_loses_and_repeats_nothing(parts, seed):
     rng = random.Random(seed)
     laid = frames([(stream, data.encode()) for stream, data in parts])
     whole = []
@@ -101,7 +101,7 @@ def test_a_reader_that_breaks_off_anywhere_and_goes_on_loses_and_repeats_nothing
         assert of_stream(got, stream) == of_stream(whole, stream)
 
 
-def test_streams_are_told_apart_and_escaped():
+def test_streams_are_distinguished_and_escaped():
     reader = OutputLines()
     assert drain(reader, LogChunk("stdout", b"a<b\n", 0, 12, 0)) == ["a&lt;b\n"]
     assert drain(reader, LogChunk("stderr", b"oh\n", 12, 23, 0)) == ['<span class="e">oh\n</span>']
@@ -229,11 +229,11 @@ def test_rows_do_not_depend_on_chunks_or_on_resuming(units, size, seed):
 
 
 @pytest.mark.parametrize("place", ["", "x", "-1", "5;drop", "12-z4", "9" * 40])
-def test_a_place_that_nobody_gave_means_the_beginning(place):
+def test_a_missing_position_means_the_beginning(place):
     assert OutputLines(place).offset == 0
 
 
-def test_the_numbers_of_lines_go_on_at_a_place_and_are_not_guessed_in_the_middle():
+def test_line_numbers_continue_at_a_position_and_are_not_guessed_in_the_middle():
     reader = OutputLines()
     reader.feed(LogChunk("stdout", b"one\ntwo\nthree\n", 0, 22, 0))
     assert [line.number for line in reader.take(2)] == [1, 2]
@@ -267,7 +267,7 @@ def test_a_line_that_is_only_a_percentage_is_progress(text, progress):
     assert Line(1, "stdout", text.encode()).progress == progress
 
 
-def test_lines_tell_when_they_were_written_once_for_all_of_a_moment():
+def test_lines_of_the_same_moment_show_their_time_once():
     reader = OutputLines()
     told = []
     for data, after, milliseconds in ((b"one\ntwo\nthr", 0, 1240), (b"ee\n", 11, 3_723_400)):

@@ -171,7 +171,7 @@ async def test_a_job_is_run_once_later(page_client):
     assert ">Once<" in page  # not that it is started by hand only
 
 
-async def test_a_part_of_a_flow_runs_again_with_other_values(page_client):
+async def test_a_step_of_a_workflow_runs_again_with_other_values(page_client):
     await page_client.sign_in("operator")
     await page_client.backend.job("restore", schedule="@manual", parameters=ASKED)
     form, typed = "/jobs/restore/run", {"parameters.CUSTOMER": "4711", "parameters.DRY": "false"}

@@ -58,7 +58,7 @@ def listed(html):
     return re.findall(r'id="run-(\w+)"', html)
 
 
-async def test_a_page_tells_a_long_series_in_a_line_that_opens(page_client):
+async def test_a_page_shows_a_long_series_as_one_expandable_line(page_client):
     rows = await history(page_client.backend, "s" * 200 + "rr" + "sss" + "r")
     ran = [row.id for row in rows[200:]]
     for path in ("/runs?skipped=series", "/runs?job=nightly", "/jobs/nightly"):
@@ -71,7 +71,7 @@ async def test_a_page_tells_a_long_series_in_a_line_that_opens(page_client):
     assert listed(await page_client.text("/runs?skipped=none")) == [*ran[:2], ran[-1]]
 
 
-async def test_ticks_of_paused_jobs_are_listed_to_who_asks_for_them(page_client):
+async def test_skipped_runs_of_paused_jobs_are_listed_on_request(page_client):
     rows = await history(page_client.backend, "sorsroosssssssr")
     brief = [row.id for row in rows if row.reason is not Reason.PAUSED]
     html = await page_client.text("/runs")

@@ -117,7 +117,7 @@ async def test_limits_per_label_are_lines(page_client):
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
-async def test_who_is_no_admin_sees_themselves_and_can_leave_everywhere(backend, role):
+async def test_a_non_admin_sees_their_own_account_and_can_sign_out_everywhere(backend, role):
     async with open_pages(backend) as page_client:
         await page_client.sign_in(role)
         page = await page_client.text("/settings")
@@ -133,7 +133,7 @@ async def test_who_is_no_admin_sees_themselves_and_can_leave_everywhere(backend,
         assert (await page_client.get("/settings")).status == 303
 
 
-async def test_the_audit_page_tells_who_did_what(page_client):
+async def test_the_audit_page_shows_the_user_and_the_action(page_client):
     await page_client.post("/settings/secrets", name="TOKEN", value=SECRET)
     await page_client.backend.job("<b>job")
     page = await page_client.text("/audit")
@@ -169,7 +169,7 @@ NEW = "a better password"
 
 
 @pytest.mark.full
-async def test_who_is_signed_in_changes_their_password_and_stays_signed_in(backend):
+async def test_a_signed_in_user_changes_their_password_and_stays_signed_in(backend):
     async with open_pages(backend) as page_client:
         await page_client.sign_in("viewer")
         _, elsewhere = await backend.services.access.sign_in("the-viewer", PASSWORD, "")
