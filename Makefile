@@ -40,6 +40,11 @@ export CRONCORD_TEST_PODMAN_5 ?= $(TOOLS)/podman-5/bin
 # Units that start no process.
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
+# The unit tests of each package or feature that differs from the upstream branch, or without one from the last commit.
+SINCE   = $(shell git merge-base HEAD @{upstream} 2>/dev/null || echo HEAD)
+CHANGED = $(wildcard $(shell { git diff --name-only $(SINCE); git ls-files --others --exclude-standard; } | \
+            sed -nE 's,^(croncord|tests/unit)/(features/[^/]+|[^/]+)/.*,tests/unit/\2,p'))
+
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
         pages slow seeds linearizability go soaks test-containers test-kubernetes ansible-lint helm-lint chromium browser-tools client-tools \
         test-full release-check first-tier gate-integration newest-python compiler full-tools test-rollout test-hosts test-guest \
@@ -52,9 +57,9 @@ help:  ## show this list
 demo: $(VENV)/.installed  ## three nodes on this machine, with sample jobs; Ctrl-C ends it
 	$(BIN)/croncord demo
 
-check: $(VENV)/.tested  ## style, types and the quick tests, for an edit
+check: $(VENV)/.tested  ## style, types, the quick tests and those of the changed packages; takes SINCE=COMMIT
 	$(BIN)/ruff check -q . && $(BIN)/ruff format -q --check . && $(BIN)/mypy
-	$(PYTEST) -q -n logical -m '$(TEST)' $(QUICK)
+	$(PYTEST) -q -n logical -m '$(TEST)' $(sort $(QUICK) $(CHANGED))
 
 test: lint types first-tier  ## style, types, unit tests, a real cluster and a browser: five minutes
 

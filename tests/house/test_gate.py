@@ -147,3 +147,28 @@ def test_gate_names_only_files_that_exist():
         f"{folder}/test_{it}.py" for folder, names in GATE_FILES.items() for it in names.split()
     ]
     assert [it for it in paths if not (ROOT / it).exists()] == []
+
+
+def test_make_check_runs_the_unit_tests_of_the_changed_packages(tmp_path):
+    def git(*words):
+        author = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
+        subprocess.run(["git", *author, *words], cwd=tmp_path, check=True, capture_output=True)
+
+    def planned():
+        command = ["make", "-n", "-f", ROOT / "Makefile", "-o", ".venv/.tested", "check"]
+        done = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)
+        return set(re.findall(r"tests/unit/\S+", done.stdout))
+
+    for package in ("node", "web", "raft", "features/audit", "features/sso"):
+        for path in (f"croncord/{package}/old.py", f"tests/unit/{package}/test_old.py"):
+            (tmp_path / path).parent.mkdir(parents=True)
+            (tmp_path / path).touch()
+    git("init")
+    git("add", ".")
+    git("commit", "-m", "Begin")
+    always = planned()
+
+    (tmp_path / "croncord/node/old.py").write_text("edited = True\n")
+    (tmp_path / "croncord/features/audit/new.py").touch()
+    (tmp_path / "tests/unit/web/test_new.py").touch()
+    assert planned() - always == {"tests/unit/node", "tests/unit/features/audit", "tests/unit/web"}
