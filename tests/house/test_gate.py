@@ -143,10 +143,9 @@ def test_later(): pass
 
 
 def test_gate_names_only_files_that_exist():
-    paths = [
-        f"{folder}/test_{it}.py" for folder, names in GATE_FILES.items() for it in names.split()
-    ]
-    assert [it for it in paths if not (ROOT / it).exists()] == []
+    for folder, names in GATE_FILES.items():
+        found = {it.stem.removeprefix("test_") for it in (ROOT / folder).rglob("test_*.py")}
+        assert set(names.split()) - found == set()
 
 
 def test_make_check_runs_the_unit_tests_of_the_changed_packages(tmp_path):
