@@ -45,28 +45,18 @@ async def run_values(
     parameters that have an uploaded file.
     """
     declared = {parameter.name: parameter for parameter in spec.parameters}
-    given = dict.fromkeys((*parameters, *files))
-    unknown = [name for name in given if name not in declared]
+    unknown = [name for name in dict.fromkeys((*parameters, *files)) if name not in declared]
     errors = [_undeclared(name, declared) for name in unknown[:ERRORS_MAX]]
-    as_given = {name: value for name, value in environment.items() if name in declared}
-    as_given |= {name: as_text(value) for name, value in parameters.items() if name in declared}
+    given = dict(environment)
+    given |= {name: as_text(value) for name, value in parameters.items() if name in declared}
     secrets = {secret.name: secret for secret in kept if secret.name in declared}
     values: dict[str, str] = {}
     for name, parameter in declared.items():
-        is_known = name in secrets or name in files or bool(parameter.default_value)
         try:
-            if (name in files or as_given.get(name)) and (name in files) != (
-                parameter.kind == "file"
-            ):
-                text = (
-                    "must be an uploaded file"
-                    if parameter.kind == "file"
-                    else "does not accept a file"
-                )
-                errors.append(FieldError(f"parameters.{name}", text))
-            elif name in as_given and parameter.kind != "file":
-                values[name] = _read(parameter, as_given[name])
-            elif parameter.required and not is_known:
+            _check_kind(parameter, has_file=name in files, has_text=bool(given.get(name)))
+            if name in given and parameter.kind != "file":
+                values[name] = _read(parameter, given[name])
+            elif _needs_value(parameter) and name not in files and name not in secrets:
                 errors.append(FieldError(f"parameters.{name}", "is required"))
         except ValueError as error:
             errors.append(FieldError(f"parameters.{name}", str(error)))
@@ -76,15 +66,39 @@ async def run_values(
     )
     if errors:
         raise Invalid(errors)
-    for name in [name for name in values if declared[name].kind == "secret"]:
-        if value := values.pop(name):
+    plain, new_secrets = _encrypt_secrets(values, declared, vault)
+    secrets |= new_secrets
+    others = {name: value for name, value in environment.items() if name not in declared}
+    return RunValues(others | plain, tuple(secrets.values()))
+
+
+def _check_kind(parameter: Parameter, *, has_file: bool, has_text: bool) -> None:
+    """Raise ValueError for a file in place of a value, or a value in place of a file."""
+    if has_file and parameter.kind != "file":
+        raise ValueError("does not accept a file")
+    if has_text and not has_file and parameter.kind == "file":
+        raise ValueError("must be an uploaded file")
+
+
+def _needs_value(parameter: Parameter) -> bool:
+    return parameter.required and not parameter.default_value
+
+
+def _encrypt_secrets(
+    values: Mapping[str, str], declared: Mapping[str, Parameter], vault: Vault | None
+) -> tuple[dict[str, str], dict[str, GivenSecret]]:
+    """Separate the plain values from the secret ones. An empty secret counts as omitted."""
+    plain, secrets = {}, {}
+    for name, value in values.items():
+        if declared[name].kind != "secret":
+            plain[name] = value
+        elif value:
             if vault is None:
                 raise NotReady(
                     "this node has no encryption key, so it cannot store secret parameters"
                 )
             secrets[name] = GivenSecret(name=name, sealed=vault.seal(PARAMETER_SEAL + name, value))
-    others = {name: value for name, value in environment.items() if name not in declared}
-    return RunValues(others | values, tuple(secrets.values()))
+    return plain, secrets
 
 
 def _undeclared(name: str, declared: Iterable[str]) -> FieldError:
