@@ -30,6 +30,7 @@ from croncord.service.cluster.service import ClusterService
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.events import EventFeed, EventListener
+from croncord.service.jobs.manual_runs import ManualRuns
 from croncord.service.jobs.service import JobService
 from croncord.service.jobs.tags import TagService
 from croncord.service.jobs.test_runs import JobTestService
@@ -152,16 +153,15 @@ class Services:
         self.failures = FailureService(state_client, ledger)
         self.failure_actions = FailureActions(state_client, self.failures, self.reruns)
         self.problems = ProblemService(state_client, self.failures, self.failure_actions)
-        self.jobs = JobService(
+        manual_runs = ManualRuns(
             state_client,
             self.runs,
-            scripts,
-            node_reports,
             given_files=given_files,
             patterns=patterns,
             policy=policy,
             vault=vault,
         )
+        self.jobs = JobService(state_client, scripts, patterns, manual_runs)
         self.plans = PlanService(state_client, patterns, scripts)
         self.bulk_edit = BulkEditService(state_client, patterns, self.plans, scripts)
         self.tags = TagService(state_client)

@@ -6,7 +6,7 @@ from typing import Final
 from croncord.domain.reasons import REASONS
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.status import STATUSES
-from croncord.service.jobs.service import JOB_STATES
+from croncord.service.jobs.listing import JOB_STATES
 from docs.generate.docstrings import describe
 from docs.generate.markdown import Page, code, codes, require_all, see, table
 

@@ -12,7 +12,7 @@ from croncord.domain.runs.record import Run
 from croncord.errors import Invalid
 from croncord.operations.jobs import JobAnswer, JobPage
 from croncord.service.auth.rbac import Caller
-from croncord.service.jobs.service import JOB_STATES
+from croncord.service.jobs.listing import JOB_STATES
 from croncord.service.problems.kinds import JOB_STATE_KINDS
 from croncord.web import auth
 from croncord.web.pages.frame import LIST_FILTERS, Frame
