@@ -100,11 +100,35 @@ class AdmissionService:
             await prepare_admission(self._state_client, opened.request)
         self._check_age(opened)
         self._check_role(opened)
-        self._check(opened.request)
+        self._check_request(opened.request)
         wanted = opened.request
-        old = self._state_client.state.nodes.get(wanted.name)
         keys = self._keys if self._gets_key(wanted) else None
         assert keys or not self._gets_key(wanted), "a node with a cluster secret has a vault"
+        role = await self._add_node(opened, keys)
+
+        state = self._state_client.state
+        nodes = [state.nodes[name] for name in sorted(members_of(state))]
+        others = [node for node in nodes if node.name != wanted.name and not node.joining]
+        token = tokens.get(opened.token_id)
+        answer = JoinAnswer(
+            cluster_id=state.cluster_id,
+            role=role,
+            members={node.name: node.raft for node in others},
+            urls=tuple(node.http for node in others),
+            certificate_authority=self._authority(),
+            worker_key=self._first_key(keys, opened) if keys else None,
+            ca_with_key=self._ca_with_key() if wanted.tls_auto and role != "worker" else "",
+            is_ephemeral=token is not None and token.ephemeral_seconds > 0,
+        )
+        return invitations.seal(opened, answer)
+
+    async def _add_node(self, opened: OpenedRequest, keys: WorkerKeys | None) -> NodeRole:
+        """Commit the admission, and return the node's role. Raises Forbidden, Conflict.
+
+        A node that replaces a drained one of the same name is drained too.
+        """
+        wanted = opened.request
+        old = self._state_client.state.nodes.get(wanted.name)
         try:
             role: NodeRole = await self._state_client.propose(
                 lambda at: AdmitNode(
@@ -120,15 +144,7 @@ class AdmissionService:
                 )
             )
         except Forbidden as refusal:
-            hint = _NEW_TOKEN + (" --role worker" if wanted.role == "worker" else "")
-            if old is not None:
-                hint += f" --name {wanted.name}"
-            if old is not None and opened.token_id == WORKER_TOKEN_ID:
-                hint = f"Start the worker with a different --name, or remove {old.name} first."
-            if not opened.token_id:
-                hint += (
-                    ". Start the worker without --secret-file, which takes precedence over a token."
-                )
+            hint = _hint_after_refusal(opened, is_name_taken=old is not None)
             raise Forbidden(refusal.message, hint=hint) from None
         except Conflict as refusal:
             raise Conflict(
@@ -140,21 +156,7 @@ class AdmissionService:
             await self._state_client.propose(
                 lambda at: DrainNode(at=at, by=f"node:{old.name}", name=old.name, draining=True)
             )
-        state = self._state_client.state
-        nodes = [state.nodes[name] for name in sorted(members_of(state))]
-        others = [node for node in nodes if node.name != wanted.name and not node.joining]
-        token = tokens.get(opened.token_id)
-        answer = JoinAnswer(
-            cluster_id=self._state_client.state.cluster_id,
-            role=role,
-            members={node.name: node.raft for node in others},
-            urls=tuple(node.http for node in others),
-            certificate_authority=self._authority(),
-            worker_key=self._first_key(keys, opened) if keys else None,
-            ca_with_key=self._ca_with_key() if wanted.tls_auto and role != "worker" else "",
-            is_ephemeral=token is not None and token.ephemeral_seconds > 0,
-        )
-        return invitations.seal(opened, answer)
+        return role
 
     def _with_role_of_token(self, opened: OpenedRequest) -> OpenedRequest:
         token = self._state_client.state.join_tokens.get(opened.token_id)
@@ -202,34 +204,13 @@ class AdmissionService:
                 else "Start the node with --role worker, or create a join token for a member.",
             )
 
-    def _check(self, request: JoinRequest) -> None:
+    def _check_request(self, request: JoinRequest) -> None:
         """Reject an unusable name, address, TLS setup or feature level."""
+        is_member = request.role != "worker"
         errors = list(name_errors(request.name))
-        is_worker = request.role == "worker"
-        errors += () if is_worker else _address_errors(request)
-        if request.tls_auto and not is_worker and not self._ca_with_key():
-            errors.append(
-                FieldError(
-                    "tls_auto",
-                    "this cluster does not issue certificates automatically; join without "
-                    "--tls-auto, and pass --tls-cert and --tls-key if the cluster uses TLS",
-                )
-            )
-        if self._authority() and not (
-            request.has_certificate or self._gets_key(request)
-            if is_worker
-            else request.http.startswith("https:")
-        ):
-            options = (
-                f"--name {request.name} --host {host_of('http', request.http) or request.name}"
-            )
-            remedy = (
-                "join with the whole token, and add --tls-auto if you use `croncord serve`"
-                if self._ca_with_key() and not is_worker
-                else f"create a certificate with `croncord cluster init-tls {options}` on the host "
-                "that has the CA, then start the node with --tls-cert and --tls-key"
-            )
-            errors.append(FieldError("http", f"this cluster requires TLS; {remedy}"))
+        if is_member:
+            errors += _address_errors(request)
+        errors += self._tls_errors(request)
         state = self._state_client.state
         if request.level < state.level:
             raise Forbidden(
@@ -239,22 +220,73 @@ class AdmissionService:
                 "again.",
             )
         others = [state.nodes[name] for name in members_of(state) if name != request.name]
-        if not errors and not is_worker:
+        if is_member and not errors:
             errors += _loopback_errors(request, others)
         if errors:
             raise Invalid(errors)
-        status = self._state_client.replica.status()
-        is_leaving = request.name in status.members and request.name not in state.nodes
-        if is_leaving or request.name in self._abandoned():
+        if self._is_being_removed(request.name):
             raise Conflict(
                 f"{request.name} is still being removed",
                 hint="Start the node again in a few seconds.",
             )
-        taken = next((n.name for n in others if n.raft == request.raft and not is_worker), None)
-        if taken is not None:
+        if is_member:
+            _check_raft_address_is_free(request, others)
+
+    def _tls_errors(self, request: JoinRequest) -> Iterable[FieldError]:
+        is_member = request.role != "worker"
+        if is_member and request.tls_auto and not self._ca_with_key():
+            yield FieldError(
+                "tls_auto",
+                "this cluster does not issue certificates automatically; join without "
+                "--tls-auto, and pass --tls-cert and --tls-key if the cluster uses TLS",
+            )
+        if not self._authority() or self._meets_tls_requirement(request):
+            return
+        options = f"--name {request.name} --host {host_of('http', request.http) or request.name}"
+        if self._ca_with_key() and is_member:
+            remedy = "join with the whole token, and add --tls-auto if you use `croncord serve`"
+        else:
+            remedy = (
+                f"create a certificate with `croncord cluster init-tls {options}` on the host "
+                "that has the CA, then start the node with --tls-cert and --tls-key"
+            )
+        yield FieldError("http", f"this cluster requires TLS; {remedy}")
+
+    def _meets_tls_requirement(self, request: JoinRequest) -> bool:
+        """Whether a member serves HTTPS, or a worker has a certificate or gets a key instead."""
+        if request.role == "worker":
+            return request.has_certificate or self._gets_key(request)
+        return request.http.startswith("https:")
+
+    def _is_being_removed(self, name: str) -> bool:
+        """Whether Raft still lists a removed node, or `cluster recover` has yet to remove it."""
+        voters = self._state_client.replica.status().members
+        if name in voters and name not in self._state_client.state.nodes:
+            return True
+        return name in self._abandoned()
+
+
+def _hint_after_refusal(opened: OpenedRequest, *, is_name_taken: bool) -> str:
+    """Say how to get a credential that admits the node."""
+    name = opened.request.name
+    if is_name_taken and opened.token_id == WORKER_TOKEN_ID:
+        return f"Start the worker with a different --name, or remove {name} first."
+    hint = _NEW_TOKEN
+    if opened.request.role == "worker":
+        hint += " --role worker"
+    if is_name_taken:
+        hint += f" --name {name}"
+    if not opened.token_id:  # it has used the cluster secret
+        hint += ". Start the worker without --secret-file, which takes precedence over a token."
+    return hint
+
+
+def _check_raft_address_is_free(request: JoinRequest, others: list[Node]) -> None:
+    for node in others:
+        if node.raft == request.raft:
             raise Conflict(
-                f"the Raft address {request.raft} is already used by {taken}",
-                hint=f"Start the new node with a different --raft address, or remove {taken} "
+                f"the Raft address {request.raft} is already used by {node.name}",
+                hint=f"Start the new node with a different --raft address, or remove {node.name} "
                 "first.",
             )
 
