@@ -7,6 +7,7 @@ counts as up if this node or the leader can reach it. Otherwise the view gives t
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -103,8 +104,10 @@ class NodeWatch:
     def _nodes(self, status: ReplicaStatus) -> Iterable[Node]:
         """Return the registered nodes and, without a leader, also unregistered voters."""
         nodes = dict(self._state_client.state.nodes.items())
+        if _has_leader(status):
+            return nodes.values()
         now = self._state_client.now()
-        for name in () if _has_leader(status) else status.members:
+        for name in status.members:
             if name not in nodes:
                 nodes[name] = Node(
                     name=name, http="", raft="", joining=True, joined_at=now, changed_at=now
@@ -140,13 +143,12 @@ class NodeWatch:
     def _view(
         self, node: Node, seen: NodeReport | None, status: ReplicaStatus, problem: str | None
     ) -> NodeView:
-        vitals = seen.vitals if seen else None
-        runs = self._state_client.state.runs_of_node(node.name)
-        until = node.log_level_until
-        is_over = until is not None and until <= self._state_client.now()
         state = self._state_client.state
+        vitals = seen.vitals if seen else None
+        runs = state.runs_of_node(node.name)
+        log_level, log_level_until = self._log_level(node)
         key = identity_of(state, node.name).current if is_worker(node) else None
-        return NodeView(
+        view = NodeView(
             name=node.name,
             state=self._state(node, problem, vitals),
             draining=node.draining,
@@ -160,27 +162,11 @@ class NodeWatch:
             max_runs=node.max_runs,
             joined_at=iso_utc(node.joined_at),
             changed_at=iso_utc(node.changed_at),
-            last_seen=None,
-            clock_offset_ms=seen.clock_offset_ms if seen else None,
-            cpu_percent=vitals.cpu_percent if vitals else None,
-            load_1m=vitals.load_1m if vitals else None,
-            memory=_space(vitals.memory_bytes, vitals.memory_total_bytes) if vitals else None,
-            disk=_space(vitals.disk_bytes, vitals.disk_total_bytes) if vitals else None,
-            uptime_seconds=vitals.uptime_seconds if vitals else None,
             running_runs=sum(1 for run in runs if run.state is RunState.RUNNING),
             open_runs=len(runs),
-            applied_index=vitals.applied_index if vitals and not is_worker(node) else None,
-            behind_seconds=round(seen.behind_seconds, 1) if seen and not is_worker(node) else None,
-            holds_cpu=vitals.holds_cpu if vitals else None,
-            groups_lack=vitals.groups_lack if vitals else None,
-            daemon_user=(vitals and vitals.daemon_user) or None,
-            checks=(*vitals.checks, *fault_checks(vitals.faults)) if vitals else (),
-            keeps_backups=vitals.keeps_backups if vitals else None,
-            backup_at=iso_or_none(vitals.backup_at) if vitals else None,
-            certificate_expires_at=iso_or_none(vitals.certificate_expires_at) if vitals else None,
-            log_level=None if is_over else node.log_level or None,
-            log_level_until=None if is_over else iso_or_none(until),
-            credential="key" if key else "cluster_secret" if is_worker(node) else None,
+            log_level=log_level,
+            log_level_until=log_level_until,
+            credential=_credential(node, has_key=key is not None),
             key_issued_at=iso_or_none(key.issued_at) if key else None,
             has_cluster_secret=_has_cluster_secret(node, vitals, has_key=key is not None),
             requested_labels=node.requested_labels,
@@ -190,7 +176,30 @@ class NodeWatch:
             capabilities=node.capabilities,
             adopted_entries=self._adopted_entries()[node.name],
             autonomous_jobs=len(state.delegations.of_node(node.name)),
+            # Only a status report has these:
+            last_seen=None,
+            clock_offset_ms=None,
+            cpu_percent=None,
+            load_1m=None,
+            memory=None,
+            disk=None,
+            uptime_seconds=None,
+            applied_index=None,
+            behind_seconds=None,
+            holds_cpu=None,
+            groups_lack=None,
+            daemon_user=None,
+            checks=(),
+            certificate_expires_at=None,
         )
+        return _with_report(view, node, seen) if seen else view
+
+    def _log_level(self, node: Node) -> tuple[str | None, str | None]:
+        """Return the log level that an admin has set and its end, unless that has passed."""
+        until = node.log_level_until
+        if until is not None and until <= self._state_client.now():
+            return None, None
+        return node.log_level or None, iso_or_none(until)
 
     def _adopted_entries(self) -> Counter[str]:
         table = ADOPTIONS.of(self._state_client.state)
@@ -205,6 +214,36 @@ class NodeWatch:
         if node.joining or (vitals is not None and not vitals.counts):
             return "joining"
         return "draining" if node.draining else "up"
+
+
+def _with_report(view: NodeView, node: Node, report: NodeReport) -> NodeView:
+    """Add a status report, except its age: the view of an idle worker is reused."""
+    vitals = report.vitals
+    is_member = not is_worker(node)  # a worker has no replica that could be behind
+    return replace(
+        view,
+        clock_offset_ms=report.clock_offset_ms,
+        cpu_percent=vitals.cpu_percent,
+        load_1m=vitals.load_1m,
+        memory=_space(vitals.memory_bytes, vitals.memory_total_bytes),
+        disk=_space(vitals.disk_bytes, vitals.disk_total_bytes),
+        uptime_seconds=vitals.uptime_seconds,
+        applied_index=vitals.applied_index if is_member else None,
+        behind_seconds=round(report.behind_seconds, 1) if is_member else None,
+        holds_cpu=vitals.holds_cpu,
+        groups_lack=vitals.groups_lack,
+        daemon_user=vitals.daemon_user or None,
+        checks=(*vitals.checks, *fault_checks(vitals.faults)),
+        keeps_backups=vitals.keeps_backups,
+        backup_at=iso_or_none(vitals.backup_at),
+        certificate_expires_at=iso_or_none(vitals.certificate_expires_at),
+    )
+
+
+def _credential(node: Node, *, has_key: bool) -> Literal["key", "cluster_secret"] | None:
+    if not is_worker(node):
+        return None
+    return "key" if has_key else "cluster_secret"
 
 
 def _has_cluster_secret(node: Node, vitals: Vitals | None, *, has_key: bool) -> bool | None:
