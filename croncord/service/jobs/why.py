@@ -59,38 +59,57 @@ class Nearest(msgspec.Struct, frozen=True, kw_only=True):
 
 def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> Nearest:
     """Search the active runs, the run history and the schedule around `at`."""
-    rows = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
-    rows |= {run.id: run for run in state.recent.get(job.id, ())}
-    rows |= {run.id: run for run in state.runs_of_job(job.id)}
-    if unrecorded := backlog_record(state, job.id, at):
-        rows[unrecorded.id] = unrecorded
-    found = min((r.nominal_time for r in rows.values()), key=lambda t: abs(t - at), default=None)
-    chosen: dict[str, Run] = {}
-    if found is not None:
-        where = RunFilter(job_id=job.id, since=found, until=found + _MILLISECOND)
-        chosen = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
-        chosen |= {run.id: run for run in rows.values() if run.nominal_time == found}
-        if any(run.group for run in chosen.values()):
-            everything = {run.id: run for run in ledger.page(where, limit=QUEUE_MAX)} | chosen
-            chosen = {run.id: run for run in current_runs(everything.values())}
+    around = _runs_around(state, ledger, job, at)
+    run_time = min((run.nominal_time for run in around), key=lambda t: abs(t - at), default=None)
+    runs = [] if run_time is None else _runs_at(ledger, job, run_time, around)
     then = _timetable_at(state, job, at)
     if after_end_delay(then.job.spec):
-        due = job.next_due
-        later = (
-            it.nominal_time for it in rows.values() if it.nominal_time > at and is_from_schedule(it)
-        )
-        before, after = (due, None) if due and due <= at else (None, min(later, default=due))
+        before, after = _times_after_end(job, at, around)
     else:
         before, after = then.last_until(at), then.first_after(at)
-        has_run = any(it.claimed_at and is_from_schedule(it) for it in chosen.values())
-        if found and has_run and then.job.anchor == job.anchor:
-            meant = then.meant_by(found)
-            before, after = (found if it == meant else it for it in (before, after))
+        has_run = any(it.claimed_at and is_from_schedule(it) for it in runs)
+        if run_time and has_run and then.job.anchor == job.anchor:
+            # If new time zone rules have moved the time of a run, show the time at which it ran.
+            meant = then.meant_by(run_time)
+            before = run_time if before == meant else before
+            after = run_time if after == meant else after
     return Nearest(
-        rows=tuple(sorted(chosen.values(), key=lambda run: (run.target, run.id))),
-        before=before,
-        after=after,
+        rows=tuple(sorted(runs, key=lambda run: (run.target, run.id))), before=before, after=after
     )
+
+
+def _runs_around(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> list[Run]:
+    """Return the candidates for the nearest run. The replicated state overrides the run history."""
+    runs = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
+    runs |= {run.id: run for run in state.recent.get(job.id, ())}
+    runs |= {run.id: run for run in state.runs_of_job(job.id)}
+    if unrecorded := backlog_record(state, job.id, at):
+        runs[unrecorded.id] = unrecorded
+    return list(runs.values())
+
+
+def _runs_at(ledger: RunHistory, job: Job, time: datetime, known: Iterable[Run]) -> list[Run]:
+    """Return all runs of one scheduled time. Of a group, omit those that a rerun has superseded."""
+    where = RunFilter(job_id=job.id, since=time, until=time + _MILLISECOND)
+    runs = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
+    runs |= {run.id: run for run in known if run.nominal_time == time}
+    if not any(run.group for run in runs.values()):
+        return list(runs.values())
+    whole_group = {run.id: run for run in ledger.page(where, limit=QUEUE_MAX)} | runs
+    return current_runs(whole_group.values())
+
+
+def _times_after_end(
+    job: Job, at: datetime, runs: Iterable[Run]
+) -> tuple[datetime | None, datetime | None]:
+    """Return the times before and after `at` for a schedule that counts from the end of a run.
+
+    They cannot be computed: only the next time and those of the runs are known.
+    """
+    if job.next_due and job.next_due <= at:
+        return job.next_due, None
+    later = (it.nominal_time for it in runs if it.nominal_time > at and is_from_schedule(it))
+    return None, min(later, default=job.next_due)
 
 
 def _timetable_at(state: ClusterState, job: Job, at: datetime) -> Timetable:
@@ -170,14 +189,7 @@ class WhyService:
         ]
         summary = _summary(explanation.steps, explanation.runs)
         if not at:
-            shown = (_problem_step(it).text for it in problems if it.kind != "failure")
-            is_late = job.spec.heartbeat and any(it.kind == "late" for it in problems)
-            is_outdated = is_late and any(it.did_work or it.is_missed_ping for it in near.rows)
-            summary = " ".join(shown if is_outdated else (*shown, summary))
-        if not at and (obstacle := self._obstacle(state, job)):
-            summary = obstacle.sentence
-        if not at and (handover := handover_text(state, job)):
-            summary = handover
+            summary = self._current_summary(state, job, problems, near.rows, summary)
         reasons = (explanation.reason, *(run.reason for run in explanation.runs))
         return WhyAnswer(
             job=job.name,
@@ -192,6 +204,27 @@ class WhyService:
             now=[Sentence.of(step) for step in visible_steps],
             next=next_view(state, job, now, self._node_reports()),
         )
+
+    def _current_summary(
+        self,
+        state: ClusterState,
+        job: Job,
+        problems: Sequence[Problem],
+        last_runs: Sequence[Run],
+        about_last_runs: str,
+    ) -> str:
+        """Return the summary for a query without a time. What blocks the job now comes first."""
+        if handover := handover_text(state, job):
+            return handover
+        if obstacle := self._obstacle(state, job):
+            return obstacle.sentence
+        sentences = [_problem_step(it).text for it in problems if it.kind != "failure"]
+        # Once a ping is overdue, an earlier success or missed ping no longer describes the job.
+        is_late = job.spec.heartbeat and any(it.kind == "late" for it in problems)
+        is_outdated = is_late and any(it.did_work or it.is_missed_ping for it in last_runs)
+        if not is_outdated:
+            sentences.append(about_last_runs)
+        return " ".join(sentences)
 
     def _obstacle(self, state: ClusterState, job: Job) -> Obstacle | None:
         """Return the job's obstacle, unless it would not run with a node either."""
@@ -258,8 +291,9 @@ class _Explainer:
         rows = [run for run in self._near.rows if run.nominal_time == change.instant]
         rule = f"{REASONS[reason].rule} {self._job.spec.dst}"
         explanation = [Step(at=change.instant, text=change.sentence(), rule=rule)]
-        for run in _explained(rows) if change.reason == "dst_gap" else ():
-            explanation += self._run_steps(run)
+        if change.reason == "dst_gap":
+            for run in _explained(rows):
+                explanation += self._run_steps(run)
         return _Explanation(change.instant, "clock_change", explanation, rows, reason)
 
     def _is_ping_for(self, tick: datetime, reported: datetime) -> bool:
