@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from croncord.clock.pacing import paced
+from croncord.domain.delegation import Delegation
 from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job, join_names
@@ -70,9 +71,7 @@ def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
         yield f"{join_names(new)} did not confirm receiving this job, so it may not start there."
     if outdated := [it.node for it in late if it.node not in new]:
         yield unconfirmed_text([UnconfirmedJob(id=job.id, name=job.name, nodes=outdated)])
-    needs_node = job.id in state.jobs and not (job.spec.paused or job.spec.target.every_node)
-    former = (it for it in late if it.outlasts_node or job.spec.target.nodes != (it.node,))
-    if needs_node and any(it.terms.is_recalled and not _is_up(state, it.node) for it in former):
+    if _waits_for_down_node(state, job, late):
         yield (
             "No other node starts scheduled runs until that node is back. A manual run can overlap "
             "the runs there. If the node will not return, run "
@@ -85,8 +84,22 @@ def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
         )
 
 
+def _waits_for_down_node(state: ClusterState, job: Job, late: Iterable[Delegation]) -> bool:
+    """Whether another node could start the job, but a node that is down has not handed it back."""
+    if job.id not in state.jobs or job.spec.paused or job.spec.target.every_node:
+        return False
+    for owner in late:
+        # After a restore, the owner may be a former host that has the target node's name.
+        is_only_target = job.spec.target.nodes == (owner.node,) and not owner.outlasts_node
+        if owner.terms.is_recalled and not is_only_target and not _is_up(state, owner.node):
+            return True
+    return False
+
+
 def namesake_warnings(state: ClusterState, deleted: DeletedJobs, name: str) -> Iterator[str]:
-    for it in deleted.all(name) if state.delegations else ():
+    if not state.delegations:
+        return
+    for it in deleted.all(name):
         if nodes := state.delegations.of_job(it.job.id):
             yield (
                 f"A deleted job of the same name may still run on {join_names(nodes)}. Pause this "

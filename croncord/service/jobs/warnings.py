@@ -101,32 +101,11 @@ class JobWarnings:
         if old is not None:
             found += self._too_slow(spec, old)
         if "calendars" not in invalid_fields:
-            missing = (name for name in spec.calendar_names if name not in self._state.calendars)
-            found += [f"Calendar {name!r} does not exist yet." for name in missing]
-        found += [
-            f"Business calendar {it.spec.name!r} has no date in the next twelve months, so "
-            "business days may be counted incorrectly. Add the upcoming dates to it."
-            for it in map(self._state.calendars.get, spec.business_days.calendars)
-            if it is not None and needs_dates(it.spec, self._now.date())
-        ]
+            found += self._missing_calendars(spec)
+        found += self._ending_business_calendars(spec)
         if "target" not in invalid_fields:
             found += self.about_nodes(spec, old)
-        found += misplaced_field_warnings(spec)
-        found += misread_warnings(spec, old.spec if old else None)
-        found += fan_out_warnings(spec)
-        found += () if invalid_fields else heartbeat_warnings(self._state, spec, old)
-        found += command_warnings(spec.container)
-        found += user_warnings(spec)
-        if old and not invalid_fields:
-            found += removal_warnings(old.spec, spec)
-        found += _code_parameters(spec)
-        found += endless_wait_warnings(spec)
-        found += _unused_catch_up(spec)
-        found += _unused_by_service(spec)
-        found += _lost_run_like(spec, old)
-        found += () if invalid_fields else self._autonomy(spec, old)
-        if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
-            found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
+        found += self._about_fields(spec, old, is_valid=not invalid_fields)
         found += self._dependencies(spec, old, invalid_fields)
         if spec.awaited_jobs and not invalid_fields:
             found += await self._awaited_dates(spec, old)
@@ -138,6 +117,39 @@ class JobWarnings:
         if "secrets" not in invalid_fields:
             found += self._secrets(spec, old)
         return found
+
+    def _missing_calendars(self, spec: JobSpec) -> list[str]:
+        missing = (name for name in spec.calendar_names if name not in self._state.calendars)
+        return [f"Calendar {name!r} does not exist yet." for name in missing]
+
+    def _ending_business_calendars(self, spec: JobSpec) -> list[str]:
+        return [
+            f"Business calendar {it.spec.name!r} has no date in the next twelve months, so "
+            "business days may be counted incorrectly. Add the upcoming dates to it."
+            for it in map(self._state.calendars.get, spec.business_days.calendars)
+            if it is not None and needs_dates(it.spec, self._now.date())
+        ]
+
+    def _about_fields(self, spec: JobSpec, old: Job | None, *, is_valid: bool) -> Iterator[str]:
+        """Yield the warnings about fields that have no effect, or a surprising one."""
+        yield from misplaced_field_warnings(spec)
+        yield from misread_warnings(spec, old.spec if old else None)
+        yield from fan_out_warnings(spec)
+        if is_valid:
+            yield from heartbeat_warnings(self._state, spec, old)
+        yield from command_warnings(spec.container)
+        yield from user_warnings(spec)
+        if old and is_valid:
+            yield from removal_warnings(old.spec, spec)
+        yield from _code_parameters(spec)
+        yield from endless_wait_warnings(spec)
+        yield from _unused_catch_up(spec)
+        yield from _unused_by_service(spec)
+        yield from _lost_run_like(spec, old)
+        if is_valid:
+            yield from self._autonomy(spec, old)
+        if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
+            yield "Exit code 0 counts as a failure, because exit_codes.success lacks it."
 
     async def allowed_times(self, spec: JobSpec, old: Job | None, count: int) -> list[datetime]:
         """Return the first scheduled times that the job's calendars allow."""
