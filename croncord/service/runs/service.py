@@ -3,7 +3,7 @@
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
 from functools import partial
@@ -13,10 +13,10 @@ import msgspec
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.log_replicas import confirmed, possible_holders
-from croncord.domain.runs.record import Attempt, LogInfo, Run
+from croncord.domain.runs.log_replicas import confirmed
+from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
-from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.errors import Conflict, FieldError, Invalid, NotFound
 from croncord.operations.runs import (
     KILL_RUN,
     LIST_RUNS,
@@ -29,7 +29,7 @@ from croncord.operations.runs import (
 )
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.peers import Peers
-from croncord.protocol.ports import Absence, LogKey, LogStatus, RunFilter, RunHistory, RunLogs
+from croncord.protocol.ports import LogKey, RunFilter, RunHistory, RunLogs
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
@@ -38,6 +38,7 @@ from croncord.service.autonomous.nodes import run_warning
 from croncord.service.cache import Cache, size_of
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
+from croncord.service.log_copies import Holders, LogCopies, is_complete
 from croncord.service.lookup import (
     is_own_test_run,
     job_ids_with_tags,
@@ -60,17 +61,14 @@ from croncord.service.runs.skipped_series import Series, Which, series_view, sho
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.runs.waits import wait_view
 from croncord.service.state_client import StateClient
-from croncord.state.cluster.worker_orders import members_of
 from croncord.state.groups.kills import KillGroup
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
 
-COPIES_SECONDS = 1.0
 KILL_GRACE_SECONDS_MAX = 3600
 _LONG_LIST = range(60, 250)
 """More runs than a page shows, and fewer than those of a large run group."""
-Holders = list[str]
 _CURSOR = re.compile(r"[0-9a-v]{24}0?")
 
 
@@ -91,8 +89,7 @@ class RunService:
         self._cache = state_client.cache
         self._ledger = ledger
         self._logs = logs
-        self._peers = peers
-        self._name = name
+        self._copies = LogCopies(state_client, ledger, logs, peers, name)
         self._node_reports = node_reports
 
     # Reading
@@ -101,12 +98,7 @@ class RunService:
     async def list(self, caller: Caller, query: RunsQuery) -> RunPage:
         skipped, limit, cursor = query.skipped, query.limit, query.cursor
         caller.require("viewer")
-        check_limit(limit)
-        _check_choice("state", query.state, RunState)
-        _check_choice("reason", query.reason, Reason)
-        _check_choice("trigger", query.trigger, Trigger)
-        if cursor and not _CURSOR.fullmatch(cursor):
-            raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
+        _check_query(query)
         cluster_state = await self._state_client.read(stale=bool(query.stale))
         job, job_ids = selection = await select_jobs(cluster_state, caller, query)
         # In lifecycle order, so that a run that advances between two reads is not missed.
@@ -139,12 +131,9 @@ class RunService:
             shown, series, next_cursor = await shorten(page, limit=limit, before=cursor)
         else:
             read = partial(page, "others" if skipped == "none" else "all")
-            last = cluster_state.open_runs.get(cursor) or (
-                self._ledger.get(cursor) if cursor else None
-            )
-            if job and (last or not cursor):
-                rows = await page_in_event_order(read, limit + 1, last)
-            else:  # thousands of jobs can share a time: too many to read for each page
+            if job:
+                rows = await self._page_of_job(cluster_state, read, limit + 1, cursor)
+            else:  # by ID: thousands of jobs can share a time, too many to read for each page
                 rows = await read(limit + 1, cursor)
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
@@ -169,6 +158,20 @@ class RunService:
             retention=notice,
         )
 
+    async def _page_of_job(
+        self,
+        state: ClusterState,
+        read: Callable[..., Awaitable[Sequence[Run]]],
+        limit: int,
+        cursor: str,
+    ) -> Sequence[Run]:
+        """Return one job's runs in event order, or by ID if the cursor names no retained run."""
+        if not cursor:
+            return await page_in_event_order(read, limit, None)
+        if last := state.open_runs.get(cursor) or self._ledger.get(cursor):
+            return await page_in_event_order(read, limit, last)
+        return await read(limit, cursor)
+
     def list_item(self, state: ClusterState, run: Run) -> RunView:
         """Return the view of a redacted run."""
         return _kept_view(self._cache, state, run)
@@ -192,16 +195,16 @@ class RunService:
                 caller=caller,
             )
             waits = redact_text(state, self._ledger, caller, step.text)
-        holders = self._holders(run.id, run.replicas)
+        holders = self._copies.holders(run.id, run.replicas)
         held, earlier = await asyncio.gather(
-            self._copies(LogKey(run.id, run.attempt), holders),
-            asyncio.gather(*(self._complete_holders(run.id, each) for each in run.attempts)),
+            self._copies.statuses(LogKey(run.id, run.attempt), holders),
+            asyncio.gather(*(self._copies.complete_holders(run.id, each) for each in run.attempts)),
         )
         log = run.log
         if run.is_open and held:
             log = max(held.values(), key=lambda status: status.size).info
         whole = [
-            name for name, status in held.items() if run.is_open or _is_complete(run.log, status)
+            name for name, status in held.items() if run.is_open or is_complete(run.log, status)
         ]
         durable = [status.durable_bytes for status in held.values()]
         safe = confirmed(durable, len(run.replicas)) if run.replicas else 0
@@ -210,7 +213,7 @@ class RunService:
             reported,
             copies=whole,
             earlier_copies=earlier,
-            absences=await self._absences(run, [*earlier, whole]),
+            absences=await self._copies.absences(run, [*earlier, whole]),
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
@@ -224,12 +227,12 @@ class RunService:
         """Return the key of an attempt's logs, the nodes that should have them, and the run."""
         run = self._find(await self._state_client.read(stale=stale), caller, run_id)
         if attempt in (None, run.attempt):
-            holders = self._holders(run.id, run.replicas)
+            holders = self._copies.holders(run.id, run.replicas)
             return LogKey(run.id, run.attempt), holders, run_view(run)
         for earlier in run.attempts:
             if earlier.number == attempt:
                 key = LogKey(run.id, earlier.number)
-                holders = self._holders(run.id, earlier.replicas)
+                holders = self._copies.holders(run.id, earlier.replicas)
                 return key, holders, run_view(run, log=earlier.log)
         message = (
             f"attempt not found: the run has {run.attempt} attempt{'s' if run.attempt > 1 else ''}"
@@ -471,57 +474,6 @@ class RunService:
             caller.require_job(act, tags_of(state, run.job_id))
         return redact_run(state, self._ledger, caller, run)
 
-    def _holders(self, run_id: str, replicas: Sequence[str]) -> Holders:
-        """Return the nodes that should have a log: the assigned replicas and replacements."""
-        return possible_holders(run_id, replicas, members_of(self._state_client.state))
-
-    async def _copies(self, key: LogKey, holders: Iterable[str]) -> dict[str, LogStatus]:
-        """Return the log status from each holder that responds in time."""
-        names = list(holders)
-        answers = await asyncio.gather(*(self._held_by(name, key) for name in names))
-        return {
-            name: status for name, status in zip(names, answers, strict=True) if status is not None
-        }
-
-    async def _complete_holders(self, run_id: str, ended: Attempt) -> Holders:
-        """Return the nodes that have the complete logs of an earlier attempt."""
-        holders = self._holders(run_id, ended.replicas)
-        held = await self._copies(LogKey(run_id, ended.number), holders)
-        return [name for name, status in held.items() if _is_complete(ended.log, status)]
-
-    async def _absences(self, run: Run, copies: Sequence[Holders]) -> dict[int, Absence]:
-        """Return, by attempt, why a closed log has no copy. `copies` has the holders of each attempt."""
-        logs = [(each.number, each.replicas, each.log) for each in run.attempts]
-        logs.append((run.attempt, run.replicas, run.log))
-        found = {
-            number: await self._absence(LogKey(run.id, number), replicas, log)
-            for (number, replicas, log), holders in zip(logs, copies, strict=True)
-            if log.sha256 and not holders
-        }
-        # The replicated state holds a job's last run even after retention has deleted its record.
-        if found and not run.is_open and self._ledger.get(run.id) is None:
-            found |= {number: Absence.DELETED for number in found if found[number] is Absence.LOST}
-        return {number: reason for number, reason in found.items() if reason is not None}
-
-    async def _absence(self, key: LogKey, replicas: Sequence[str], log: LogInfo) -> Absence | None:
-        try:
-            async with asyncio.timeout(COPIES_SECONDS):
-                return await self._logs.absence(key, log, self._holders(key.run_id, replicas))
-        except TimeoutError:
-            return Absence.UNREACHABLE
-
-    async def _held_by(self, name: str, key: LogKey) -> LogStatus | None:
-        if name == self._name:
-            return self._logs.status(key)
-        node = self._state_client.state.nodes.get(name)
-        if node is None or self._peers is None or not node.up:
-            return None
-        try:
-            async with asyncio.timeout(COPIES_SECONDS):
-                return await self._peers.log_status(node.http, key)
-        except (CronCordError, TimeoutError):
-            return None  # an unreachable node is not listed as a holder
-
 
 def _kept_view(cache: Cache, state: ClusterState, run: Run) -> RunView:
     """Return the view of a redacted run, which is its own stamp."""
@@ -552,9 +504,13 @@ def _with_progress(run: Run, reported: Mapping[str, float]) -> Run:
     return msgspec.structs.replace(run, messages=messages)
 
 
-def _is_complete(log: LogInfo, status: LogStatus) -> bool:
-    """Whether a copy of a closed log is complete; True if there is no checksum to compare."""
-    return not log.sha256 or status.info.sha256 == log.sha256
+def _check_query(query: RunsQuery) -> None:
+    check_limit(query.limit)
+    _check_choice("state", query.state, RunState)
+    _check_choice("reason", query.reason, Reason)
+    _check_choice("trigger", query.trigger, Trigger)
+    if query.cursor and not _CURSOR.fullmatch(query.cursor):
+        raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
 
 
 def _check_choice(field: str, values: Values, choices: type[StrEnum]) -> None:

@@ -12,7 +12,7 @@ from croncord.operations.cluster import ClusterPause
 from croncord.operations.nodes import NodeRef
 from croncord.operations.runs import KillBody, ResolveBody, RunKill, RunResolution, RunsQuery
 from croncord.protocol.ports import LogStatus
-from croncord.service.runs import service as runs
+from croncord.service import log_copies
 from croncord.state.cluster.nodes import PutNode
 from tests.support.backend.services import ADMIN, OPERATOR, VIEWER, Backend, fast_directory
 
@@ -269,7 +269,7 @@ class SomePeers:
 
 
 async def test_only_nodes_that_say_so_are_named_as_holders(monkeypatch):
-    monkeypatch.setattr(runs, "COPIES_SECONDS", 0.01)
+    monkeypatch.setattr(log_copies, "COPIES_SECONDS", 0.01)
     with fast_directory() as path:
         backend = await Backend.open(path, peers=SomePeers())
         now = backend.clock.now()
@@ -289,7 +289,7 @@ async def test_only_nodes_that_say_so_are_named_as_holders(monkeypatch):
 async def test_the_holders_of_the_log_of_an_attempt_are_reported_after_the_next_has_begun(
     monkeypatch,
 ):
-    monkeypatch.setattr(runs, "COPIES_SECONDS", 0.01)
+    monkeypatch.setattr(log_copies, "COPIES_SECONDS", 0.01)
     with fast_directory() as path:
         backend = await Backend.open(path, peers=SomePeers())
         now = backend.clock.now()
