@@ -113,8 +113,7 @@ def upstream_handover(
     There is no list if its source did not succeed, or if retention has deleted a part of it.
     """
     direct = set(run.joined or (run.upstream,))
-    groups = {it.group for it in rows if it.id in direct and it.group}
-    upstream = [it for it in current_runs(rows) if it.id in direct or it.group in groups]
+    upstream = _with_their_groups(direct, rows)
     results = sorted(with_group_results(upstream), key=lambda it: it.slot)
     known = {it.id for it in rows}
     deleted = [it for it in run.upstream_members if it not in known]  # the node reports these
@@ -125,14 +124,24 @@ def upstream_handover(
         return None, members
     runs = [it for it in upstream if it.job_id == source.id]
     lists = [it for it in results if it.job_id == source.id]
-    is_complete = all(it.shard_count <= len(runs) for it in runs if it.group)
-    if (
-        not lists
-        or not is_complete
-        or any(
-            it.is_open or status(it).dependents in ("failure", "skipped")
-            for it in counted_runs(lists)
-        )
-    ):
+    if not lists or _lacks_members(runs) or not _all_succeeded(lists):
         return None, members
     return combined(map(handover_of, lists)), members
+
+
+def _with_their_groups(run_ids: Collection[str], rows: Collection[Run]) -> list[Run]:
+    """Return the current runs among those with these IDs and the other members of their groups."""
+    groups = {it.group for it in rows if it.id in run_ids and it.group}
+    return [it for it in current_runs(rows) if it.id in run_ids or it.group in groups]
+
+
+def _lacks_members(runs: Collection[Run]) -> bool:
+    """Whether a group has fewer records than members, as after retention has deleted some."""
+    return any(it.shard_count > len(runs) for it in runs if it.group)
+
+
+def _all_succeeded(runs: list[Run]) -> bool:
+    """Whether all runs have ended, and none counts as failed or skipped for downstream jobs."""
+    return not any(
+        it.is_open or status(it).dependents in ("failure", "skipped") for it in counted_runs(runs)
+    )
