@@ -273,6 +273,22 @@ class SourceRules:
             stored = with_hidden_upstream(self._state, self.caller, spec, old)
         if old:
             step.change = "unchanged" if stored == old.spec else "update"
+        record = self._record_after(step, in_file, stored, before)
+        if record != before or step.change != "unchanged":
+            change = replace(
+                RecordChange.of(step.job_id, old, record),
+                restored_version=deleted.job.version if deleted else 0,
+                taken_from=before.source if before and before.source != record.source else "",
+            )
+            self.records.append(change)
+
+    def _record_after(
+        self, step: Step, in_file: JobSpec, stored: JobSpec, before: ManagedJob | None
+    ) -> ManagedJob:
+        """Return the job's record after the step, and warn if its drift remains or ends.
+
+        `stored` is the definition that the job will have.
+        """
         record = ManagedJob(
             source=self._source.name,
             file=step.location.file,
@@ -288,14 +304,8 @@ class SourceRules:
         elif before and before.override and step.change == "update":
             step.warnings.append("This replaces the changes that were made with an override.")
         if before and step.change == "unchanged" and before.definition == record.definition:
-            record = replace(record, commit=before.commit)
-        if record != before or step.change != "unchanged":
-            change = replace(
-                RecordChange.of(step.job_id, old, record),
-                restored_version=deleted.job.version if deleted else 0,
-                taken_from=before.source if before and before.source != record.source else "",
-            )
-            self.records.append(change)
+            record = replace(record, commit=before.commit)  # the one that last changed the job
+        return record
 
     def _remove(self, owned: KnownJob) -> Step | None:
         """Delete or orphan a job that the repository no longer defines."""
