@@ -60,8 +60,10 @@ class EventFeed:
 
     def publish_progress(self, percents: Mapping[str, float]) -> None:
         """Publish the progress of scripts: `{kind: progress, id, job, job_id, percent}`."""
+        if not self._listeners:
+            return
         index = self._replica.status().applied_index
-        for run_id, percent in percents.items() if self._listeners else ():
+        for run_id, percent in percents.items():
             run = self._replica.state.open_runs.get(run_id)
             if run is not None:
                 fields = {"id": run.id, "job": run.job, "job_id": run.job_id, "percent": percent}

@@ -1,4 +1,4 @@
-"""Checks of users' regular expressions, which run in `pattern_worker` and never in the daemon.
+"""Checks of users' regular expressions, which run in `regex_worker` and never in the daemon.
 
 Both compiling and matching can take minutes, and `re` holds the interpreter lock while it matches.
 """
@@ -40,7 +40,9 @@ class PatternChecker:
 
         The patterns of `stored` were accepted when it was saved, and stay valid.
         """
-        accepted = {"", *(it.pattern for it in (stored.parameters if stored else ()))}
+        accepted = {""}
+        if stored is not None:
+            accepted.update(it.pattern for it in stored.parameters)
         patterns = dict.fromkeys(it.pattern for it in spec.parameters)
         new = [it for it in patterns if it not in accepted and it not in self._valid]
         errors = await self._compile(caller, "compile", new)

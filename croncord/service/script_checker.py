@@ -114,7 +114,8 @@ class ScriptChecker:
     ) -> None:
         assert self._check_syntax is not None
         # Python starts slowly, but can check many scripts. A shell checks one.
-        for batch in _batches(entries, _BATCH_SCRIPTS if language == "python" else 1):
+        batch_size = _BATCH_SCRIPTS if language == "python" else 1
+        for batch in _batches(entries, batch_size):
             async with self._slots.hold(caller):
                 results = await self._check_syntax([it.text for it in batch], language)
             async for entry, result in paced(zip(batch, results, strict=True)):

@@ -51,8 +51,10 @@ async def source_statuses(state: ClusterState, caller: Caller) -> dict[str, Sour
         for _, it in sorted(SOURCES.of(state).items())
         if sees_all(caller) or caller.may_plan_source(it.spec.tags)
     ]
+    if not sources:
+        return {}
     jobs: dict[str, Counter[ManagedState]] = {it.name: Counter() for it in sources}
-    async for record in paced(list(MANAGED_JOBS.of(state).values()) if sources else ()):
+    async for record in paced(list(MANAGED_JOBS.of(state).values())):
         if record.source in jobs:
             jobs[record.source][record.state] += 1
     return {it.name: _status(it, jobs[it.name], caller) for it in sources}

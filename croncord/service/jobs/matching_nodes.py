@@ -52,8 +52,10 @@ def eligible_nodes(admission: Admission, needs: Requirements) -> list[Node]:
 
 def user_faults(admission: Admission, needs: Requirements) -> list[UserFault]:
     """Explain which nodes cannot run a job as its user, once per cause."""
+    if not needs.spec.user:
+        return []
     names: dict[UserFault, list[str]] = {}
-    for node in eligible_nodes(admission, needs) if needs.spec.user else ():
+    for node in eligible_nodes(admission, needs):
         if fault := admission.user_fault(node, needs):
             names.setdefault(fault, []).append(node.name)
     return [

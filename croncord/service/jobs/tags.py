@@ -58,12 +58,22 @@ class TagService:
         async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):
             rank = ""
             if query.sort == "relevance":
-                group = 0 if name in selected else 2 if failing.isdisjoint(ids) else 1
-                rank = f"{group}{10**9 - len(ids):09}"
+                rank = _relevance(ids, failing, is_selected=name in selected)
             entries.append((rank, name, (name, ids)))
         shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
         items = [_view(state, name, ids, by_state, troubled) async for name, ids in paced(shown)]
         return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))
+
+
+def _relevance(ids: JobIds, failing: JobIds, *, is_selected: bool) -> str:
+    """Return a sort key: selected tags, then those with a failing job, each with most jobs first."""
+    if is_selected:
+        group = 0
+    elif not failing.isdisjoint(ids):
+        group = 1
+    else:
+        group = 2
+    return f"{group}{10**9 - len(ids):09}"
 
 
 async def _worst_first(state: ClusterState, now: datetime) -> dict[str, JobIds]:

@@ -76,8 +76,9 @@ class PlanReport:
         if before and before.script == after.script:
             return ""
         left = min(_DIFF_CHARACTERS_PER_JOB, self._diff_characters_left)
+        old_lines, new_lines = _lines(before.script if before else "", after.script)
         lines = []
-        for line in unified_diff(*_lines(before.script if before else "", after.script)):
+        for line in unified_diff(old_lines, new_lines):
             left -= len(line) + 1
             if left < 0:
                 lines.append("\\ The rest of this diff is omitted, because it is too long")
@@ -101,13 +102,17 @@ class PlanReport:
     async def _warn_of_likely_renames(self) -> None:
         comparison = self._comparison
         new = [(it, it.spec) for it in comparison.steps if it.spec and it.change == "create"]
+        if not new:
+            return
         scripts = {spec.script for _, spec in new}
         absent = {
             work_of(job.spec): job.name
-            async for job in paced(seen_jobs(comparison.state, comparison.caller) if new else ())
+            async for job in paced(seen_jobs(comparison.state, comparison.caller))
             if job.spec.script in scripts and not comparison.mentions(job)
         }
-        async for step, spec in paced(new if absent else ()):
+        if not absent:
+            return
+        async for step, spec in paced(new):
             if name := absent.pop(work_of(spec), None):
                 step.warnings.append(
                     f"Job {name!r} runs the same script. If you renamed it, set renamed_from to "

@@ -67,9 +67,10 @@ async def retention_notice(
     elif not states or (since is not None and since >= history.cutoffs.newest):
         return None
     else:
+        candidates = history.cutoffs.by_job if job_ids is None else job_ids
         cutoffs = [
             (cutoff, job_id)
-            async for job_id in paced(list(history.cutoffs.by_job if job_ids is None else job_ids))
+            async for job_id in paced(list(candidates))
             if (cutoff := history.cutoffs.of(job_id, states))
         ]
     reached = [
