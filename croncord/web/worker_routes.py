@@ -36,11 +36,11 @@ from croncord.protocol.worker import (
     failure_of,
     length_of,
 )
+from croncord.service.cluster.worker_access import Peer
 from croncord.service.cluster.worker_keys import InvalidKey
 from croncord.service.cluster.worker_sessions import (
     AccessEnded,
     ConnectedWorker,
-    Peer,
     WorkerSessions,
 )
 from croncord.state.commands import COMMAND_BYTES_MAX
@@ -86,7 +86,7 @@ class WorkerEndpoint:
             body = msgspec.json.encode(notice)
             return web.Response(status=error.status, body=body, content_type="application/json")
         except InvalidKey as error:
-            self._sessions.note_refused(claim.name, claim.disk, address)
+            self._sessions.refused.note(claim.name, claim.disk, address)
             replica = self._sessions.replica
             node = replica.state.nodes.get(claim.name)
             is_copy = (

@@ -25,7 +25,8 @@ from croncord.domain.runs.record import LogInfo, run_id
 from croncord.protocol.log_frames import END, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Attach, NumberedRequest, Orders, Propose, Report, StoreOutput
-from croncord.service.cluster.worker_sessions import ConnectedWorker, Peer
+from croncord.service.cluster.worker_access import Peer
+from croncord.service.cluster.worker_sessions import ConnectedWorker
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.commands import encode_command
 from croncord.state.jobs import PutJob

@@ -10,7 +10,8 @@ from croncord.errors import CronCordError, Unreachable
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.member_link import MemberLink
 from croncord.protocol.worker import CODE_BYTES, Answer, MessageSigner, NumberedRequest, failure_of
-from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer
+from croncord.service.cluster.worker_access import Peer
+from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker
 
 SECRET = b"the cluster secret"
 RETRANSMIT_SECONDS = 20.0

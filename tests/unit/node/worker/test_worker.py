@@ -13,7 +13,8 @@ from croncord.node.worker.remote_logs import RemoteLogs
 from croncord.protocol.log_frames import STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Attach, CatchUp, NumberedRequest
-from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer
+from croncord.service.cluster.worker_access import Peer
+from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.cluster.settings import InitCluster
 from croncord.state.cluster.worker_orders import OrderTracker, state_of

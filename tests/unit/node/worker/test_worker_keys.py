@@ -10,8 +10,8 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import NoLeader, Unauthenticated
 from croncord.node.worker import connection
 from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
-from croncord.service.cluster import worker_sessions
-from croncord.service.cluster.worker_sessions import _Rejections
+from croncord.service.cluster import worker_refusals
+from croncord.service.cluster.worker_refusals import _Rejections
 from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
 from croncord.state.cluster.workers import (
     ConfirmWorkerKey,
@@ -57,7 +57,7 @@ def duplicates(site):
 async def test_many_refused_workers_do_not_inflate_the_status_report(site):
     now = site.clock.monotonic()
     for number in range(3000):
-        site.desk._rejected[f"w{number}"] = _Rejections(now - 60, now + 3600, "192.0.2.1")
+        site.desk.refused._rejected[f"w{number}"] = _Rejections(now - 60, now + 3600, "192.0.2.1")
     assert duplicates(site)[20:] == ["refusing 3000 workers in total"]
 
 
@@ -128,7 +128,7 @@ async def test_a_new_key_cannot_be_read_on_the_network(site):
 
 
 async def test_rotation_ends_the_old_key_and_its_connections_and_reports_a_copy(site, monkeypatch):
-    monkeypatch.setattr(worker_sessions, "DUPLICATE_SECONDS", 0.0)
+    monkeypatch.setattr(worker_refusals, "DUPLICATE_SECONDS", 0.0)
     applied = []
     site.replica.subscribe(lambda _index, command, _outcome: applied.append(type(command)))
     site.begin()
@@ -228,9 +228,9 @@ async def test_a_copy_is_refused_by_every_member_and_reported(site, monkeypatch)
                 await site.connect(url=url, instance="copy", wants_orders=wants_orders)
     await other.stop()
     assert not duplicates(site), "a worker is also refused for a moment after a fast reboot"
-    monkeypatch.setattr(worker_sessions, "DUPLICATE_SECONDS", 0.0)
+    monkeypatch.setattr(worker_refusals, "DUPLICATE_SECONDS", 0.0)
     assert len(duplicates(site)) == 1
-    monkeypatch.setattr(worker_sessions, "DUPLICATE_FORGOTTEN_SECONDS", 0.0)
+    monkeypatch.setattr(worker_refusals, "DUPLICATE_FORGOTTEN_SECONDS", 0.0)
     assert not duplicates(site)
 
 
