@@ -4,7 +4,6 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
-from itertools import islice, takewhile
 from typing import NamedTuple
 
 import msgspec
@@ -12,10 +11,7 @@ import msgspec
 from croncord import __version__
 from croncord.domain.divergence import superseded_check
 from croncord.domain.health import Health
-from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
-from croncord.domain.runs.start_window import catch_up_host
 from croncord.errors import (
     Conflict,
     FieldError,
@@ -23,30 +19,19 @@ from croncord.errors import (
     Invalid,
     NoLeader,
     NotFound,
-    ScheduleError,
 )
 from croncord.operations import INDEFINITELY, Input, QuietBody, ReadInput
 from croncord.operations.cluster import (
     GET_CLUSTER,
-    GET_LABEL_LIMITS,
-    GET_RETENTION,
     PAUSE_CLUSTER,
     RESUME_CLUSTER,
-    SET_LABEL_LIMITS,
-    SET_RETENTION,
     TRANSFER_LEADER,
-    CatchUp,
     ClusterDelay,
     ClusterFacts,
     ClusterPause,
     ClusterView,
-    DefaultRetention,
-    DefaultRetentionChange,
-    LabelLimits,
-    LabelLimitsChange,
     Leader,
     Paused,
-    RetentionValues,
 )
 from croncord.operations.health_checks import LAG_WARNING_SECONDS, judge
 from croncord.operations.nodes import (
@@ -67,6 +52,7 @@ from croncord.protocol.peers import Peers
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
+from croncord.service.cluster.backlog import backlog
 from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import NodeWatch
@@ -77,75 +63,15 @@ from croncord.service.problems.summary import counts_by_kind, failing_jobs, titl
 from croncord.service.runs.overdue import stranded_runs
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import DrainNode, SetLogLevel
-from croncord.state.cluster.retention import (
-    SetDefaultRetention,
-    default_retention,
-    retention_limits,
-)
-from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
+from croncord.state.cluster.settings import PauseCluster
 from croncord.state.port import ReplicaStatus
 from croncord.state.quiet.table import CLUSTER, pause_details
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
 
-LATE_SECONDS = 30
-"""An undecided tick older than this is a misfire. Matches `PlannerTimeouts.late_after_seconds`."""
-_JOBS_MAX = 100
-_DRAIN_BATCH_SIZE = 32
-_TICKS_MAX = 1000
-_ALL_TICKS_MAX = 5000
-"""The list of overdue jobs ends after this many ticks, because counting them blocks the event loop."""
-
-
-def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
-    """Return at most 100 jobs that are behind schedule, most overdue first."""
-    behind, _ = state.due_jobs(now - timedelta(seconds=LATE_SECONDS), _JOBS_MAX)
-    waiting = state.pending_catch_ups()
-    jobs = {job.id: job for job in behind}
-    jobs |= {key: state.jobs[key] for key in waiting if key in state.jobs}
-    found: list[CatchUp] = []
-    for job in islice(jobs.values(), _JOBS_MAX):
-        found.append(_behind(state, job, now, waiting.get(job.id, 0)))
-        if sum(it.undecided for it in found) >= _ALL_TICKS_MAX:
-            break
-    return found
-
-
-def _behind(state: ClusterState, job: Job, now: datetime, waiting: int) -> CatchUp:
-    ticks: list[datetime] = []
-    late = now - timedelta(seconds=LATE_SECONDS)
-    if job.next_due is not None and job.next_due < late:
-        undecided = Timetable(job, state.calendars).undecided()
-        try:
-            ticks = [*takewhile(lambda tick: tick < late, islice(undecided, _TICKS_MAX))]
-        except ScheduleError:  # this node cannot compute the later ones; the first is committed
-            ticks = [job.next_due]
-    return CatchUp(
-        job=job.name,
-        job_id=job.id,
-        oldest=iso_or_none(ticks[0]) if ticks else None,
-        undecided=len(ticks),
-        launches=_launches(job, ticks, now),
-        waiting=waiting,
-    )
-
-
-def _launches(job: Job, ticks: list[datetime], now: datetime) -> int:
-    misfire = job.spec.misfire
-    if job.spec.paused or misfire.policy == "skip":
-        return 0
-    if catch_up_host(job.spec):
-        return min(len(ticks), 1)
-    window = timedelta(seconds=misfire.window_seconds)
-    inside = sum(now - tick <= window for tick in ticks)
-    most = 1 if misfire.policy == "run_once" else misfire.max_runs
-    return inside if most is None else min(inside, most)
-
-
-LABELS_MAX = 100
 LAG_MAX = 1000
 """Maximum lag in Raft log entries at which a node still counts as caught up."""
-LABEL_LIMIT_MAX = 1_000_000
+_DRAIN_BATCH_SIZE = 32
 
 
 def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
@@ -337,54 +263,6 @@ class ClusterService:
     async def resume(self, caller: Caller, _given: Input) -> Paused:
         return await self._set_paused(caller, INDEFINITELY, paused=False)
 
-    @implements(GET_RETENTION)
-    async def retention(self, caller: Caller, given: ReadInput) -> DefaultRetention:
-        caller.require("viewer")
-        return _retention_view(await self._state_client.read(stale=bool(given.stale)))
-
-    @implements(SET_RETENTION)
-    async def set_retention(
-        self, caller: Caller, given: DefaultRetentionChange
-    ) -> DefaultRetention:
-        caller.require("admin")
-        await self._state_client.propose(
-            lambda at: SetDefaultRetention(at=at, by=caller.name, retention=given.body)
-        )
-        return _retention_view(self._state_client.state)
-
-    @implements(GET_LABEL_LIMITS)
-    async def label_limits(self, caller: Caller, given: ReadInput) -> LabelLimits:
-        """Return the concurrency limits by label, each shared by all nodes with that label."""
-        caller.require("viewer")
-        state = await self._state_client.read(stale=bool(given.stale))
-        return LabelLimits(limits=state.label_limits.copy_entries())
-
-    @implements(SET_LABEL_LIMITS)
-    async def set_label_limits(self, caller: Caller, given: LabelLimitsChange) -> LabelLimits:
-        """Replace the concurrency limits by label. Raises Invalid."""
-        caller.require("admin")
-        limits = {
-            "=".join(map(str.strip, k.split("=", 1))): limit
-            for k, limit in given.body.limits.items()
-        }
-        errors = [
-            FieldError(
-                f"limits.{label[:64]}",
-                "the label must have the form `key=value`, and the limit must be an integer from 0 to "
-                f"{LABEL_LIMIT_MAX}",
-            )
-            for label, limit in limits.items()
-            if not all(label.partition("=")) or not 0 <= limit <= LABEL_LIMIT_MAX
-        ]
-        if len(limits) > LABELS_MAX:
-            errors = [FieldError("limits", f"must have at most {LABELS_MAX} entries")]
-        if errors:
-            raise Invalid(errors)
-        value = await self._state_client.propose(
-            lambda at: SetLabelLimits(at=at, by=caller.name, limits=limits)
-        )
-        return LabelLimits(limits=value)
-
     @implements(TRANSFER_LEADER)
     async def transfer_leader(self, caller: Caller, _given: Input) -> Leader:
         """Transfer leadership to another node. Works on any member. Raises NoLeader."""
@@ -511,10 +389,3 @@ class ClusterService:
             )
         )
         return Paused(paused=value, paused_until=iso_or_none(until))
-
-
-def _retention_view(state: ClusterState) -> DefaultRetention:
-    return DefaultRetention(
-        configured=RetentionValues.of(default_retention(state)),
-        effective=RetentionValues(**retention_limits(state).by_field()),
-    )

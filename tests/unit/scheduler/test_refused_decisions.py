@@ -11,7 +11,7 @@ from croncord.domain.model import JobSpec, Parameter
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
 from croncord.scheduler.planner_input import PlannerTimeouts
-from croncord.service.cluster.service import backlog
+from croncord.service.cluster.backlog import backlog
 from croncord.state.apply import apply
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.cluster.nodes import PutNode

@@ -12,6 +12,7 @@ from croncord.operations import auth as ops
 from croncord.operations.cluster import DefaultRetentionChange, LabelLimits, LabelLimitsChange
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
+from croncord.service.cluster.settings import ClusterSettingsService
 from croncord.service.runs.retained import limit_text
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
@@ -32,6 +33,7 @@ class SettingsPages:
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._services = frame.services
+        self._settings = frame.services.get(ClusterSettingsService)
         self._users = frame.services.users
 
     def routes(self) -> list[web.RouteDef]:
@@ -44,8 +46,8 @@ class SettingsPages:
 
     async def show(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
         caller = auth.caller(request)
-        limits = (await self._services.cluster.label_limits(caller, ReadInput())).limits
-        retention = await self._services.cluster.retention(caller, ReadInput(stale="allow"))
+        limits = (await self._settings.label_limits(caller, ReadInput())).limits
+        retention = await self._settings.retention(caller, ReadInput(stale="allow"))
         context = {
             "form": form,
             "may": ops.permissions_text,
@@ -77,18 +79,18 @@ class SettingsPages:
 
     async def set_retention(self, caller: Caller, post: Form) -> web.Response:
         caller.require("admin")
-        stored = await self._services.cluster.retention(caller, ReadInput())
+        stored = await self._settings.retention(caller, ReadInput())
         require_unchanged(post, digest_of(stored.configured), "the retention")
         typed = {
             name: text for name in Retention.__struct_fields__ if (text := text_of(post, name))
         }
         retention = read_fields(Retention, standard_spelling(Retention, typed), from_text=True)
-        await self._services.cluster.set_retention(caller, DefaultRetentionChange(body=retention))
+        await self._settings.set_retention(caller, DefaultRetentionChange(body=retention))
         return see_other("/settings#retention", "Default retention saved.")
 
     async def set_limits(self, caller: Caller, post: Form) -> web.Response:
         caller.require("admin")
-        stored = await self._services.cluster.label_limits(caller, ReadInput())
+        stored = await self._settings.label_limits(caller, ReadInput())
         require_unchanged(post, digest_of(stored.limits), "the limits")
         limits: dict[str, int] = {}
         for number, line in enumerate(text_of(post, "limits").splitlines(), 1):
@@ -99,7 +101,7 @@ class SettingsPages:
                 message = f"line {number} must be a label and a limit, such as `gpu=a100 2`"
                 raise Invalid([FieldError("limits", message)])
             limits[label.strip()] = int(count)
-        await self._services.cluster.set_label_limits(
+        await self._settings.set_label_limits(
             caller, LabelLimitsChange(body=LabelLimits(limits=limits))
         )
         return see_other("/settings#limits", "Limits saved.")

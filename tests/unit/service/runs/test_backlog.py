@@ -2,7 +2,7 @@ import msgspec
 import pytest
 
 from croncord.domain.model import Misfire
-from croncord.service.cluster.service import backlog
+from croncord.service.cluster.backlog import backlog
 from tests.support.builders import Cluster, at
 
 
