@@ -6,12 +6,8 @@ from itertools import islice, takewhile
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.start_window import catch_up_host
-from croncord.errors import (
-    ScheduleError,
-)
-from croncord.operations.cluster import (
-    CatchUp,
-)
+from croncord.errors import ScheduleError
+from croncord.operations.cluster import CatchUp
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
 

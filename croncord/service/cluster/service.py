@@ -12,14 +12,7 @@ from croncord import __version__
 from croncord.domain.divergence import superseded_check
 from croncord.domain.health import Health
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
-from croncord.errors import (
-    Conflict,
-    FieldError,
-    Forbidden,
-    Invalid,
-    NoLeader,
-    NotFound,
-)
+from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NoLeader, NotFound
 from croncord.operations import INDEFINITELY, Input, QuietBody, ReadInput
 from croncord.operations.cluster import (
     GET_CLUSTER,

@@ -1,9 +1,6 @@
 """Cluster-wide settings: the default retention, and concurrency limits by label."""
 
-from croncord.errors import (
-    FieldError,
-    Invalid,
-)
+from croncord.errors import FieldError, Invalid
 from croncord.operations import ReadInput
 from croncord.operations.cluster import (
     GET_LABEL_LIMITS,

@@ -6,19 +6,9 @@ from datetime import datetime
 from typing import NamedTuple
 
 from croncord.domain.feature_level import Rule
-from croncord.errors import (
-    CronCordError,
-    Forbidden,
-    Unauthenticated,
-)
+from croncord.errors import CronCordError, Forbidden, Unauthenticated
 from croncord.protocol.join import OwnKey
-from croncord.protocol.worker import (
-    Attach,
-    DuplicateNode,
-    NextKey,
-    cluster_secret_proof,
-    masked,
-)
+from croncord.protocol.worker import Attach, DuplicateNode, NextKey, cluster_secret_proof, masked
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.cluster.workers import (

@@ -5,10 +5,7 @@ from datetime import datetime
 from typing import Final
 
 from croncord.domain.runs.record import LogInfo
-from croncord.errors import (
-    Forbidden,
-    Malformed,
-)
+from croncord.errors import Forbidden, Malformed
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs
 from croncord.protocol.worker import (
     AppendOutput,
@@ -20,13 +17,8 @@ from croncord.protocol.worker import (
     StoreOutput,
     WorkerRequest,
 )
-from croncord.service.cluster.worker_permissions import (
-    may_read,
-    may_write,
-)
-from croncord.service.cluster.worker_queues import (
-    RequestQueue,
-)
+from croncord.service.cluster.worker_permissions import may_read, may_write
+from croncord.service.cluster.worker_queues import RequestQueue
 from croncord.state.port import Replica
 from croncord.state.runs.logs import awaits_result
 from croncord.state.state import ClusterState

@@ -17,14 +17,7 @@ import msgspec
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.runs.record import Run, milliseconds
-from croncord.errors import (
-    Conflict,
-    CronCordError,
-    Malformed,
-    NoLeader,
-    Unreachable,
-    Unsupported,
-)
+from croncord.errors import Conflict, CronCordError, Malformed, NoLeader, Unreachable, Unsupported
 from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
 from croncord.protocol.ports import LogKey, RunLogs, Vault
@@ -56,11 +49,7 @@ from croncord.scheduler.file_watches import WatchFeed
 from croncord.service.cluster.worker_access import Peer, WorkerAccess
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_logs import LogRequests
-from croncord.service.cluster.worker_permissions import (
-    own_command,
-    own_reports,
-    own_vitals,
-)
+from croncord.service.cluster.worker_permissions import own_command, own_reports, own_vitals
 from croncord.service.cluster.worker_queues import (
     CLAIMS,
     LOGS,

@@ -20,10 +20,7 @@ from croncord.service.filters import values_of
 from croncord.service.jobs.kept_views import KeptViews
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_key
-from croncord.service.jobs.views import (
-    count_states,
-    job_state,
-)
+from croncord.service.jobs.views import count_states, job_state
 from croncord.service.lookup import job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
 from croncord.service.plans.managed_views import job_ids_of_sources

@@ -35,11 +35,7 @@ from croncord.service.jobs.manual_runs import ManualRuns
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
-from croncord.service.jobs.views import (
-    job_view,
-    spec_json,
-    with_script,
-)
+from croncord.service.jobs.views import job_view, spec_json, with_script
 from croncord.service.lookup import (
     find_job,
     job_ids_by_tag,
