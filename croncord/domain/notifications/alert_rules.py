@@ -48,21 +48,22 @@ def judge_run(
     `others` are the job's active and recent runs. They are read only if the decision needs them.
     `owed` is None before `Rule.OPEN_FAILURES`, when each node has an alert of its own.
     """
-    scope = "" if owed else overlap_scope(job.spec.target, run.target)
     watch = without_run(watch, run.id)
     if run.state is RunState.SUCCEEDED:
         return _judge_success(run, watch, job, wanted=wanted, others=others, at=at, owed=owed)
+    scope = overlap_scope(job.spec.target, run.target) if owed is None else ""
     kind = alert_kind(run)
-    if kind is None and status(run).alert != "none":
-        if not alerts_once(gates_of(run), run.reason):
-            kind = "missed"
-        elif scope not in watch.skipping and _is_persistent(run, job, others, at):
-            kind = "missed"
+    if kind is None:  # it was skipped or killed
+        if status(run).alert == "none":
+            return AlertDecision((), watch)
+        if alerts_once(gates_of(run), run.reason):
+            if scope in watch.skipping or not _is_persistent(run, job, others, at):
+                return AlertDecision((), watch)
             watch = msgspec.structs.replace(watch, skipping=(*watch.skipping, scope))
-    if kind is None:
-        return AlertDecision((), watch)
+        kind = "missed"
     # The open failure knows better than a due time which success ends the alert.
-    due = None if owed and status(run).owed == "always" else min(run.nominal_time, at)
+    opens_failure = owed is not None and status(run).owed == "always"
+    due = None if opens_failure else min(run.nominal_time, at)
     watch = with_alert(watch, scope, kind, due=due, wanted=wanted)
     return AlertDecision((kind,) if kind in wanted else (), watch)
 
@@ -145,22 +146,33 @@ def alerts_once(gates: Gates, reason: str | None) -> bool:
 
 
 def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
-    """Return whether a repeating skip means that work is not being done."""
+    """Return whether a repeating skip means that work is not being done.
+
+    An occasional overlap does not: the job is running, and its next run does the work.
+    """
     if gates_of(run).skip_alert == "step" or run.reason is Reason.LOCK_HELD:
         return True
-    if run.reason is Reason.QUEUE_FULL and job.spec.wait_for:
+    if run.reason is Reason.QUEUE_FULL and job.spec.wait_for:  # no run does another's date
         return True
     if run.reason is Reason.REPLACED:  # its successor queues for the lock again
         return run.state is RunState.SKIPPED and bool(run.locks)
+    if run.reason not in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY):
+        return False
     scope = overlap_scope(job.spec.target, run.target)
-    return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY) and any(
-        other.is_open
-        and not (other.is_later or other.awaits_approval or other.is_waiting)
-        and gates_of(other).overlap != "own_limit"
-        and (other.group or overlap_scope(job.spec.target, other.target) == scope)
-        and at - max(other.decided_at, other.nominal_time) > STUCK_AFTER
-        for other in others
+    blockers = (
+        it for it in others if it.group or overlap_scope(job.spec.target, it.target) == scope
     )
+    return any(_is_stuck(it, at) for it in blockers)
+
+
+def _is_stuck(run: Run, at: datetime) -> bool:
+    """Whether a run has been queued or running for longer than `STUCK_AFTER`."""
+    waits_on_purpose = run.is_later or run.awaits_approval or run.is_waiting
+    if not run.is_open or waits_on_purpose:
+        return False
+    if gates_of(run).overlap == "own_limit":  # a backfill is outside the concurrency policy
+        return False
+    return at - max(run.decided_at, run.nominal_time) > STUCK_AFTER
 
 
 def _judge_success(
@@ -173,49 +185,88 @@ def _judge_success(
     at: datetime,
     owed: Owed | None,
 ) -> AlertDecision:
+    """End the alerts that a success resolves, and choose its notifications."""
     scopes = cleared_scopes(job.spec, run.target) & watch.trouble.keys()
     is_current = not is_outdated(run, others)
-    ended = {
+    resolved = {
         scope
         for scope in scopes
         if _resolves(run, watch.trouble_due.get(scope), at, is_current=is_current, owed=owed)
     }
-    kinds_ended = [cast("JobKind", watch.trouble[scope]) for scope in sorted(ended)]
-    was_alerted = any(kind in wanted for kind in kinds_ended)
-    watch = msgspec.structs.replace(
-        watch,
-        trouble={scope: it for scope, it in watch.trouble.items() if scope not in ended},
-        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope not in ended},
-        skipping=tuple(scope for scope in watch.skipping if scope not in ended),
-    )
-    if owed and owed.failures:  # the alert lasts until the last failure closes
-        for kind in kinds_ended:
-            watch = with_alert(watch, "", kind, due=None, wanted=wanted)
+    resolves_alert = _has_alert(watch, resolved, wanted)
+    watch = _without_resolved(watch, resolved, wanted, owed)
+    # A backfill, or a run that had nothing to do, leaves the job as late as it was.
     if is_current and run.did_work:
-        was_alerted |= watch.is_late and "late" in wanted
-        since = watch.since
-        if job.spec.late_after_seconds is not None:
-            finished_at = run.finished_at or run.decided_at
-            since = max(since or finished_at, finished_at)
-        watch = msgspec.structs.replace(watch, since=since, is_late=False)
-    is_open = any(
-        watch.trouble.get(scope) in wanted for scope in {*scopes, *([""] if owed else [])}
-    )
-    is_open |= watch.is_late and "late" in wanted
-    is_recovery = was_alerted and not is_open and "recovery" in wanted
-    kind = "recovery" if is_recovery else "success"
-    kinds: tuple[JobKind, ...] = (kind,) if kind in wanted else ()
-    if run.reason is Reason.WARNING and "warning" in wanted:
-        kinds = (*kinds, "warning") if was_alerted else ("warning",)  # a warning closes no incident
+        resolves_alert = resolves_alert or _has_late_alert(watch, wanted)
+        watch = _with_restarted_timer(watch, job, run)
+    if owed is not None:  # the alert for the whole job counts on every node
+        scopes.add("")
+    is_open = _has_alert(watch, scopes, wanted) or _has_late_alert(watch, wanted)
+    kinds = _kinds_for_success(run, wanted, resolves_alert=resolves_alert, is_open=is_open)
     return AlertDecision(kinds, watch, leaves_alert_open=is_open)
+
+
+def _has_alert(watch: Watch, scopes: Iterable[str], wanted: Sequence[JobKind]) -> bool:
+    """Whether one of the scopes has an alert of a kind that the job sends."""
+    return any(watch.trouble.get(scope) in wanted for scope in scopes)
+
+
+def _has_late_alert(watch: Watch, wanted: Sequence[JobKind]) -> bool:
+    return watch.is_late and "late" in wanted
+
+
+def _without_resolved(
+    watch: Watch, resolved: set[str], wanted: Sequence[JobKind], owed: Owed | None
+) -> Watch:
+    """Remove the alerts of these scopes. With open failures, they go on as the whole job's alert.
+
+    If the runs for `a.csv` and `b.csv` have failed, a success for `b.csv` is no recovery.
+    """
+    after = msgspec.structs.replace(
+        watch,
+        trouble={scope: it for scope, it in watch.trouble.items() if scope not in resolved},
+        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope not in resolved},
+        skipping=tuple(scope for scope in watch.skipping if scope not in resolved),
+    )
+    if owed is not None and owed.failures:
+        for scope in sorted(resolved):
+            kind = cast("JobKind", watch.trouble[scope])
+            after = with_alert(after, "", kind, due=None, wanted=wanted)
+    return after
+
+
+def _with_restarted_timer(watch: Watch, job: Job, success: Run) -> Watch:
+    """End the `late` alert, and count `late_after_seconds` from the end of this run."""
+    since = watch.since
+    if job.spec.late_after_seconds is not None:
+        finished_at = success.finished_at or success.decided_at
+        since = max(since or finished_at, finished_at)
+    return msgspec.structs.replace(watch, since=since, is_late=False)
+
+
+def _kinds_for_success(
+    run: Run, wanted: Sequence[JobKind], *, resolves_alert: bool, is_open: bool
+) -> tuple[JobKind, ...]:
+    """Choose `recovery` or `success`, and `warning`. `is_open`: an alert remains after the run."""
+    kinds: tuple[JobKind, ...] = ()
+    if resolves_alert and not is_open and "recovery" in wanted:
+        kinds = ("recovery",)
+    elif "success" in wanted:
+        kinds = ("success",)
+    if run.reason is not Reason.WARNING or "warning" not in wanted:
+        return kinds
+    if resolves_alert:  # a warning alone would close no incident
+        return (*kinds, "warning")
+    return ("warning",)
 
 
 def _resolves(
     run: Run, due: datetime | None, at: datetime, *, is_current: bool, owed: Owed | None
 ) -> bool:
     """Return whether a success resolves an alert about that due time."""
+    closes_failure = owed is not None and owed.is_reduced
     if due is None or due > at:  # in the future: the clock was set back
-        return is_current or bool(owed and owed.is_reduced)
+        return is_current or closes_failure
     if run.is_date_given and not is_current:  # it is due now, but does the work of an earlier date
-        return bool(owed and owed.is_reduced)
+        return closes_failure
     return run.nominal_time >= due or not may_be_for_the_past(run)
