@@ -87,33 +87,40 @@ def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> AlertD
     Killed and skipped runs neither open nor end an alert. `judge_run` is the current rule.
     """
     wanted = kinds_of(job, settings)
-    place = overlap_scope(job.spec.target, row.target)
-    trouble = dict(before.trouble)
-    kinds: list[JobKind] = []
-    since, is_late = before.since, before.is_late
-    if kind := alert_kind(row):
-        trouble[place] = kind
-        kinds.append(kind)
-    elif row.state is RunState.SUCCEEDED:
-        was = trouble.pop(place, "")
-        is_fresh = row.trigger is not Trigger.BACKFILL
-        if was in wanted or (is_fresh and is_late and "late" in wanted):
-            kinds.append("recovery")
-        if "recovery" not in kinds or "recovery" not in wanted:
-            kinds.append("success")
-        if is_fresh:
-            is_late = False
-            if job.spec.expect_within_seconds is not None:
-                ended = row.finished_at or row.decided_at
-                since = max(since or ended, ended)
     watch = Watch(
-        trouble=trouble,
+        trouble=dict(before.trouble),
         long_runs=tuple(run_id for run_id in before.long_runs if run_id != row.id),
         deadlines={run_id: it for run_id, it in before.deadlines.items() if run_id != row.id},
-        since=since,
-        is_late=is_late,
+        since=before.since,
+        is_late=before.is_late,
     )
-    return AlertDecision(tuple(kind for kind in kinds if kind in wanted), watch)
+    if row.state is RunState.SUCCEEDED:
+        return _judge_success_below_level_4(row, watch, job, wanted)
+    kind = alert_kind(row)
+    if kind is None:
+        return AlertDecision((), watch)
+    scope = overlap_scope(job.spec.target, row.target)
+    watch = msgspec.structs.replace(watch, trouble=watch.trouble | {scope: kind})
+    return AlertDecision((kind,) if kind in wanted else (), watch)
+
+
+def _judge_success_below_level_4(
+    row: Run, watch: Watch, job: Job, wanted: tuple[JobKind, ...]
+) -> AlertDecision:
+    """End the alert of the run's scope and, unless the run is a backfill, the `late` alert."""
+    trouble, since, is_late = dict(watch.trouble), watch.since, watch.is_late
+    resolves_alert = trouble.pop(overlap_scope(job.spec.target, row.target), "") in wanted
+    if row.trigger is not Trigger.BACKFILL:
+        if is_late and "late" in wanted:
+            resolves_alert = True
+        is_late = False
+        if job.spec.expect_within_seconds is not None:
+            ended = row.finished_at or row.decided_at
+            since = max(since or ended, ended)
+    watch = msgspec.structs.replace(watch, trouble=trouble, since=since, is_late=is_late)
+    if resolves_alert and "recovery" in wanted:
+        return AlertDecision(("recovery",), watch)
+    return AlertDecision(("success",) if "success" in wanted else (), watch)
 
 
 def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
