@@ -30,30 +30,57 @@ _EMPTY_WATCH: Final = Watch()
 
 def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
     """Yield the ID and the new entries of each job whose entries a finished run may change."""
-    scope, due = overlap_scope(job.spec.target, run.target), run.nominal_time
-    watch = state.watches.get(job.id, _EMPTY_WATCH)
     if run.reason is Reason.NOTHING_TO_DO and run.fire_dependents and run.shard_count == 1:
-        for each in required_after(state, job, _is_paused):
-            unmet = state.watches.get(each.id, _EMPTY_WATCH).unmet
-            yield each.id, tuple(it for it in unmet if (it.job_id, it.due) != (job.id, due))
-    rule = status(run).deadline
-    if rule == "met":
-        met = [it for it in watch.unmet if it.scope in ("", scope) and _meets(state, job, run, it)]
-        yield job.id, tuple(it for it in watch.unmet if it not in met)
-        return
-    if rule == "waived":
-        yield job.id, tuple(it for it in watch.unmet if it.due != due)
-    if rule != "unmet" or run.is_later or not has_deadline(state, run):
-        return
+        yield from _excuse_downstream_jobs(state, job, run)
+    match status(run).deadline:
+        case "met":
+            yield job.id, _left_after_success(state, job, run)
+        case "waived":  # for example, the job is paused
+            yield job.id, tuple(it for it in _entries(state, job) if it.due != run.nominal_time)
+        case "unmet" if not run.is_later and has_deadline(state, run):
+            yield from _add_entries(state, job, run)
+
+
+def _entries(state: ClusterState, job: Job) -> tuple[Unmet, ...]:
+    return state.watches.get(job.id, _EMPTY_WATCH).unmet
+
+
+def _excuse_downstream_jobs(
+    state: ClusterState, job: Job, run: Run
+) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
+    """If `extract` has nothing to do, `load` owes no success for that time."""
+    cause = (job.id, run.nominal_time)
+    for each in required_after(state, job, _is_paused):
+        yield each.id, tuple(it for it in _entries(state, each) if (it.job_id, it.due) != cause)
+
+
+def _left_after_success(state: ClusterState, job: Job, success: Run) -> tuple[Unmet, ...]:
+    """Return the job's entries for other nodes, and those whose work the run has not done."""
+    scopes = ("", overlap_scope(job.spec.target, success.target))
+    return tuple(
+        it
+        for it in _entries(state, job)
+        if it.scope not in scopes or not _meets(state, job, success, it)
+    )
+
+
+def _add_entries(
+    state: ClusterState, job: Job, run: Run
+) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
+    """If `extract` fails, both it and `load` may miss their deadlines."""
+    at_risk: list[tuple[Job, str]] = []
     # The run that failed first has covered the jobs further downstream.
-    walks = run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED
-    late = [(it, "") for it in required_after(state, job, _is_paused)] if walks else []
-    if not watch.deadlines.get(run.id):  # else it was reported below feature level 4
-        late.append((job, scope))
-    for each, on in late:
-        if each.spec.must_end_by and not each.spec.paused and not has_success(state, each, run, on):
-            entry = _unmet(state, each, run, on)
-            yield each.id, _with_entry(state.watches.get(each.id, _EMPTY_WATCH).unmet, entry)
+    if run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED:
+        at_risk += [(it, "") for it in required_after(state, job, _is_paused)]
+    # Its missed deadline may have been reported below feature level 4, while it was active.
+    was_reported = state.watches.get(job.id, _EMPTY_WATCH).deadlines.get(run.id)
+    if not was_reported:
+        at_risk.append((job, overlap_scope(job.spec.target, run.target)))
+    for each, scope in at_risk:
+        if not each.spec.must_end_by or each.spec.paused:
+            continue
+        if not has_success(state, each, run, scope):
+            yield each.id, _with_entry(_entries(state, each), _unmet(state, each, run, scope))
 
 
 def _unmet(state: ClusterState, job: Job, cause: Run, scope: str) -> Unmet:
