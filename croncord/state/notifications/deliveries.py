@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Test notifications, weekly reports and the results of delivery attempts."""
 
+from datetime import datetime
 from typing import Annotated
 
 import msgspec
@@ -147,6 +148,7 @@ def _count_attempt(state: ClusterState, delivery: Delivery, attempt: DeliveryAtt
 def _record(
     state: ClusterState, delivery: Delivery, result: DeliveryResult, command: RecordDeliveries
 ) -> None:
+    """Add an attempt to a delivery, and then finish the delivery or set its next attempt."""
     attempt = DeliveryAttempt(
         at=result.at,
         by=command.by,
@@ -155,13 +157,13 @@ def _record(
     )
     if state.has(Rule.PROBLEM_REPORTS):
         _count_attempt(state, delivery, attempt)
-        if not result.error or result.is_unconfirmed or result.left:
+        may_have_arrived = not result.error or result.is_unconfirmed or result.left
+        if may_have_arrived:
             note_received(state, delivery, command.at)
-    tries = delivery.tries + 1
     refused = "; ".join(filter(None, (delivery.detail, result.refused)))
     tried = msgspec.structs.replace(
         delivery,
-        tries=tries,
+        tries=delivery.tries + 1,
         attempts=(*delivery.attempts, attempt)[-ATTEMPTS_KEPT:],
         left=result.left or delivery.left,
         detail=refused[:ERROR_CHARACTERS],
@@ -169,38 +171,52 @@ def _record(
         unconfirmed=delivery.unconfirmed + result.is_unconfirmed,
     )
     if not result.error:
-        finish(state, tried, command.at)
-        left = delivery.notice.more - result.more
-        if left > 0:
-            # More missed runs were merged in during delivery. Report them in a new notification.
-            rest = msgspec.structs.replace(delivery.notice, more=left - 1)
-            post(state, f"{delivery.id}.{left}", delivery.channel, rest, command.at)
-    elif result.is_unconfirmed and tried.unconfirmed >= UNCONFIRMED_MAX:
+        _finish_delivered(state, tried, result, command.at)
+    elif result.is_unconfirmed:
+        _retry_unconfirmed(state, tried, command.at)
+    else:
+        _retry_failed(state, tried, result, command.at)
+
+
+def _finish_delivered(
+    state: ClusterState, delivery: Delivery, result: DeliveryResult, at: datetime
+) -> None:
+    finish(state, delivery, at)
+    unreported = delivery.notice.more - result.more
+    if unreported > 0:
+        # More missed runs were merged in during delivery. Report them in a new notification.
+        rest = msgspec.structs.replace(delivery.notice, more=unreported - 1)
+        post(state, f"{delivery.id}.{unreported}", delivery.channel, rest, at)
+
+
+def _retry_unconfirmed(state: ClusterState, delivery: Delivery, at: datetime) -> None:
+    """Send an email again, but only a few times, because each copy may have been delivered."""
+    if delivery.unconfirmed >= UNCONFIRMED_MAX:
         reason = (
-            f"the email was sent {tried.unconfirmed} times without a confirmation from the SMTP "
+            f"the email was sent {delivery.unconfirmed} times without a confirmation from the SMTP "
             "server; it may have been delivered"
         )
-        finish(state, tried, command.at, dropped=reason)
-    elif result.is_unconfirmed:
-        next_at = command.at + UNCONFIRMED_DELAYS[delivery.unconfirmed]
-        state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=next_at)
-    elif command.at - delivery.created_at > KEPT_FOR and (
-        tries >= TRIES_MIN or not state.has(Rule.DELIVERY_RETRIES)
-    ):
-        finish(
-            state,
-            tried,
-            command.at,
-            dropped=reworded(
-                state.level,
-                "delivery kept failing for 24 hours",
-                before="nobody took it for 24 hours",
-            ),
+        finish(state, delivery, at, dropped=reason)
+        return
+    next_at = at + UNCONFIRMED_DELAYS[delivery.unconfirmed - 1]
+    state.deliveries[delivery.id] = msgspec.structs.replace(delivery, next_at=next_at)
+
+
+def _retry_failed(
+    state: ClusterState, delivery: Delivery, result: DeliveryResult, at: datetime
+) -> None:
+    """Set the time of the next attempt, or drop a delivery that has failed for too long."""
+    has_enough_tries = delivery.tries >= TRIES_MIN or not state.has(Rule.DELIVERY_RETRIES)
+    if at - delivery.created_at > KEPT_FOR and has_enough_tries:
+        reason = reworded(
+            state.level, "delivery kept failing for 24 hours", before="nobody took it for 24 hours"
         )
-    elif state.has(Rule.DELIVERY_RETRIES) and not result.reached:
+        finish(state, delivery, at, dropped=reason)
+        return
+    if state.has(Rule.DELIVERY_RETRIES) and not result.reached:
         # The leader backs off the whole channel. A per-delivery delay would let later ones overtake
         # this one.
-        state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=command.at)
+        next_at = at
     else:
-        next_at = next_try(command.at, tries, reached=result.reached)
-        state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=next_at)
+        next_at = next_try(at, delivery.tries, reached=result.reached)
+    state.deliveries[delivery.id] = msgspec.structs.replace(delivery, next_at=next_at)
