@@ -126,11 +126,20 @@ def start_from_alerts(state: ClusterState, at: datetime) -> None:
             since = _alerted_since(state, job, watch, at)
             alerts += [Notice(kind=it, at=since, job_id=job.id, job=job.name) for it in sent]
     for alert in alerts:
-        job = notified_job(state, alert.job_id)
-        for name in channels_of(job, rule) if job else rule.channels:
-            if (channel := state.channels.get(name)) is None:
-                continue
-            if not (job and job.spec.notify.muted):
-                _open(state, name, alert)
-            elif channel.kind in INCIDENT_TOOLS:  # only they ignore a needless end
-                _open(state, name, replace(alert, reason=_MAYBE_WITHHELD))
+        _take_as_received(state, alert)
+
+
+def _take_as_received(state: ClusterState, alert: Notice) -> None:
+    """Record the alert for its job's channels or, without a job, for the default channels."""
+    job = notified_job(state, alert.job_id)
+    if job is None:
+        names, is_muted = state.notify_rule.channels, False
+    else:
+        names, is_muted = channels_of(job, state.notify_rule), job.spec.notify.muted
+    for name in names:
+        if (channel := state.channels.get(name)) is None:
+            continue
+        if not is_muted:
+            _open(state, name, alert)
+        elif channel.kind in INCIDENT_TOOLS:  # only they ignore a needless end
+            _open(state, name, replace(alert, reason=_MAYBE_WITHHELD))

@@ -94,9 +94,12 @@ def _divert_problem(state: ClusterState, channels: Iterable[str], notice: Notice
     direct = [it for it in names if not gets_changes(state, it)]
     if direct != names and opens_incident(notice):
         key = problem_key(notice)
-        earlier, NEW_ALERTS.of(state)[key] = NEW_ALERTS.of(state).get(key), notice
-        for due in filter(None, (notice.nominal_time, earlier.since if earlier else None)):
-            note_missed_time(state, key, due)
+        earlier = NEW_ALERTS.of(state).get(key)
+        NEW_ALERTS.of(state)[key] = notice
+        if notice.nominal_time is not None:
+            note_missed_time(state, key, notice.nominal_time)
+        if earlier is not None and earlier.since is not None:
+            note_missed_time(state, key, earlier.since)
     return direct
 
 
