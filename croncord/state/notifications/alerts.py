@@ -5,7 +5,7 @@ The rules of `croncord.domain.notifications.routing` are applied in the same com
 the run record, so a leader change cannot lose or duplicate a notification.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import chain, count
 
@@ -24,7 +24,7 @@ from croncord.domain.notifications.alert_rules import (
     without_run,
 )
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
+from croncord.domain.notifications.model import Delivery, JobKind, Kind, Notice, Unmet, Watch
 from croncord.domain.notifications.repeated_misses import repeats_miss, with_unreported
 from croncord.domain.notifications.routing import (
     AlertDecision,
@@ -78,50 +78,149 @@ def notify_run_finished(
 ) -> None:
     """Update the job's alert state and queue the notifications for a finished run.
 
+    `is_tolerated`: it stands for a run group that has succeeded although members failed.
     `repairs`: it has closed an open failure.
     """
     job = state.jobs.get(row.job_id)
-    if job and job.spec.must_end_by and row.late_report and status(row).deadline == "met":
-        note_finish_time(state, job, row, at)
-    if job is None or _is_unwatched_success(state, job, row):
+    if job is None:
         return
-    before = state.watches.get(job.id, _EMPTY_WATCH)
-    wanted = kinds_of(job, state.notify_rule)
+    if _may_have_missed_deadline(job, row):
+        note_finish_time(state, job, row, at)
+    if _is_unwatched_success(state, job, row):
+        return
+    if not state.has(Rule.MISSED_RUN_ALERTS):
+        _notify_below_level_4(state, job, row, at)
+        return
+    _store_unmet(state, job, row)
+
     # The group's failed members, or the failed attempts, sent nothing.
     hides_failure = is_tolerated or status(row).alert == "warning"
-    if hides_failure and "failure" in wanted:
-        wanted = (*wanted, "warning")
+    wanted = _wanted_kinds(state, job, hides_failure=hides_failure)
     owed = _owed(state, row, is_tolerated=is_tolerated, repairs=repairs)
-    if state.has(Rule.MISSED_RUN_ALERTS):
-        for job_id, unmet in unmet_after(state, job, row):
-            watch = state.watches.get(job_id, _EMPTY_WATCH)
-            store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
-        before = state.watches.get(job.id, _EMPTY_WATCH)
-        others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
-        # A group's result covers all of its nodes.
-        current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
-        judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
+    before = state.watches.get(job.id, _EMPTY_WATCH)
+    # A group's result covers all of its nodes.
+    current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
+    others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
+    judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
+    if state.has(Rule.PROBLEM_REPORTS):
         judged = _as_problems_require(state, job, row, current, judged)
-    else:
-        judged = judge(row, before, job, state.notify_rule)
     store_watch(state, job.id, before, with_unreported(judged.watch, row, at))
-    is_repeat = state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent)
-    for kind in () if is_repeat else judged.kinds:
+
+    if state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent):
+        return
+    for kind in judged.kinds:
         notice = result_notice(state, job, row, at, kind)
-        if owed is not None and judged.leaves_alert_open:
-            notice = msgspec.structs.replace(notice, open_failures=owed.failures)
-        if kind in ("recovery", "success") and state.has(Rule.REMAINING_ALERTS):
-            still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
-            notice = msgspec.structs.replace(
-                notice, still=still, leaves_alert_open=judged.leaves_alert_open
-            )
-        if kind == "warning" and row.messages.warnings and not hides_failure:
-            shown = _without_foreign_names(state, job, row)
-            has_cause = row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS)
-            causes = (shown.detail, *row.messages.warnings) if has_cause else row.messages.warnings
-            detail = "; ".join(causes)[:_DETAIL_CHARACTERS]
-            notice = msgspec.structs.replace(notice, detail=detail)
+        notice = _with_what_remains(notice, judged, wanted, owed)
+        if kind == "warning" and not hides_failure:
+            notice = _with_warnings(state, job, row, notice)
         notify_result(state, job, row, notice, may_merge=bool(before.trouble))
+
+
+def _notify_below_level_4(state: ClusterState, job: Job, row: Run, at: datetime) -> None:
+    before = state.watches.get(job.id, _EMPTY_WATCH)
+    judged = judge(row, before, job, state.notify_rule)
+    store_watch(state, job.id, before, judged.watch)
+    for kind in judged.kinds:
+        notice = result_notice(state, job, row, at, kind)
+        if state.has(Rule.REMAINING_ALERTS):
+            notice = _with_what_remains(notice, judged, kinds_of(job, state.notify_rule), owed=None)
+        notify_job(state, job, notice, at)
+
+
+def _may_have_missed_deadline(job: Job, row: Run) -> bool:
+    """Whether a node has reported a success so late that the leader could not watch its deadline."""
+    return bool(job.spec.must_end_by and row.late_report) and status(row).deadline == "met"
+
+
+def _is_unwatched_success(state: ClusterState, job: Job, row: Run) -> bool:
+    """Whether the run, like most, can neither change an alert nor send anything."""
+    if row.state is not RunState.SUCCEEDED or row.reason or row.variant:
+        return False
+    is_watched = job.id in state.watches or job.spec.late_after_seconds is not None
+    return not is_watched and "success" not in kinds_of(job, state.notify_rule)
+
+
+def _store_unmet(state: ClusterState, job: Job, row: Run) -> None:
+    """Update the due times that lack a success, for the job and for the jobs downstream of it."""
+    for job_id, unmet in unmet_after(state, job, row):
+        watch = state.watches.get(job_id, _EMPTY_WATCH)
+        store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
+
+
+def _wanted_kinds(state: ClusterState, job: Job, *, hides_failure: bool) -> tuple[JobKind, ...]:
+    """Return the kinds to send. A success that hides a failure warns the subscribers of `failure`."""
+    wanted = kinds_of(job, state.notify_rule)
+    if hides_failure and "failure" in wanted:
+        return (*wanted, "warning")
+    return wanted
+
+
+def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed | None:
+    """Count the job's open failures that keep its alert open; None below feature level 5."""
+    if not state.has(Rule.OPEN_FAILURES):
+        return None
+    count = state.failures.counts[row.job_id]
+    if is_tolerated:  # or a rollout that always has a failure would never recover
+        count -= sum(it.group == row.group for it in state.failures.of_job(row.job_id))
+    return Owed(count, repairs)
+
+
+def _as_problems_require(
+    state: ClusterState, job: Job, row: Run, before: Watch, judged: AlertDecision
+) -> AlertDecision:
+    """Apply `notify.after_failures`, end a missed deadline, and let no paused job recover."""
+    is_counted_failure = status(row).broke != "no" and not is_uncounted(job, row)
+    if is_counted_failure and is_below_threshold(job, work_of_run(state, job, row)):
+        return AlertDecision((), without_run(before, row.id))
+    if status(row).job != "success":
+        return judged
+    if _ends_missed_deadline(state, row, judged.watch):
+        watch = msgspec.structs.replace(judged.watch, missed_deadline=None)
+        judged = msgspec.structs.replace(judged, watch=watch)
+    if job.is_auto_paused:
+        return _without_recovery(state, job, judged)
+    return judged
+
+
+def _ends_missed_deadline(state: ClusterState, success: Run, after: Watch) -> bool:
+    """Whether a success ends the problem of a missed deadline. `after` is the state that it leaves.
+
+    It does not while an alert waits for the success of a later due time, or if the run is outdated,
+    such as a backfill, and leaves any alert open.
+    """
+    if after.missed_deadline is None or after.trouble_due:
+        return False
+    return not after.trouble or not is_outdated(success, state.recent.get(success.job_id, ()))
+
+
+def _without_recovery(state: ClusterState, job: Job, judged: AlertDecision) -> AlertDecision:
+    """Report a plain success: a manual run does not resume a job that its failures have paused."""
+    kinds = tuple(it for it in judged.kinds if it != "recovery")
+    if "recovery" in judged.kinds and "success" in kinds_of(job, state.notify_rule):
+        kinds = ("success", *kinds)
+    return AlertDecision(kinds, judged.watch, leaves_alert_open=True)
+
+
+def _with_what_remains(
+    notice: Notice, judged: AlertDecision, wanted: Sequence[JobKind], owed: Owed | None
+) -> Notice:
+    """Add how many failures and alerts are still open after a success."""
+    if owed is not None and judged.leaves_alert_open:
+        notice = msgspec.structs.replace(notice, open_failures=owed.failures)
+    if notice.kind not in ("recovery", "success"):
+        return notice
+    still = sum(kind in wanted for kind in judged.watch.trouble.values())
+    return msgspec.structs.replace(notice, still=still, leaves_alert_open=judged.leaves_alert_open)
+
+
+def _with_warnings(state: ClusterState, job: Job, row: Run, notice: Notice) -> Notice:
+    """Show the script's warnings as the detail, after a warning about the run's wait."""
+    warnings = row.messages.warnings
+    if not warnings:
+        return notice
+    if row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS):
+        warnings = (_without_foreign_names(state, job, row).detail, *warnings)
+    return msgspec.structs.replace(notice, detail="; ".join(warnings)[:_DETAIL_CHARACTERS])
 
 
 def notify_result(
@@ -164,37 +263,6 @@ def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> No
     _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
 
 
-def _is_unwatched_success(state: ClusterState, job: Job, row: Run) -> bool:
-    """Whether the run, like most, can neither change an alert nor send anything."""
-    if row.state is not RunState.SUCCEEDED or row.reason or row.variant:
-        return False
-    is_watched = job.id in state.watches or job.spec.late_after_seconds is not None
-    return not is_watched and "success" not in kinds_of(job, state.notify_rule)
-
-
-def _as_problems_require(
-    state: ClusterState, job: Job, row: Run, before: Watch, judged: AlertDecision
-) -> AlertDecision:
-    """Apply `notify.after_failures`, end a missed deadline, and let no paused job recover."""
-    if not state.has(Rule.PROBLEM_REPORTS):
-        return judged
-    is_counted = status(row).broke != "no" and not is_uncounted(job, row)
-    if is_counted and is_below_threshold(job, work_of_run(state, job, row)):
-        return AlertDecision((), without_run(before, row.id))
-    if status(row).job != "success":
-        return judged
-    watch = judged.watch
-    if watch.missed_deadline and not watch.trouble_due:
-        is_met = not watch.trouble or not is_outdated(row, state.recent.get(job.id, ()))
-        watch = msgspec.structs.replace(watch, missed_deadline=None) if is_met else watch
-    if not job.is_auto_paused:
-        return msgspec.structs.replace(judged, watch=watch)
-    kinds = tuple(it for it in judged.kinds if it != "recovery")
-    if kinds != judged.kinds and "success" in kinds_of(job, state.notify_rule):
-        kinds = ("success", *kinds)
-    return AlertDecision(kinds, watch, leaves_alert_open=True)
-
-
 def with_missed_deadline(state: ClusterState, watch: Watch, deadline: datetime) -> Watch:
     if not state.has(Rule.PROBLEM_REPORTS):
         return watch
@@ -230,15 +298,6 @@ def withdraw_unmet(state: ClusterState, run: Run) -> None:
         store_watch(state, run.job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
 
 
-def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed | None:
-    if not state.has(Rule.OPEN_FAILURES):
-        return None
-    count = state.failures.counts[row.job_id]
-    if is_tolerated:  # or a rollout that always has a failure would never recover
-        count -= sum(it.group == row.group for it in state.failures.of_job(row.job_id))
-    return Owed(count, repairs)
-
-
 def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
     """Remove from the detail the awaited jobs that one of the job's teams may not see."""
 
@@ -246,8 +305,10 @@ def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
         upstream = state.jobs.get(job_id)
         return not {*job.spec.tags} <= {*(upstream.spec.tags if upstream else ())}
 
+    if row.wait is None:
+        return row
     detail = row.detail
-    for it in row.wait.conditions if row.wait else ():
+    for it in row.wait.conditions:
         if it.job and is_foreign(it.job_id):
             detail = detail.replace(it.text, "another job")
         if it.failed and is_foreign(it.failed.job_id):
@@ -398,36 +459,55 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
 
     Nothing changes if its cause is gone by now; the leader then checks again.
     """
-    job, before = state.jobs.get(missed.job_id), state.watches.get(missed.job_id, _EMPTY_WATCH)
+    job = state.jobs.get(missed.job_id)
     if job is None or not job.spec.must_end_by:
         return False
+    before = state.watches.get(job.id, Watch())
     settled = [it for it in before.unmet if it.due <= missed.due]
-    is_current = missed.run_id in state.open_runs or any(
-        it.run_id == missed.run_id for it in settled
-    )
-    if missed.run_id and not is_current:
+    if _is_cause_gone(state, missed, settled):
         return False
-    last = before.last_deadline
-    is_new = last is None or not missed.at <= last <= at  # a later one: the clock was set back
-    watch = msgspec.structs.replace(
-        before, unmet=before.unmet[len(settled) :], last_deadline=missed.at if is_new else last
-    )
+    watch = msgspec.structs.replace(before, unmet=before.unmet[len(settled) :])
+    is_new = _is_new_deadline(before, missed.at, at)
+    if is_new:
+        watch = msgspec.structs.replace(watch, last_deadline=missed.at)
     is_alert = is_new and bool(missed.run_id)
     if is_alert:
-        watch = with_missed_deadline(state, watch, missed.at)
-        wanted = kinds_of(job, state.notify_rule)
-        late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
-        scopes = {overlap_scope(job.spec.target, run.target) for run in late}
-        scopes |= {it.scope for it in settled if it.due == missed.due}
-        # A skipped run never finishes. The run that blocked it clears the alert when it succeeds.
-        was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
-        due = None if was_skipped else missed.due
-        for scope in sorted(scopes or {""}):
-            watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
-        if "too_long" in wanted:
+        watch = _with_deadline_alerts(state, job, watch, missed, settled)
+        if "too_long" in kinds_of(job, state.notify_rule):
             notify_job(state, job, _deadline_notice(state, job, missed, at), at)
     store_watch(state, job.id, before, watch)
     return is_alert
+
+
+def _is_cause_gone(state: ClusterState, missed: MissedDeadline, settled: Sequence[Unmet]) -> bool:
+    """Whether the run is neither active nor unmet, as when it succeeded after the leader's check."""
+    if not missed.run_id or missed.run_id in state.open_runs:
+        return False
+    return all(it.run_id != missed.run_id for it in settled)
+
+
+def _is_new_deadline(watch: Watch, deadline: datetime, now: datetime) -> bool:
+    last = watch.last_deadline
+    if last is None or last > now:  # in the future: the clock was set back
+        return True
+    return deadline > last
+
+
+def _with_deadline_alerts(
+    state: ClusterState, job: Job, watch: Watch, missed: MissedDeadline, settled: Sequence[Unmet]
+) -> Watch:
+    """Open a `too_long` alert for each node that lacks its success, or else for the whole job."""
+    late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
+    scopes = {overlap_scope(job.spec.target, run.target) for run in late}
+    scopes |= {it.scope for it in settled if it.due == missed.due}
+    # A skipped run never finishes. The run that blocked it clears the alert when it succeeds.
+    was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
+    due = None if was_skipped else missed.due
+    wanted = kinds_of(job, state.notify_rule)
+    watch = with_missed_deadline(state, watch, missed.at)
+    for scope in sorted(scopes or {""}):
+        watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
+    return watch
 
 
 def _deadline_notice(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
