@@ -59,40 +59,14 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         for job_id, late_report_deadline in self.reported:
             release(state, job_id, late_report_deadline, self.at)
         alerted = [it for it in self.late if self._mark_late(state, it)]
-        for open_id in self.too_long:
-            run = state.open_runs.get(open_id)
-            job = state.jobs.get(run.job_id) if run is not None else None
-            if run is None or job is None:
-                continue
-            watch = state.watches.get(job.id, Watch())
-            if not takes_too_long(job, run, watch, self.at):
-                continue
-            notify_overdue(state, job, self.at, run)
-            store_watch(state, job.id, watch, with_long_run(job, run, watch))
-            alerted.append(open_id)
-        for deadline in self.deadlines:
-            run = state.open_runs.get(deadline.run_id)
-            job = state.jobs.get(run.job_id) if run is not None else None
-            if run is None or job is None:
-                continue
-            watch = state.watches.get(job.id, Watch())
-            if not needs_deadline_alert(run.id, deadline.at, watch, self.at):
-                continue
-            notify_overdue(state, job, self.at, run, deadline)
-            passed = {run.id: self.at >= deadline.at}
-            watched = msgspec.structs.replace(watch, deadlines=watch.deadlines | passed)
-            store_watch(state, job.id, watch, with_too_long_alert(job, run, watched))
-            alerted.append(run.id)
+        alerted += [it for it in self.too_long if self._mark_too_long(state, it)]
+        alerted += [it.run_id for it in self.deadlines if self._mark_deadline(state, it)]
         alerted += [
             it.job_id for it in self.missed_deadlines if settle_deadline(state, it, self.at)
         ]
-        rows = [
-            marked
-            for found in self.unusual
-            if (marked := _mark_unusual(state, found, self)) is not None
-        ]
-        ended = tuple(row for row in rows if not row.is_open)
-        return Outcome((*alerted, *(row.id for row in rows)), rows=ended)
+        unusual = self._mark_unusual_runs(state)
+        alerted += [run.id for run in unusual]
+        return Outcome(tuple(alerted), rows=tuple(run for run in unusual if not run.is_open))
 
     def _mark_late(self, state: ClusterState, job_id: str) -> bool:
         job, watch = state.jobs.get(job_id), state.watches.get(job_id)
@@ -104,6 +78,34 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         notify_overdue(state, job, self.at, None)
         store_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
         return True
+
+    def _mark_too_long(self, state: ClusterState, run_id: str) -> bool:
+        run = state.open_runs.get(run_id)
+        if run is None or (job := state.jobs.get(run.job_id)) is None:
+            return False
+        watch = state.watches.get(job.id, Watch())
+        if not takes_too_long(job, run, watch, self.at):
+            return False
+        notify_overdue(state, job, self.at, run)
+        store_watch(state, job.id, watch, with_long_run(job, run, watch))
+        return True
+
+    def _mark_deadline(self, state: ClusterState, deadline: Deadline) -> bool:
+        run = state.open_runs.get(deadline.run_id)
+        if run is None or (job := state.jobs.get(run.job_id)) is None:
+            return False
+        watch = state.watches.get(job.id, Watch())
+        if not needs_deadline_alert(run.id, deadline.at, watch, self.at):
+            return False
+        notify_overdue(state, job, self.at, run, deadline)
+        has_passed = self.at >= deadline.at
+        marked = msgspec.structs.replace(watch, deadlines=watch.deadlines | {run.id: has_passed})
+        store_watch(state, job.id, watch, with_too_long_alert(job, run, marked))
+        return True
+
+    def _mark_unusual_runs(self, state: ClusterState) -> list[Run]:
+        marked = (_mark_unusual(state, found, self) for found in self.unusual)
+        return [run for run in marked if run is not None]
 
     def affected_run_ids(self) -> Iterable[str]:
         return (found.run_id for found in self.unusual)
