@@ -3,6 +3,7 @@
 
 from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -40,6 +41,8 @@ from croncord.state.state import LOST_KEPT, ClusterState, FeatureTable
 
 HELD_STEPS = FeatureTable("held_steps", tuple[OpenFailure, ...])
 """By lost run or its group, the steps skipped for it. They are owed if it turns out to have succeeded."""
+_ITEMS: Final = "/#"
+"""The prefix of `Work.key` for the items of a list."""
 
 
 def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = False) -> bool:
@@ -165,40 +168,69 @@ def _is_full(state: ClusterState, new: OpenFailure) -> bool:
 
 
 def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_result: bool) -> bool:
-    table = state.failures
+    """Close the failures that a success repairs, and count it in its backfill.
+
+    Return whether it closed any. A rerun or a late result is not its work's first result.
+    """
     if run.did_work and not run.item:
         _release_steps(state, run, at)
-    own = None
-    closed: dict[str, OpenFailure] = {}
-    if job.id in table.counts:
-        done = new_failure(state, job, run)
-        own = table.in_slot(done.slot) or _before_every_node(state, run, done)
-        others = (
-            it
-            for it in _candidates(state, job, run, done.work)
-            if stands_in(run, it, job, at) or _replaces_lane(state, run, it)
-        )
-        # The member that stands for a group may have left its failure open.
-        repeated = None if run.group and run.variant else table.of_run(run.rerun_of)
-        found = filter(None, (own, repeated, *others))
-        closed = {it.key: it for it in found if not (it.is_overflow or _stays_owed(state, run, it))}
-        if run.did_work:
-            _close_behind_loss(state, done)
-    for failure in closed.values():
+    if job.id not in state.failures.counts:
+        if is_first_result:
+            count_in_backfill(state, backfill_of(run), succeeded=1)
+        return False
+    done = new_failure(state, job, run)  # the entry that the run would have opened
+    own = state.failures.in_slot(done.slot) or _before_every_node(state, run, done)
+    found = (own, _failure_of_rerun(state, run), *_covered(state, job, run, done.work, at))
+    repaired = _without_still_owed(state, run, found)
+    if run.did_work:
+        _close_behind_loss(state, done)
+    for failure in repaired:
         _remove(state, failure)
         # With `any_success`, a run for another time closes the entry without doing its work.
         if _is_for_same_time(run, failure):
             count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
     if is_first_result and own is None:
         count_in_backfill(state, backfill_of(run), succeeded=1)
-    if job.id in table.acknowledged_counts and not run.item:
-        # They stayed only so that the acknowledgment could be undone.
-        nodes = cleared_scopes(job.spec, run.target) | _absent_nodes(state, job)
-        for failure in (it for node in nodes for it in table.acknowledged(job.id, node)):
-            if not _is_untested(state, run, failure):
-                closed[failure.key] = failure
-                _remove(state, failure)
-    return bool(closed)
+    acknowledged = _acknowledged_to_close(state, job, run)
+    for failure in acknowledged:
+        _remove(state, failure)
+    return bool(repaired or acknowledged)
+
+
+def _failure_of_rerun(state: ClusterState, run: Run) -> OpenFailure | None:
+    """Return the failure of the run that this one repeats."""
+    if run.group and run.variant:  # the member that stands for a group may have left it open
+        return None
+    return state.failures.of_run(run.rerun_of)
+
+
+def _covered(
+    state: ClusterState, job: Job, run: Run, work: Work, at: datetime
+) -> Iterator[OpenFailure]:
+    """Yield the failures whose work a success has done, as Tuesday's plain run does Monday's."""
+    for failure in _candidates(state, job, run, work):
+        if stands_in(run, failure, job, at) or _replaces_lane(state, run, failure):
+            yield failure
+
+
+def _without_still_owed(
+    state: ClusterState, success: Run, failures: Iterable[OpenFailure | None]
+) -> list[OpenFailure]:
+    """Return each of these failures once, unless the success must leave it open."""
+    by_key = {it.key: it for it in failures if it is not None}
+    return [it for it in by_key.values() if not (it.is_overflow or _stays_owed(state, success, it))]
+
+
+def _acknowledged_to_close(state: ClusterState, job: Job, success: Run) -> list[OpenFailure]:
+    """Return the acknowledged failures that a success on their node closes, whatever their work.
+
+    They stayed only so that the acknowledgment could be undone.
+    """
+    if job.id not in state.failures.acknowledged_counts or success.item:
+        return []
+    nodes = cleared_scopes(job.spec, success.target) | _absent_nodes(state, job)
+    failures = (it for node in nodes for it in state.failures.acknowledged(job.id, node))
+    return [it for it in failures if not _is_untested(state, success, it)]
 
 
 def _absent_nodes(state: ClusterState, job: Job) -> set[str]:
@@ -249,29 +281,43 @@ def _close_behind_loss(state: ClusterState, done: OpenFailure) -> None:
 
 
 def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator[OpenFailure]:
-    table, keys = state.failures, covered_keys(run, work, job.spec)
+    """Yield the failures of the run's work, and those of items that are no longer on the list."""
+    keys = covered_keys(run, work, job.spec)
     prefixes = set(keys)
     if job.spec.recovery == "any_success":  # including the entries from before that setting
         prefixes.add(work.item_key)
     if run.is_date_given:  # it stands for all scheduled times of that date
         prefixes.add(work.date_key)
     for prefix in sorted(prefixes):
-        yield from table.of_job(job.id, prefix)
-    # Items that a complete group lacks are no longer on the job's list. A continued or overlapping
-    # group says nothing: it may have done the item before that failed in another group.
-    if not run.item and not run.rerun_of:
-        items = table.of_job(job.id, "/#")
-        tolerated = {it.work.item for it in items if it.group == run.group}
-        for failure in items:
-            is_absent = failure.failed_at <= run.decided_at and failure.work.item not in tolerated
-            if is_absent and replace(failure.work, item="").key in keys:
-                yield failure
-    elif not run.item and state.has(Rule.REPLACED_STEPS):
-        # An upstream rerun made a list without the failed item, and its group needed a retry.
-        for failure in table.of_job(job.id, "/#"):
-            is_earlier = failure.run.generation < run.inherited.generation
-            if failure.run.flow == run.flow_id and is_earlier:
-                yield failure
+        yield from state.failures.of_job(job.id, prefix)
+    if run.item:  # one member does not know the whole list
+        return
+    if not run.rerun_of:
+        yield from _unlisted_items(state, run, keys)
+    elif state.has(Rule.REPLACED_STEPS):
+        yield from _items_of_earlier_list(state, run)
+
+
+def _unlisted_items(state: ClusterState, run: Run, keys: Collection[str]) -> Iterator[OpenFailure]:
+    """Yield the failures of the items that a complete group lacks, such as a deleted customer.
+
+    A continued or overlapping group says nothing: it may have done the item before that failed in
+    another group.
+    """
+    items = state.failures.of_job(run.job_id, _ITEMS)
+    tolerated = {it.work.item for it in items if it.group == run.group}
+    for failure in items:
+        is_absent = failure.failed_at <= run.decided_at and failure.work.item not in tolerated
+        if is_absent and replace(failure.work, item="").key in keys:
+            yield failure
+
+
+def _items_of_earlier_list(state: ClusterState, run: Run) -> Iterator[OpenFailure]:
+    """Yield the failed items from before an upstream rerun, whose new group needed a retry."""
+    for failure in state.failures.of_job(run.job_id, _ITEMS):
+        is_earlier = failure.run.generation < run.inherited.generation
+        if failure.run.flow == run.flow_id and is_earlier:
+            yield failure
 
 
 def _correct(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
