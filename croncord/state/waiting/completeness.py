@@ -76,21 +76,33 @@ def is_sufficient(result: DateResult, day: AwaitedDay) -> bool:
 def blocker_of(state: ClusterState, job: Job, day: AwaitedDay) -> Blocker | None:
     """Return work of the job or an upstream job that is unfinished or failed for the date."""
     for step in steps_up_to(state, job):
-        # A run without a business date could be one for this date.
-        for date in (day.date, None):
-            for run in state.runs_of_date(step.job.id, date):
-                if _file_search_end(state, run) is None and not _waits_for(state, run, job, day):
-                    return Blocker(step.job, run=run)
+        if run := _blocking_run(state, step, job, day):
+            return Blocker(step.job, run=run)
         due = step.job.next_due
         if due is not None and due < day.end_for(step.job.id):
             return Blocker(step.job, due=due)
-        backlogs = (it for it in state.delegations.of_job(step.job.id).values() if it.has_backlog)
-        if behind := [it.node for it in backlogs if it.reported_until < day.end_for(step.job.id)]:
-            return Blocker(step.job, reporting_node=min(behind))
+        if nodes := _nodes_still_reporting(state, step.job, day):
+            return Blocker(step.job, reporting_node=min(nodes))
     for step, failure in _failures(state, job, day):
         if not failure.is_waived and not step.is_handled:
             return Blocker(step.job, failure=failure)
     return None
+
+
+def _blocking_run(state: ClusterState, step: Step, awaited: Job, day: AwaitedDay) -> Run | None:
+    """Return a run of the step that has not finished and may do work for the date."""
+    # A run without a business date could be one for this date.
+    for date in (day.date, None):
+        for run in state.runs_of_date(step.job.id, date):
+            if _file_search_end(state, run) is None and not _waits_for(state, run, awaited, day):
+                return run
+    return None
+
+
+def _nodes_still_reporting(state: ClusterState, job: Job, day: AwaitedDay) -> list[str]:
+    """Return the nodes whose backlog of an autonomous job may contain runs for the date."""
+    backlogs = (it for it in state.delegations.of_job(job.id).values() if it.has_backlog)
+    return [it.node for it in backlogs if it.reported_until < day.end_for(job.id)]
 
 
 def settled_at(state: ClusterState, job: Job, day: AwaitedDay) -> datetime | None:
