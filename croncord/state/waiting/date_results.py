@@ -5,7 +5,7 @@ The run that was created last decides, unless it repeats an earlier scheduled ti
 run group counts as one run. An every-node job must succeed on all nodes.
 """
 
-from datetime import date
+from datetime import date, datetime
 from typing import Annotated, Final
 
 from msgspec.structs import replace
@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_expected
+from croncord.domain.jobs.failures import Work
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import MaybeReason, Reason, RunState, Trigger
@@ -139,30 +140,44 @@ def _without_unreported(known: DateResult, run: Run) -> DateResult:
 
 
 def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[Gap, ...]:
+    """Return the date's gaps after a run. A failed scheduled run adds one; a success fills some."""
     if not state.has(Rule.WAIT_WARNINGS) or job.spec.recovery == "any_success":
         return ()
-    rule = status(run)
-    has_failed = rule.owed == "still" or (rule.dependents == "failure" and rule.job != "dropped")
-    has_failed = has_failed or _is_dropped(job, run)
-    if not has_failed and not known.gaps:
-        return ()
-    work = work_of_run(state, job, run)
-    inputs = replace(work, node="", date=None, time=None).key
-    if has_failed and _is_for_scheduled_time(run):
-        gap = Gap(run=run.id, time=run.nominal_time, node=work.node, inputs=inputs)
+    if _leaves_work_undone(job, run):
+        if not _is_for_scheduled_time(run):
+            return known.gaps
+        work = work_of_run(state, job, run)
+        gap = Gap(run=run.id, time=run.nominal_time, node=work.node, inputs=_inputs_key(work))
         return (*known.gaps, gap)[:GAPS_KEPT]
-    if has_failed or rule.job != "success":
+    if not known.gaps or status(run).job != "success":
         return known.gaps
+    work = work_of_run(state, job, run)
+    return tuple(it for it in known.gaps if not _fills(run, work, it))
+
+
+def _leaves_work_undone(job: Job, run: Run) -> bool:
+    rule = status(run)
+    if rule.owed == "still":  # a retry or rerun has found nothing to do after a failure
+        return True
+    if rule.dependents == "failure" and rule.job != "dropped":  # a replaced run has a successor
+        return True
+    return _is_dropped(job, run)
+
+
+def _inputs_key(work: Work) -> str:
+    return replace(work, node="", date=None, time=None).key
+
+
+def _fills(success: Run, work: Work, gap: Gap) -> bool:
+    """Whether a success has done the work of a gap. The run for 11:00 does not do that of 10:00."""
+    if gap.node and work.node and gap.node != work.node:
+        return False
+    if gap.time == success.nominal_time:
+        return True
     # A request for the date stands for all of its times, as does the same file.
-    is_repetition = bool(run.rerun_of or run.inherited.generation)
-    is_for_all = bool(work.files) or not (_is_for_scheduled_time(run) or is_repetition)
-
-    def is_filled(gap: Gap) -> bool:
-        is_same_node = not (gap.node and work.node) or gap.node == work.node
-        is_same_work = gap.time == run.nominal_time or (is_for_all and gap.inputs == inputs)
-        return is_same_node and is_same_work
-
-    return tuple(it for it in known.gaps if not is_filled(it))
+    is_repetition = bool(success.rerun_of or success.inherited.generation)
+    is_request = not (_is_for_scheduled_time(success) or is_repetition)
+    return (is_request or bool(work.files)) and gap.inputs == _inputs_key(work)
 
 
 def _is_dropped(job: Job, run: Run) -> bool:
@@ -177,29 +192,42 @@ def _is_dropped(job: Job, run: Run) -> bool:
 
 
 def _with_deciding_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:
+    """Let a run replace the date's result, add its node to that result, or leave it as it is."""
     if known.last_scheduled is not None and run.nominal_time < known.last_scheduled:
         return known  # a rerun of the morning's run, after the evening's has ended
-    node = run.target if job.spec.target.every_node else ""
-    # A run that was skipped as a whole has no results by node for a repetition to add to.
-    begins_nodes = run.shard_count > 1 and (
-        not known.flow or ("" in known.problems and run.flow_id == known.flow)
-    )
-    is_partial = bool(node) and not begins_nodes and _is_partial(state, job, run)
-    if _is_ignored(run) or (is_partial and not known.flow):
+    if _is_ignored(run):
         return replace(known, ignored=_ended(run))
-    # A repair on one node, or another node's share of the same trigger.
-    if is_partial or (node and run.flow_id == known.flow and "" not in known.problems):
+    node = run.target if job.spec.target.every_node else ""
+    if node and _is_partial(state, job, known, run):
+        if not known.flow:  # a run on one node does not complete the date for the others
+            return replace(known, ignored=_ended(run))
         return _with_node(known, node, run)
-    created_at = run.nominal_time if source_of(run) is Source.DELAYED else run.decided_at
-    if known.created_at is not None and created_at < known.created_at:
-        is_later_time = _is_for_scheduled_time(run) and run.nominal_time > (
-            known.last_scheduled or known.created_at
-        )
-        if not is_later_time:  # a slow run ends after one that was requested later
-            return known
+    if node and run.flow_id == known.flow and "" not in known.problems:
+        return _with_node(known, node, run)  # another node's share of the same trigger
+    if _is_overtaken(known, run):
+        return known
+    return _new_result(known, node, run)
+
+
+def _created_at(run: Run) -> datetime:
+    """Return when the run counts as created. For a delayed run, that is when it became due."""
+    return run.nominal_time if source_of(run) is Source.DELAYED else run.decided_at
+
+
+def _is_overtaken(known: DateResult, run: Run) -> bool:
+    """Whether a slow run ends after one that was created later, and is for no later time."""
+    if known.created_at is None or _created_at(run) >= known.created_at:
+        return False
+    if not _is_for_scheduled_time(run):
+        return True
+    return run.nominal_time <= (known.last_scheduled or known.created_at)
+
+
+def _new_result(known: DateResult, node: str, run: Run) -> DateResult:
+    """Return a result that begins with this run. The trigger's other nodes are still missing."""
     newest = DateResult(
         flow=run.flow_id,
-        created_at=created_at,
+        created_at=_created_at(run),
         last_scheduled=run.nominal_time if _is_for_scheduled_time(run) else known.last_scheduled,
         missing_shards=tuple(range(run.shard_count)) if node else (),
         earlier_success=known.successful_run,
@@ -239,10 +267,12 @@ def _is_ignored(run: Run) -> bool:
     return run.shard_count == 1 and rule != "counts"
 
 
-def _is_partial(state: ClusterState, job: Job, run: Run) -> bool:
-    """Whether the run was started for one of an every-node job's several nodes."""
+def _is_partial(state: ClusterState, job: Job, known: DateResult, run: Run) -> bool:
+    """Whether the run was started for one of an every-node job's several nodes, as a repair is."""
     if run.shard_count > 1:
-        return bool(run.rerun_of)
+        # A run that was skipped as a whole has no results by node for a repetition to add to.
+        begins_nodes = not known.flow or ("" in known.problems and run.flow_id == known.flow)
+        return bool(run.rerun_of) and not begins_nodes
     others = (node for node in state.nodes.values() if node.name != run.target)
     return not _is_for_scheduled_time(run) and any(is_expected(job, node, state) for node in others)
 
