@@ -91,17 +91,13 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
         superseded: dict[str, Run] = {}
         for condition, file in zip(run.wait.missing_files, finding.files, strict=True):
             if condition.takes_new_file:
-                if _is_reserved(state, job, self.node, file):
+                if not self._take_new_file(state, job, file):
                     return []
-                if not use_file(state, job, self.node, file):
-                    return []
-                runs = [it for it in runs if it.group == run.group] if run.group else [run]
+                runs = _sharing_new_file(run, runs)
             elif condition.is_new and state.has(Rule.RERUNS_USE_FILES):
-                if condition.found is not None and condition.found.ctime_ns != file[0]:
-                    is_used = used_files(state, job, self.node).has(file)
-                    superseded = {
-                        it.id: it for it in runs if _leaves_new_version(it, is_used=is_used)
-                    }
+                # These runs wait again for a `new` file that was received before.
+                if _is_new_version(condition, file):
+                    superseded = self._superseded(state, job, runs, file)
                     runs = [it for it in runs if it.id not in superseded]
                 if runs:
                     use_file(state, job, self.node, file)  # the sender may have replaced it since
@@ -109,6 +105,19 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
         for it in _without_backlog(state, job, received, finding):
             state.put_run(it)
         return self._end_superseded(state, superseded.values())
+
+    def _take_new_file(self, state: ClusterState, job: Job, file: FileId) -> bool:
+        """Mark the file as used. Return false if another run has had it or is about to get it."""
+        if _is_reserved(state, job, self.node, file):
+            return False
+        return use_file(state, job, self.node, file)
+
+    def _superseded(
+        self, state: ClusterState, job: Job, runs: Iterable[Run], file: FileId
+    ) -> dict[str, Run]:
+        """Return, by ID, the runs that must leave the new version of their file to another run."""
+        is_used = used_files(state, job, self.node).has(file)
+        return {it.id: it for it in runs if _leaves_new_version(it, is_used=is_used)}
 
     def _with_files(self, state: ClusterState, run: Run, finding: Finding) -> Run:
         if run.wait is None:
@@ -148,6 +157,19 @@ def _fits(condition: Condition, node: str, file: FileId) -> bool:
     return path_matches(condition.file, path)
 
 
+def _sharing_new_file(run: Run, waiting: Iterable[Run]) -> list[Run]:
+    """Return the runs that get a `new` file: it is for one run, or for the members of one group."""
+    if not run.group:
+        return [run]
+    return [it for it in waiting if it.group == run.group]
+
+
+def _is_new_version(condition: Condition, file: FileId) -> bool:
+    """Whether the file has changed since it was received before."""
+    ctime_ns, _ = file
+    return condition.found is not None and condition.found.ctime_ns != ctime_ns
+
+
 def _leaves_new_version(run: Run, *, is_used: bool) -> bool:
     """Whether a run whose `new` file was replaced must not get the new version.
 
@@ -160,14 +182,20 @@ def _is_reserved(state: ClusterState, job: Job, node: str, file: FileId) -> bool
     """Whether a rerun or retry is about to get that file, which must not be processed twice."""
     if not state.has(Rule.RERUNS_USE_FILES):
         return False
-    for run in state.runs_of_job(job.id):
-        if run.wait is None or run.required_node not in ("", node):
-            continue
-        is_about_to_start = run.state is RunState.PENDING and run.wait.end == "met"
-        for it in run.wait.files if run.is_waiting or is_about_to_start else ():
-            lacks_more = any(other is not it and not other.met_at for other in run.wait.conditions)
-            if it.is_new and it.is_repeated and _fits(it, node, file) and not lacks_more:
-                return True
+    return any(_reserves(run, node, file) for run in state.runs_of_job(job.id))
+
+
+def _reserves(run: Run, node: str, file: FileId) -> bool:
+    """Whether the run has not started, repeats that `new` file, and waits for nothing else."""
+    if run.wait is None or run.required_node not in ("", node):
+        return False
+    is_about_to_start = run.state is RunState.PENDING and run.wait.end == "met"
+    if not (run.is_waiting or is_about_to_start):
+        return False
+    for it in run.wait.files:
+        lacks_more = any(other is not it and not other.met_at for other in run.wait.conditions)
+        if it.is_new and it.is_repeated and _fits(it, node, file) and not lacks_more:
+            return True
     return False
 
 
