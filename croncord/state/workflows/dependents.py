@@ -30,46 +30,74 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
     """Yield the queued and skipped runs that a finished run creates. The caller stores them.
 
     A run that a rule skipped starts nothing, unless it was skipped because its own upstream job
-    failed. If its ephemeral worker left, the steps that would have continued on that worker are
-    skipped for the same reason. After a run with nothing to do, too, such per-node steps get a
-    skipped record, without which their other nodes would look incomplete. Other omitted steps get
-    one only if a later step may start from it, so that idle runs do not fill the run history.
+    failed.
     """
     upstream = state.jobs.get(ended.job_id)
-    result = "success" if ended.node_left else downstream_result(ended)
-    if upstream is None or not ended.fire_dependents or result == "skipped":
+    if upstream is None or not ended.fire_dependents or _result_for_steps(ended) == "skipped":
         return
     for job in state.jobs_after(upstream.name):
-        wanted = conditions(job)[upstream.name]
-        starts = meets_condition(wanted, result, is_cleanup_due=ended.needs_cleanup)
-        is_unneeded = _is_unneeded(wanted, result, is_cleanup_due=ended.needs_cleanup)
-        if job.spec.after_mode == "all" or not (starts or is_unneeded or "success" in wanted):
-            continue
-        inherited = msgspec.structs.replace(
-            passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
-        )
-        has_work = ended.needs_cleanup or result not in WITHOUT_WORK
-        row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
-        row = msgspec.structs.replace(
-            row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
-        )
-        is_handler = wanted == {"failure"}  # such as a rollback, which concerns all nodes
-        stays_on_node = state.has(Rule.STEPS_STAY_ON_NODE) and not is_handler and bool(ended.target)
-        if stays_on_node and _has_same_nodes(state, upstream, job):
-            row = msgspec.structs.replace(
-                row,
-                target=ended.target,
-                shard_index=ended.shard_index,
-                shard_count=ended.shard_count,
-            )
-        if not (ended.node_left or is_unneeded):
-            has_list = job.spec.for_each.from_job == upstream.name
-            listed = combined([handover_of(ended)]) if has_list else None
-            yield from decide_step(state, job, row, listed, starts=starts)
-        elif row.target and not is_unneeded:
-            yield skipped(row, Reason.NODE_LEFT)
-        elif row.target or (is_unneeded and ended.needs_cleanup and _is_awaited(state, job)):
-            yield omitted(row, is_empty=result == "empty")
+        if job.spec.after_mode != "all":
+            yield from _rows_of_step(state, upstream, job, ended, command)
+
+
+def _result_for_steps(ended: Run) -> Result:
+    if ended.node_left:  # its ephemeral worker left: skip the steps that a success would start
+        return "success"
+    return downstream_result(ended)
+
+
+def _rows_of_step(
+    state: ClusterState, upstream: Job, job: Job, ended: Run, command: Command
+) -> list[Run]:
+    """Return the run records of one step after a finished run of its upstream job."""
+    wanted, result = conditions(job)[upstream.name], _result_for_steps(ended)
+    starts = meets_condition(wanted, result, is_cleanup_due=ended.needs_cleanup)
+    is_unneeded = _is_unneeded(wanted, result, is_cleanup_due=ended.needs_cleanup)
+    if not (starts or is_unneeded or "success" in wanted):
+        return []  # a failure handler whose job did not fail
+    row = _step_after(state, upstream, job, ended, command)
+    if is_unneeded:
+        if not _needs_omitted_record(state, job, row, ended):
+            return []
+        return [omitted(row, is_empty=result == "empty")]
+    if ended.node_left:  # only a step that would have continued on that worker gets a record
+        return [skipped(row, Reason.NODE_LEFT)] if row.target else []
+    has_list = job.spec.for_each.from_job == upstream.name
+    listed = combined([handover_of(ended)]) if has_list else None
+    return decide_step(state, job, row, listed, starts=starts)
+
+
+def _step_after(state: ClusterState, upstream: Job, job: Job, ended: Run, command: Command) -> Run:
+    """Return the step's pending run, with what it inherits and, if it must stay there, its node."""
+    inherited = msgspec.structs.replace(
+        passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
+    )
+    has_work = ended.needs_cleanup or _result_for_steps(ended) not in WITHOUT_WORK
+    row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
+    row = msgspec.structs.replace(
+        row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
+    )
+    if not ended.target or not _stays_on_node(state, upstream, job):
+        return row
+    return msgspec.structs.replace(
+        row, target=ended.target, shard_index=ended.shard_index, shard_count=ended.shard_count
+    )
+
+
+def _stays_on_node(state: ClusterState, upstream: Job, job: Job) -> bool:
+    """Whether each node continues by itself, as with `restart` after `install` on all web servers."""
+    if not state.has(Rule.STEPS_STAY_ON_NODE):
+        return False
+    if conditions(job)[upstream.name] == {"failure"}:  # a rollback concerns all nodes
+        return False
+    return _has_same_nodes(state, upstream, job)
+
+
+def _needs_omitted_record(state: ClusterState, job: Job, row: Run, ended: Run) -> bool:
+    """Whether a step that is not needed gets a record. Idle runs must not fill the run history."""
+    if row.target:  # without one, the step's other nodes would look incomplete
+        return True
+    return ended.needs_cleanup and _is_awaited(state, job)  # a later step may start from it
 
 
 def omitted(row: Run, *, is_empty: bool) -> Run:
