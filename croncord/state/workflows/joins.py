@@ -6,13 +6,14 @@ The table `flows` remembers the results that a join waits for.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import (
+    Handover,
     Inherited,
     Run,
     StepEnd,
@@ -186,74 +187,126 @@ def remember(state: ClusterState, flow_id: str, flow: WorkflowState) -> None:
         del state.flows[oldest]
 
 
+class _Branch(NamedTuple):
+    """What one upstream job of a join has done in a workflow run."""
+
+    job: Job
+    end: UpstreamResult
+    steps: Sequence[StepEnd]
+    """The results that count: one for each lane, node or item."""
+    result: Result
+    """The worst of them."""
+
+
+def _branch(job: Job, end: UpstreamResult) -> _Branch:
+    steps = _steps(end)
+    return _Branch(job, end, steps, _worst(steps))
+
+
 def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command) -> Iterable[Run]:
     """Return the run records of a join, if this end was the last one that it waited for."""
     job, flow = state.jobs.get(job_id), state.flows.get(ended.flow_id)
-    if job is None or job.spec.after_mode != "all" or flow is None or job.id in flow.decided:
+    if job is None or flow is None or not _is_undecided_join(job, flow):
         return []
-    upstream = [each for name in conditions(job) if (each := state.job_named(name)) is not None]
-    if not upstream or job.rights.suspended or any(each.id not in flow.ends for each in upstream):
+    upstream = _upstream_jobs(state, job)
+    if not upstream or any(each.id not in flow.ends for each in upstream):
         return []
-    others = tuple(it for it in flow.waiting if it != job.id)
     if _is_active(state, upstream, ended.flow_id):
-        if state.has(Rule.JOIN_LANES) and job.id not in flow.waiting:
-            state.flows[ended.flow_id] = msgspec.structs.replace(flow, waiting=(*others, job.id))
+        _mark_waiting(state, job, ended.flow_id)
         return []
     _merge_ends(state, ended.flow_id)
-    flow = state.flows[ended.flow_id]
-    steps = {each.name: _steps(flow.ends[each.id]) for each in upstream}
-    results = {name: _worst(found) for name, found in steps.items()}
-    if "skipped" in results.values():  # until the skipped step is resumed
+    ends = state.flows[ended.flow_id].ends
+    branches = [_branch(each, ends[each.id]) for each in upstream]
+    if any(it.result == "skipped" for it in branches):  # until the skipped step is resumed
         return []
-    decided = (*flow.decided, job.id)
-    state.flows[ended.flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=others)
-    inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
-    has_work = not WITHOUT_WORK.issuperset(results.values())
-    row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
+    _mark_decided(state, job, ended.flow_id)
+    return _decide(state, job, _new_join(state, job, ended, command, branches), branches)
+
+
+def _is_undecided_join(job: Job, flow: WorkflowState) -> bool:
+    """Whether the job is a join that can still start in this workflow run."""
+    return job.spec.after_mode == "all" and job.id not in flow.decided and not job.rights.suspended
+
+
+def _upstream_jobs(state: ClusterState, job: Job) -> list[Job]:
+    return [each for name in conditions(job) if (each := state.job_named(name)) is not None]
+
+
+def _mark_waiting(state: ClusterState, job: Job, flow_id: str) -> None:
+    """Let `note_end` return the join after each further run of the workflow run."""
+    flow = state.flows[flow_id]
+    if state.has(Rule.JOIN_LANES) and job.id not in flow.waiting:
+        state.flows[flow_id] = msgspec.structs.replace(flow, waiting=(*flow.waiting, job.id))
+
+
+def _mark_decided(state: ClusterState, job: Job, flow_id: str) -> None:
+    flow = state.flows[flow_id]
+    decided, waiting = (*flow.decided, job.id), tuple(it for it in flow.waiting if it != job.id)
+    state.flows[flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=waiting)
+
+
+def _new_join(
+    state: ClusterState, job: Job, ended: Run, command: Command, branches: Sequence[_Branch]
+) -> Run:
+    """Return the join's pending run, with what it inherits from all of its branches."""
+    inherited = merged(passed_on(it.end.inherited, it.job, job) for it in branches)
+    inherited = with_work(state, inherited, has_work=_has_work(branches))
+    row = new_step(state, job, ended, command, inherited)
     # The run that stands for a group need not be the member that reported late.
     if (ended.reconnected or state.run(row.id)) and state.has(Rule.LATE_JOIN_IDS):
         # The job got a record for the loss if it was not yet a join at that time.
         late_id = step_run_id(job.id, ended.nominal_time, f"{ended.id}/late")
         row = msgspec.structs.replace(row, id=late_id)
-    needed = [each for each in upstream if results[each.name] != "not_needed"]
-    row = _with_joined(state, row, [flow.ends[each.id] for each in needed or upstream])
-    return _decide(state, job, row, steps)
+    needed = [it for it in branches if it.result != "not_needed"]
+    return _with_joined(state, row, needed or branches)
 
 
-def _decide(
-    state: ClusterState, job: Job, row: Run, steps: Mapping[str, Sequence[StepEnd]]
-) -> list[Run]:
-    """Start or skip a join. An unneeded step meets `always`, provided that another step ran.
+def _has_work(branches: Iterable[_Branch]) -> bool:
+    """Whether a branch did work or failed."""
+    return any(it.result not in WITHOUT_WORK for it in branches)
 
-    An empty branch meets `success`, provided that another branch had work.
-    """
-    wanted, results = conditions(job), {name: _worst(found) for name, found in steps.items()}
-    starts, lacks_items = True, False
-    is_needed = set(results.values()) != {"not_needed"} or row.inherited.follows_work
-    for name, result in results.items():
-        if "always" in wanted[name] or meets_condition(wanted[name], result):
-            continue
-        if "success" not in wanted[name]:  # a failure handler whose job did not fail
-            return []
-        if result == "empty":
-            lacks_items = WITHOUT_WORK.issuperset(results.values())
-            continue
-        if result != "failure":  # an upstream job had nothing to do
-            is_needed = False
-            continue
-        starts = False
-        failed = next(step.run for step in steps[name] if step.result == "failure")
-        row = msgspec.structs.replace(
-            row, upstream=failed, detail=f"run {failed} of {name} did not succeed"
-        )
-    if starts and (lacks_items or not is_needed):
-        return [omitted(row, is_empty=is_needed)]
-    passed = {
-        name: combined(it.handover for it in sorted(found, key=lambda it: it.slot))
-        for name, found in steps.items()
-    }
+
+def _decide(state: ClusterState, job: Job, row: Run, branches: Sequence[_Branch]) -> list[Run]:
+    """Start a join, skip it after a failure, or omit it because there is nothing to do."""
+    wanted = conditions(job)
+    unmet = [it for it in branches if not _meets(wanted[it.job.name], it.result)]
+    if any("success" not in wanted[it.job.name] for it in unmet):
+        return []  # a failure handler whose job did not fail
+    failed = [it for it in unmet if it.result == "failure"]
+    if failed:
+        row = _with_cause(row, failed[-1])
+    elif _is_unneeded(row, branches, unmet):
+        return [omitted(row, is_empty=False)]
+    elif unmet and not _has_work(branches):
+        # Only empty lists are left. They meet `success`, provided that another branch had work.
+        return [omitted(row, is_empty=True)]
+    passed = {it.job.name: _handover(it) for it in branches}
     row = msgspec.structs.replace(row, upstream_members=combined(passed.values()).members)
-    return decide_step(state, job, row, passed.get(job.spec.for_each.from_job), starts=starts)
+    return decide_step(state, job, row, passed.get(job.spec.for_each.from_job), starts=not failed)
+
+
+def _meets(wanted: Collection[str], result: Result) -> bool:
+    """Whether a branch meets the join's condition. Even an unneeded step meets `always`."""
+    return "always" in wanted or meets_condition(wanted, result)
+
+
+def _is_unneeded(row: Run, branches: Iterable[_Branch], unmet: Iterable[_Branch]) -> bool:
+    """Whether a join without a failed branch does not start, because there was nothing to do."""
+    if any(it.result != "empty" for it in unmet):  # it needs the success of a step without work
+        return True
+    # A cleanup with `always` starts only if a branch ran, or an earlier step did work.
+    return all(it.result == "not_needed" for it in branches) and not row.inherited.follows_work
+
+
+def _with_cause(row: Run, failed: _Branch) -> Run:
+    """Name the run because of which the join is skipped."""
+    cause = next(step.run for step in failed.steps if step.result == "failure")
+    detail = f"run {cause} of {failed.job.name} did not succeed"
+    return msgspec.structs.replace(row, upstream=cause, detail=detail)
+
+
+def _handover(branch: _Branch) -> Handover:
+    return combined(it.handover for it in sorted(branch.steps, key=lambda it: it.slot))
 
 
 def _worst(steps: Iterable[StepEnd]) -> Result:
@@ -264,34 +317,36 @@ def _worst(steps: Iterable[StepEnd]) -> Result:
 def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:
     """Whether one of these jobs has an active run in the workflow run, or can still get one."""
     seen, todo = {job.id for job in upstream}, [*upstream]
-    if any(
-        run.job_id in seen for run in state.runs_of_flow(flow_id)
-    ):  # without reading all nodes' runs
+    # Stop at the first match, without reading all nodes' runs.
+    if any(run.job_id in seen for run in state.runs_of_flow(flow_id)):
         return True
+    if not state.has(Rule.JOIN_LANES):  # the join does not wait for steps further upstream
+        return False
     active = {run.job_id for run in state.runs_of_flow(flow_id)}
     while active and todo:
         job = todo.pop()
         if job.id in active:
             return True
-        for name in conditions(job) if state.has(Rule.JOIN_LANES) else ():
-            found = state.job_named(name)
-            if found is not None and found.id not in seen:
+        for found in _upstream_jobs(state, job):
+            if found.id not in seen:
                 seen.add(found.id)
                 todo.append(found)
     return False
 
 
-def _with_joined(state: ClusterState, row: Run, ends: Sequence[UpstreamResult]) -> Run:
-    joined = tuple(
-        run
-        for end in ends
-        for run in [it.run for it in sorted(_steps(end), key=lambda it: it.slot) if end.steps]
-        or [end.run]
-    )
+def _with_joined(state: ClusterState, row: Run, branches: Iterable[_Branch]) -> Run:
+    """Record the runs that the join follows. Its `upstream` becomes one of them."""
+    joined = tuple(run_id for it in branches for run_id in _run_ids(it))
     is_direct = not state.has(Rule.JOIN_LANES) or row.upstream in joined
     return msgspec.structs.replace(
         row, joined=joined, upstream=row.upstream if is_direct else joined[-1]
     )
+
+
+def _run_ids(branch: _Branch) -> list[str]:
+    if not branch.end.steps:  # stored below feature level 4
+        return [branch.end.run]
+    return [it.run for it in sorted(branch.steps, key=lambda it: it.slot)]
 
 
 def reopen(state: ClusterState, job: Job, run: Run) -> None:
