@@ -115,22 +115,33 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
                     "conflict",
                     "this step or an earlier one is already being repeated; wait for it, or kill it",
                 )
-            rows += _supersede(state, job, step, self) if supersedes else []
-        if self.ends is not None and self.flow not in state.flows:
-            remember(state, self.flow, msgspec.structs.replace(self.ends, unmerged=0))
-        elif self.ends is not None and self.fruitless:
-            restore_ends(state, self.flow, self.ends.ends, set(self.fruitless))
+            if supersedes:
+                rows += _supersede(state, job, step, self)
+        self._restore_join_results(state)
         if supersedes:
             reopen(state, job, step)
-        runs = admit(state, job, run, self.by, self.listed)
-        if self.group is not None:
-            runs = reopen_group(state, runs[0], self.group)
-        runs = [with_same_file(state, job, it, self.new_files.get(it.rerun_of)) for it in runs]
+        runs = self._admit(state, job, run)
         rows += store_runs(state, runs, self)
         state.remember_key(key, run.id)
         if run.group and state.has(Rule.GROUPS_CONTINUE_ONCE):
             state.remember_key(_group_key(run), run.id)
         return Outcome(runs[0], rows=tuple(rows))
+
+    def _restore_join_results(self, state: ClusterState) -> None:
+        """Put back the results for joins that were evicted, or that fruitless reruns replaced."""
+        if self.ends is None:
+            return
+        if self.flow not in state.flows:
+            remember(state, self.flow, msgspec.structs.replace(self.ends, unmerged=0))
+        elif self.fruitless:
+            restore_ends(state, self.flow, self.ends.ends, set(self.fruitless))
+
+    def _admit(self, state: ClusterState, job: Job, run: Run) -> list[Run]:
+        """Return the new runs. Each waits for the `new` file of the run that it repeats, if any."""
+        runs = admit(state, job, run, self.by, self.listed)
+        if self.group is not None:
+            runs = reopen_group(state, runs[0], self.group)
+        return [with_same_file(state, job, it, self.new_files.get(it.rerun_of)) for it in runs]
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         inputs = (
