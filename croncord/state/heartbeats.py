@@ -28,12 +28,8 @@ from croncord.domain.runs.external import (
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.command import Command, LeaderCommand, Part
-from croncord.state.notifications.alerts import (
-    Deadline,
-    notify_overdue,
-    store_watch,
-    with_missed_deadline,
-)
+from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.timed_alerts import Deadline, notify_overdue, with_missed_deadline
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run

@@ -16,7 +16,6 @@ from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.heartbeats import ReportRun
 from croncord.state.jobs import DeleteJob, PauseJob
-from croncord.state.notifications.alerts import Deadline, UnusualRun
 from croncord.state.notifications.channels import (
     DeleteChannel,
     PutChannel,
@@ -29,7 +28,7 @@ from croncord.state.notifications.deliveries import (
     SendReport,
     SendTest,
 )
-from croncord.state.notifications.timed_alerts import RaiseAlarms
+from croncord.state.notifications.timed_alerts import Deadline, RaiseAlarms, UnusualRun
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.claims import Claim

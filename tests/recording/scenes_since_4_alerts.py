@@ -2,8 +2,7 @@
 
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.notifications.alerts import MissedDeadline
-from croncord.state.notifications.timed_alerts import RaiseAlarms
+from croncord.state.notifications.timed_alerts import MissedDeadline, RaiseAlarms
 from croncord.state.runs.backfills import Backfill
 from tests.recording.scene import MINUTE, NOON, Scene, scene
 from tests.recording.scenes_of_notifications import listened

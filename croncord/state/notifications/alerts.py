@@ -1,19 +1,19 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Queues notifications for finished runs, missed deadlines and other alerts.
+"""Keeps the alert state of each job, and queues the notifications for finished runs.
 
-The rules of `croncord.domain.notifications.routing` are applied in the same command that finalizes
-the run record, so a leader change cannot lose or duplicate a notification.
+The rules of `croncord.domain.notifications.alert_rules` are applied in the same command that
+finalizes the run record, so a leader change cannot lose or duplicate a notification.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from itertools import chain, count
 
 import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
-from croncord.domain.model import Instant, Job, timing
+from croncord.domain.model import Job, timing
 from croncord.domain.notifications.alert_rules import (
     STUCK_AFTER,
     Owed,
@@ -24,7 +24,7 @@ from croncord.domain.notifications.alert_rules import (
     without_run,
 )
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import Delivery, JobKind, Kind, Notice, Unmet, Watch
+from croncord.domain.notifications.model import Delivery, JobKind, Kind, Notice, Watch
 from croncord.domain.notifications.repeated_misses import repeats_miss, with_unreported
 from croncord.domain.notifications.routing import (
     AlertDecision,
@@ -35,13 +35,11 @@ from croncord.domain.notifications.routing import (
     kinds_of,
     watch_after_job_change,
 )
-from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.domain.runs.gates import Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
-from croncord.state.command import Part
 from croncord.state.delegations.alerts import LATE_REPORTS, hold, note_finish_time
 from croncord.state.failures.auto_pause import is_uncounted
 from croncord.state.failures.reading import silence_of, work_of_run
@@ -60,11 +58,7 @@ from croncord.state.notifications.outbox import (
 from croncord.state.state import ClusterState
 
 EXCERPT_CHARACTERS = 1000
-_DETAIL_CHARACTERS = 500
-_INPUT_CHARACTERS = 80
-_INPUTS_MAX = 40
-_NEW_DEADLINE_AFTER = timedelta(hours=12)
-"""Each day's missed deadline needs attention, but not each minute's."""
+DETAIL_CHARACTERS = 500
 _EMPTY_WATCH = Watch()
 
 
@@ -98,7 +92,7 @@ def notify_run_finished(
     wanted = _wanted_kinds(state, job, hides_failure=hides_failure)
     owed = _owed(state, row, is_tolerated=is_tolerated, repairs=repairs)
     before = state.watches.get(job.id, _EMPTY_WATCH)
-    # A group's result covers all of its nodes.
+    # A group's result covers all of its nodes, so their alerts are merged like those of removed ones.
     current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
     others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
     judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
@@ -220,7 +214,7 @@ def _with_warnings(state: ClusterState, job: Job, row: Run, notice: Notice) -> N
         return notice
     if row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS):
         warnings = (_without_foreign_names(state, job, row).detail, *warnings)
-    return msgspec.structs.replace(notice, detail="; ".join(warnings)[:_DETAIL_CHARACTERS])
+    return msgspec.structs.replace(notice, detail="; ".join(warnings)[:DETAIL_CHARACTERS])
 
 
 def notify_result(
@@ -256,30 +250,21 @@ def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> No
         reason=str(run.reason),
         nominal_time=run.nominal_time,
         business_date=step.business_date,
-        work=step.work.text[:_DETAIL_CHARACTERS],
+        work=step.work.text[:DETAIL_CHARACTERS],
         source=str(Source.BACKFILL_STEP if step.backfill else Source.DEPENDENCY),
     )
     channels = route_event(state, job, notice)
     _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
 
 
-def with_missed_deadline(state: ClusterState, watch: Watch, deadline: datetime) -> Watch:
-    if not state.has(Rule.PROBLEM_REPORTS):
-        return watch
-    known = watch.missed_deadline
-    if known is not None and abs(deadline - known) < _NEW_DEADLINE_AFTER:
-        return watch
-    return msgspec.structs.replace(watch, missed_deadline=deadline)
-
-
 def result_notice(state: ClusterState, job: Job, row: Run, at: datetime, kind: Kind) -> Notice:
     """Describe a finished run for the job's channels."""
-    notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
+    notice = run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
     if state.has(Rule.OPEN_FAILURES):
         notice = msgspec.structs.replace(
             notice,
             business_date=row.business_date,
-            work=work_of_run(state, job, row).text[:_DETAIL_CHARACTERS],
+            work=work_of_run(state, job, row).text[:DETAIL_CHARACTERS],
             is_paused=job.is_auto_paused and state.has(Rule.PROBLEM_REPORTS),
         )
     if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
@@ -351,7 +336,7 @@ def _notify_dropped(
 
 def count_more_missed(state: ClusterState, job: Job, row: Run, more: int, first: datetime) -> None:
     """Add further runs to the notifications that a missed run has just queued."""
-    notice = _run_notice(row, job, row.decided_at, kind="missed")
+    notice = run_notice(row, job, row.decided_at, kind="missed")
     notice = msgspec.structs.replace(notice, source=str(source_of(row)))
     note_missed_time(state, problem_key(notice), first)
     for _, _, unsent in _missed_deliveries(state, channels_of(job, state.notify_rule), notice):
@@ -380,7 +365,8 @@ def _add_more(state: ClusterState, delivery: Delivery, more: int) -> None:
     state.deliveries[delivery.id] = msgspec.structs.replace(delivery, notice=grown)
 
 
-def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
+def run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
+    """Return a notification with the fields that every event about a run has."""
     files = [f"file: {it.met_by}" for it in row.wait.files if it.met_by] if row.wait else []
     return Notice(
         kind=kind,
@@ -396,169 +382,10 @@ def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
         exit_code=row.exit_code,
         signal=row.signal,
         failures=job.failures,
-        detail="; ".join(filter(None, (row.detail, *files)))[:_DETAIL_CHARACTERS],
+        detail="; ".join(filter(None, (row.detail, *files)))[:DETAIL_CHARACTERS],
         excerpt=row.excerpt[-EXCERPT_CHARACTERS:],
         error=row.error,
     )
-
-
-class Deadline(Part, frozen=True, kw_only=True):
-    """The deadline of an active run."""
-
-    run_id: str
-    at: Instant
-    detail: str = ""
-    """For an early warning: why the deadline will probably be missed."""
-
-
-def notify_overdue(
-    state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
-) -> None:
-    """Queue an alert for a slow run or its deadline or, without `run`, for a late job."""
-    notice = overdue_notice(state, job, at, run, deadline)
-    if notice.kind in kinds_of(job, state.notify_rule):
-        notify_job(state, job, notice, at)
-
-
-def overdue_notice(
-    state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
-) -> Notice:
-    if run is not None:
-        notice = _run_notice(run, job, at, kind="too_long")
-        if deadline is not None:
-            detail = deadline.detail[:_DETAIL_CHARACTERS]
-            notice = msgspec.structs.replace(notice, must_end_by=deadline.at, detail=detail)
-    else:
-        watch = state.watches.get(job.id, _EMPTY_WATCH)
-        notice = Notice(
-            kind="late",
-            at=at,
-            job_id=job.id,
-            job=job.name,
-            failures=job.failures,
-            since=watch.since,
-        )
-    return notice
-
-
-class MissedDeadline(Part, frozen=True, kw_only=True):
-    """A deadline that passed without a success. It also settles the job's earlier deadlines."""
-
-    job_id: str
-    due: Instant
-    at: Instant
-    run_id: str = ""
-    """The run of the job, or an upstream run, that is the cause. Empty: no alert is needed."""
-    detail: str = ""
-    more: int = 0
-    """How many earlier deadlines the alert covers."""
-
-
-def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -> bool:
-    """Record that a deadline has passed, and return whether that raised an alert.
-
-    Nothing changes if its cause is gone by now; the leader then checks again.
-    """
-    job = state.jobs.get(missed.job_id)
-    if job is None or not job.spec.must_end_by:
-        return False
-    before = state.watches.get(job.id, Watch())
-    settled = [it for it in before.unmet if it.due <= missed.due]
-    if _is_cause_gone(state, missed, settled):
-        return False
-    watch = msgspec.structs.replace(before, unmet=before.unmet[len(settled) :])
-    is_new = _is_new_deadline(before, missed.at, at)
-    if is_new:
-        watch = msgspec.structs.replace(watch, last_deadline=missed.at)
-    is_alert = is_new and bool(missed.run_id)
-    if is_alert:
-        watch = _with_deadline_alerts(state, job, watch, missed, settled)
-        if "too_long" in kinds_of(job, state.notify_rule):
-            notify_job(state, job, _deadline_notice(state, job, missed, at), at)
-    store_watch(state, job.id, before, watch)
-    return is_alert
-
-
-def _is_cause_gone(state: ClusterState, missed: MissedDeadline, settled: Sequence[Unmet]) -> bool:
-    """Whether the run is neither active nor unmet, as when it succeeded after the leader's check."""
-    if not missed.run_id or missed.run_id in state.open_runs:
-        return False
-    return all(it.run_id != missed.run_id for it in settled)
-
-
-def _is_new_deadline(watch: Watch, deadline: datetime, now: datetime) -> bool:
-    last = watch.last_deadline
-    if last is None or last > now:  # in the future: the clock was set back
-        return True
-    return deadline > last
-
-
-def _with_deadline_alerts(
-    state: ClusterState, job: Job, watch: Watch, missed: MissedDeadline, settled: Sequence[Unmet]
-) -> Watch:
-    """Open a `too_long` alert for each node that lacks its success, or else for the whole job."""
-    late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
-    scopes = {overlap_scope(job.spec.target, run.target) for run in late}
-    scopes |= {it.scope for it in settled if it.due == missed.due}
-    # A skipped run never finishes. The run that blocked it clears the alert when it succeeds.
-    was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
-    due = None if was_skipped else missed.due
-    wanted = kinds_of(job, state.notify_rule)
-    watch = with_missed_deadline(state, watch, missed.at)
-    for scope in sorted(scopes or {""}):
-        watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
-    return watch
-
-
-def _deadline_notice(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
-    run = state.run(missed.run_id)
-    if run is not None and run.job_id == job.id:
-        notice = _run_notice(run, job, at, kind="too_long")
-    else:
-        notice = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
-    return msgspec.structs.replace(
-        notice,
-        nominal_time=missed.due,
-        must_end_by=missed.at,
-        detail=missed.detail[:_DETAIL_CHARACTERS],
-        more=missed.more,
-    )
-
-
-def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
-    """Queue the notification for a run that needs approval."""
-    if run.approval is None or job.spec.notify.muted:
-        return
-    until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
-    describe = _approval_request if state.has(Rule.APPROVAL_PER_REQUEST) else _old_approval_request
-    notice = _run_notice(run, job, at, kind="approval")
-    notify_job(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
-
-
-def _approval_request(run: Run, until: str) -> str:
-    secrets, files = [it.name for it in run.secrets], run.given.names if run.given else {}
-    lines = input_lines(run.environment, secrets, files, _INPUT_CHARACTERS)
-    if len(lines) > _INPUTS_MAX:
-        lines[_INPUTS_MAX:] = [f"… and {len(lines) - _INPUTS_MAX} more; see the run's page"]
-    head = f"{run.by or 'An upstream job'} requested this run. The request expires at {until}."
-    day = run.business_date if run.business_date != run.nominal_time.date() else None
-    is_released = run.wait is not None and run.wait.end == "released"
-    return "\n".join((head, *option_lines(day, is_released=is_released), *lines))
-
-
-def _old_approval_request(run: Run, until: str) -> str:
-    """Return the text that is stored below feature level 4."""
-    inputs = [f"{name}={value}" for name, value in run.environment.items()]
-    inputs += [f"{secret.name}: a secret" for secret in run.secrets]
-    values = f" with {', '.join(inputs)}"[:_DETAIL_CHARACTERS] if inputs else ""
-    return f"{run.by or 'Somebody'} asked for it{values}; it waits until {until}."
-
-
-def notify_unusual_run(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
-    """Queue an anomaly notification if the job subscribes to `too_long`."""
-    if "too_long" in kinds_of(job, state.notify_rule):
-        notice = _run_notice(run, job, at, kind="unusual")
-        notify_job(state, job, msgspec.structs.replace(notice, detail=run.unusual), at)
 
 
 def store_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -> None:
@@ -619,10 +446,3 @@ def open_failure_notice(state: ClusterState, job: Job, at: datetime) -> Notice |
 def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
     """Return the first name that is not an existing channel."""
     return next((name for name in names if name not in state.channels), None)
-
-
-class UnusualRun(Part, frozen=True, kw_only=True):
-    """A run that deviates from its job's usual behavior, with a description."""
-
-    run_id: str
-    text: str

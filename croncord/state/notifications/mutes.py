@@ -12,10 +12,11 @@ from croncord.domain.notifications.model import Notice, Watch
 from croncord.domain.notifications.routing import kinds_of, late_since
 from croncord.state.adoptions.alerts import alert_notice
 from croncord.state.adoptions.table import ADOPTIONS
-from croncord.state.notifications.alerts import open_failure_notice, overdue_notice
+from croncord.state.notifications.alerts import open_failure_notice
 from croncord.state.notifications.incidents import has_received
 from croncord.state.notifications.open_alerts import has_open_alert, overdue_run
 from croncord.state.notifications.outbox import MUTES, event_channels, is_muted, post_still_open
+from croncord.state.notifications.timed_alerts import overdue_notice
 from croncord.state.state import ClusterState
 
 

@@ -1,40 +1,67 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Time-based alerts, which the leader raises."""
+"""Time-based alerts, which the leader raises: late jobs, slow or unusual runs, and deadlines."""
 
-from collections.abc import Iterable
-from datetime import datetime
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
 from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import since
-from croncord.domain.model import Instant
-from croncord.domain.notifications.model import Watch
+from croncord.domain.feature_level import Rule, since
+from croncord.domain.model import Instant, Job
+from croncord.domain.notifications.alert_rules import with_alert
+from croncord.domain.notifications.model import Notice, Unmet, Watch
 from croncord.domain.notifications.routing import (
     is_overdue,
+    kinds_of,
     needs_deadline_alert,
     takes_too_long,
     with_long_run,
     with_too_long_alert,
 )
 from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
-from croncord.state.command import LeaderCommand
+from croncord.state.command import LeaderCommand, Part
 from croncord.state.delegations.alerts import release
-from croncord.state.notifications.alerts import (
-    Deadline,
-    MissedDeadline,
-    UnusualRun,
-    notify_overdue,
-    notify_unusual_run,
-    settle_deadline,
-    store_watch,
-)
+from croncord.state.notifications.alerts import DETAIL_CHARACTERS, run_notice, store_watch
 from croncord.state.notifications.delay_alert import end_delay_alert
 from croncord.state.notifications.deliveries import ERROR_CHARACTERS
+from croncord.state.notifications.outbox import notify_job
 from croncord.state.state import ClusterState, Outcome
 
+_NEW_DEADLINE_AFTER = timedelta(hours=12)
+"""Each day's missed deadline needs attention, but not each minute's."""
 _UNUSUAL_STATES = frozenset({RunState.RUNNING, RunState.SUCCEEDED})
+
+
+class Deadline(Part, frozen=True, kw_only=True):
+    """The deadline of an active run."""
+
+    run_id: str
+    at: Instant
+    detail: str = ""
+    """For an early warning: why the deadline will probably be missed."""
+
+
+class MissedDeadline(Part, frozen=True, kw_only=True):
+    """A deadline that passed without a success. It also settles the job's earlier deadlines."""
+
+    job_id: str
+    due: Instant
+    at: Instant
+    run_id: str = ""
+    """The run of the job, or an upstream run, that is the cause. Empty: no alert is needed."""
+    detail: str = ""
+    more: int = 0
+    """How many earlier deadlines the alert covers."""
+
+
+class UnusualRun(Part, frozen=True, kw_only=True):
+    """A run that deviates from its job's usual behavior, with a description."""
+
+    run_id: str
+    text: str
 
 
 class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="RaiseAlarms"):
@@ -125,7 +152,7 @@ def _resumed_timer(watch: Watch, at: datetime) -> Watch | None:
 
 
 def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:
-    """Record an anomaly on a run and send a notification, once per run."""
+    """Record an anomaly on a run and notify the subscribers of `too_long`, once per run."""
     run = state.run(found.run_id)
     job = state.jobs.get(run.job_id) if run is not None else None
     if run is None or job is None or run.unusual or run.state not in _UNUSUAL_STATES:
@@ -135,5 +162,116 @@ def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) 
         state.put_run(marked)
     else:
         state.close_run(marked)
-    notify_unusual_run(state, job, marked, command.at)
+    if "too_long" in kinds_of(job, state.notify_rule):
+        notice = run_notice(marked, job, command.at, kind="unusual")
+        notify_job(state, job, msgspec.structs.replace(notice, detail=marked.unusual), command.at)
     return marked
+
+
+def notify_overdue(
+    state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
+) -> None:
+    """Queue an alert for a slow run or its deadline or, without `run`, for a late job."""
+    notice = overdue_notice(state, job, at, run, deadline)
+    if notice.kind in kinds_of(job, state.notify_rule):
+        notify_job(state, job, notice, at)
+
+
+def overdue_notice(
+    state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
+) -> Notice:
+    if run is None:
+        watch = state.watches.get(job.id, Watch())
+        return Notice(
+            kind="late",
+            at=at,
+            job_id=job.id,
+            job=job.name,
+            failures=job.failures,
+            since=watch.since,
+        )
+    notice = run_notice(run, job, at, kind="too_long")
+    if deadline is None:
+        return notice
+    detail = deadline.detail[:DETAIL_CHARACTERS]
+    return msgspec.structs.replace(notice, must_end_by=deadline.at, detail=detail)
+
+
+def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -> bool:
+    """Record that a deadline has passed, and return whether that raised an alert.
+
+    Nothing changes if its cause is gone by now; the leader then checks again.
+    """
+    job = state.jobs.get(missed.job_id)
+    if job is None or not job.spec.must_end_by:
+        return False
+    before = state.watches.get(job.id, Watch())
+    settled = [it for it in before.unmet if it.due <= missed.due]
+    if _is_cause_gone(state, missed, settled):
+        return False
+    watch = msgspec.structs.replace(before, unmet=before.unmet[len(settled) :])
+    is_new = _is_new_deadline(before, missed.at, at)
+    if is_new:
+        watch = msgspec.structs.replace(watch, last_deadline=missed.at)
+    is_alert = is_new and bool(missed.run_id)
+    if is_alert:
+        watch = _with_deadline_alerts(state, job, watch, missed, settled)
+        if "too_long" in kinds_of(job, state.notify_rule):
+            notify_job(state, job, _deadline_notice(state, job, missed, at), at)
+    store_watch(state, job.id, before, watch)
+    return is_alert
+
+
+def _is_cause_gone(state: ClusterState, missed: MissedDeadline, settled: Sequence[Unmet]) -> bool:
+    """Whether the run is neither active nor unmet, as when it succeeded after the leader's check."""
+    if not missed.run_id or missed.run_id in state.open_runs:
+        return False
+    return all(it.run_id != missed.run_id for it in settled)
+
+
+def _is_new_deadline(watch: Watch, deadline: datetime, now: datetime) -> bool:
+    last = watch.last_deadline
+    if last is None or last > now:  # in the future: the clock was set back
+        return True
+    return deadline > last
+
+
+def _with_deadline_alerts(
+    state: ClusterState, job: Job, watch: Watch, missed: MissedDeadline, settled: Sequence[Unmet]
+) -> Watch:
+    """Open a `too_long` alert for each node that lacks its success, or else for the whole job."""
+    late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
+    scopes = {overlap_scope(job.spec.target, run.target) for run in late}
+    scopes |= {it.scope for it in settled if it.due == missed.due}
+    # A skipped run never finishes. The run that blocked it clears the alert when it succeeds.
+    was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
+    due = None if was_skipped else missed.due
+    wanted = kinds_of(job, state.notify_rule)
+    watch = with_missed_deadline(state, watch, missed.at)
+    for scope in sorted(scopes or {""}):
+        watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
+    return watch
+
+
+def with_missed_deadline(state: ClusterState, watch: Watch, deadline: datetime) -> Watch:
+    if not state.has(Rule.PROBLEM_REPORTS):
+        return watch
+    known = watch.missed_deadline
+    if known is not None and abs(deadline - known) < _NEW_DEADLINE_AFTER:
+        return watch
+    return msgspec.structs.replace(watch, missed_deadline=deadline)
+
+
+def _deadline_notice(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
+    run = state.run(missed.run_id)
+    if run is not None and run.job_id == job.id:
+        notice = run_notice(run, job, at, kind="too_long")
+    else:
+        notice = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
+    return msgspec.structs.replace(
+        notice,
+        nominal_time=missed.due,
+        must_end_by=missed.at,
+        detail=missed.detail[:DETAIL_CHARACTERS],
+        more=missed.more,
+    )

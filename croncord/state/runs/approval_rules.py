@@ -17,7 +17,7 @@ from croncord.domain.runs.approval import Request, Review
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.record import Approval, Run
 from croncord.state.auth.accounts import find_account, operator_tags, owners_of
-from croncord.state.notifications.alerts import notify_approval_needed
+from croncord.state.notifications.approvals import notify_approval_needed
 from croncord.state.state import ClusterState
 
 APPROVAL_TIME: Final = timedelta(hours=24)

@@ -28,9 +28,8 @@ from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.state.command import Command
 from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.leader_task import LeaderTask
-from croncord.state.notifications.alerts import UnusualRun
 from croncord.state.notifications.node_alerts import is_down
-from croncord.state.notifications.timed_alerts import RaiseAlarms
+from croncord.state.notifications.timed_alerts import RaiseAlarms, UnusualRun
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import Outcome
 

@@ -22,8 +22,8 @@ from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.features.notifications.alerts.baseline import seconds_of
 from croncord.state.delegations.alerts import LATE_REPORTS
-from croncord.state.notifications.alerts import Deadline, MissedDeadline
 from croncord.state.notifications.deadlines import has_deadline, has_success, required_after
+from croncord.state.notifications.timed_alerts import Deadline, MissedDeadline
 from croncord.state.state import ClusterState
 
 log = logging.getLogger(__name__)

@@ -24,10 +24,9 @@ from croncord.service.problems import index
 from croncord.service.problems.expiries import expiry_problems
 from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS
 from croncord.service.problems.summary import count
-from croncord.state.notifications.alerts import Deadline
 from croncord.state.notifications.cluster_problems import SetClusterProblem
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS, ChannelErrors
-from croncord.state.notifications.timed_alerts import RaiseAlarms
+from croncord.state.notifications.timed_alerts import Deadline, RaiseAlarms
 from croncord.state.sources.table import SOURCES
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock

@@ -5,8 +5,7 @@ import pytest
 
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineStep
-from croncord.state.notifications.alerts import UnusualRun
-from croncord.state.notifications.timed_alerts import RaiseAlarms
+from croncord.state.notifications.timed_alerts import RaiseAlarms, UnusualRun
 from croncord.text.error_line import last_line
 from croncord.web.pages.overview import half_hours, hour_marks
 from tests.support.backend.services import ADMIN, Backend, fast_directory
