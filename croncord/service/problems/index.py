@@ -6,13 +6,12 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.feature_level import Rule
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import tags_of
 from croncord.service.lookup import job_ids_with_tags
+from croncord.service.problems.changes import ProblemChanges
 from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS, Problem
 from croncord.service.problems.listing import ProblemList
-from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 
@@ -40,8 +39,7 @@ class ProblemIndex:
         self._groups: dict[Group, dict[str, Problem]] = {it: {} for it in GROUPS}
         self._by_job: dict[str, list[Problem]] = {}
         self._changed: OrderedDict[str, None] = OrderedDict()
-        self._stamp: object = None
-        self._tables: dict[str, tuple[int, Mapping[str, object]]] = {}
+        self._changes = ProblemChanges()
 
     async def refresh(self) -> None:
         self._find_changes(self._replica.state)
@@ -80,39 +78,11 @@ class ProblemIndex:
         return found
 
     def _find_changes(self, state: ClusterState) -> None:
-        """Cover every input of the stamp in `listing` that readers can notice."""
-        stamp = (
-            state.definitions_stamp,
-            state.level if state.has(Rule.OPEN_FAILURES) else state.digest(),
-            ACKNOWLEDGED.of(state).digest,
-            self._now().timestamp() // 60,
-        )
-        if stamp != self._stamp:
-            self._stamp = stamp
-            self._changed |= dict.fromkeys((*self._source.job_ids(state), *self._by_job))
-        failures, results, pings = state.failures, state.results, state.external_runs
-        self._compare("failures", failures.digest, failures.job_stamps.copy)
-        self._compare("watches", state.watches.digest, state.watches.copy_entries)
-        self._compare(
-            "results",
-            results.digest,
-            lambda: {it: results.stamp(it) for it in failures.acknowledged_counts},
-        )
-        self._compare(
-            "pings",
-            pings.digest,
-            lambda: {
-                job: [pings.stamp(it.id) for it in urls] for job, urls in state.addresses.items()
-            },
-        )
+        def all_jobs() -> tuple[str, ...]:
+            """Return the jobs that may have a problem now, and those that had one."""
+            return (*self._source.job_ids(state), *self._by_job)
 
-    def _compare(self, table: str, digest: int, by_job: Callable[[], Mapping[str, object]]) -> None:
-        old_digest, old = self._tables.get(table, (0, {}))
-        if digest != old_digest:
-            new = by_job()
-            self._tables[table] = digest, new
-            self._changed |= {it: None for it, value in new.items() if old.get(it) != value}
-            self._changed |= {it: None for it in old if it not in new}
+        self._changed |= dict.fromkeys(self._changes.changed_jobs(state, self._now(), all_jobs))
 
     def _examine(self, limit: int) -> None:
         state, now = self._replica.state, self._now()

@@ -5,10 +5,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
-from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS, Problem
+from croncord.service.problems.changes import ProblemChanges
+from croncord.service.problems.kinds import KINDS, Problem
 from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.notifications.incidents import standing_alerts
 from croncord.state.notifications.open_alerts import jobs_that_may_have_alerts
@@ -31,7 +31,7 @@ class ProblemList:
 
     def of_job(self, state: ClusterState, job: Job, now: datetime) -> list[Problem]:
         """Return the problems with the job's runs. That of its adoption is in `of_cluster`."""
-        stamp, known = _stamp(state, job, now), self._of_jobs.get(job.id)
+        stamp, known = ProblemChanges.stamp(state, job, now), self._of_jobs.get(job.id)
         if known is None or known[0] != stamp:
             found = (it.of_job(state, job, now) for it in KINDS.values() if it.of_job)
             known = stamp, [_with_acknowledgment(state, it) for it in found if it]
@@ -46,27 +46,6 @@ class ProblemList:
         for alert in standing_alerts(state, now):
             if describe := KINDS[problem_key(alert).partition("/")[0]].of_alert:
                 yield _with_acknowledgment(state, describe(alert))
-
-
-def _stamp(state: ClusterState, job: Job, now: datetime) -> object:
-    """Return a value that changes whenever the job's problems may have changed."""
-    if not state.has(Rule.OPEN_FAILURES):
-        return object()
-    spec, acknowledged = job.spec, ACKNOWLEDGED.of(state)
-    kinds = JOB_STATE_KINDS if acknowledged.digest else ()
-    is_timed = spec.late_after_seconds or spec.notify.too_long_seconds
-    may_expire = job.id in state.failures.acknowledged_counts
-    return (
-        state.level,
-        state.jobs.stamp(job.id),
-        state.watches.stamp(job.id),
-        state.failures.job_stamps.get(job.id),
-        state.notify_settings.digest,
-        [*filter(None, (acknowledged.stamp(f"{it}/{job.id}") for it in kinds))],
-        spec.notify.too_long_seconds and state.external_runs.digest,
-        may_expire and state.result_of(job.id).succeeded_at,
-        (is_timed or may_expire) and now.timestamp() // 60,
-    )
 
 
 def _with_acknowledgment(state: ClusterState, problem: Problem) -> Problem:

@@ -1,0 +1,136 @@
+"""When a job's problems may have changed. If a kind of problem reads a new table, add it here."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.model import Job
+from croncord.service.problems.kinds import JOB_STATE_KINDS
+from croncord.state.notifications.reports import ACKNOWLEDGED
+from croncord.state.state import ClusterState
+
+
+class _Table(NamedTuple):
+    """A table that the problems of jobs are derived from, and stamps that show its changes."""
+
+    whole: Callable[[ClusterState], object]
+    of_job: Callable[[ClusterState, Job], object]
+    by_job: Callable[[ClusterState], Mapping[str, object]] | None = None
+    """Shows which jobs a change affects. Without it, a change counts for all jobs."""
+
+
+def _acknowledgments(state: ClusterState, job: Job) -> list[int]:
+    table = ACKNOWLEDGED.of(state)
+    if not table.digest:
+        return []
+    return [*filter(None, (table.stamp(f"{kind}/{job.id}") for kind in JOB_STATE_KINDS))]
+
+
+def _last_success(state: ClusterState, job: Job) -> datetime | None:
+    """Return its time only if the job has an acknowledged failure, which a success can end."""
+    if job.id not in state.failures.acknowledged_counts:
+        return None
+    return state.result_of(job.id).succeeded_at
+
+
+def _results_by_job(state: ClusterState) -> dict[str, object]:
+    return {it: state.results.stamp(it) for it in state.failures.acknowledged_counts}
+
+
+def _external_runs(state: ClusterState, job: Job) -> int | None:
+    """Return their digest only if an external run of the job can take too long."""
+    return state.external_runs.digest if job.spec.notify.too_long_seconds else None
+
+
+def _external_runs_by_job(state: ClusterState) -> dict[str, object]:
+    stamp = state.external_runs.stamp
+    return {job_id: [stamp(it.id) for it in urls] for job_id, urls in state.addresses.items()}
+
+
+_TABLES: Final = (
+    _Table(
+        whole=lambda state: state.definitions_stamp,
+        of_job=lambda state, job: state.jobs.stamp(job.id),
+    ),
+    _Table(
+        whole=lambda state: state.notify_settings.digest,
+        of_job=lambda state, _job: state.notify_settings.digest,
+    ),
+    _Table(whole=lambda state: ACKNOWLEDGED.of(state).digest, of_job=_acknowledgments),
+    _Table(
+        whole=lambda state: state.failures.digest,
+        of_job=lambda state, job: state.failures.job_stamps.get(job.id),
+        by_job=lambda state: state.failures.job_stamps.copy(),
+    ),
+    _Table(
+        whole=lambda state: state.watches.digest,
+        of_job=lambda state, job: state.watches.stamp(job.id),
+        by_job=lambda state: state.watches.copy_entries(),
+    ),
+    _Table(whole=lambda state: state.results.digest, of_job=_last_success, by_job=_results_by_job),
+    _Table(
+        whole=lambda state: state.external_runs.digest,
+        of_job=_external_runs,
+        by_job=_external_runs_by_job,
+    ),
+)
+
+
+class ProblemChanges:
+    """Detects changes in the inputs of the jobs' problems: the tables, the feature level and time."""
+
+    def __init__(self) -> None:
+        self._shared_stamp: object = None
+        self._seen: dict[_Table, tuple[object, Mapping[str, object]]] = {}
+
+    @staticmethod
+    def stamp(state: ClusterState, job: Job, now: datetime) -> object:
+        """Return a value that changes whenever the job's problems may have changed."""
+        if not state.has(Rule.OPEN_FAILURES):
+            return object()  # no table has the failures yet, so nothing can be cached
+        minute = _minute(now) if _depends_on_time(state, job) else None
+        return state.level, minute, [table.of_job(state, job) for table in _TABLES]
+
+    def changed_jobs(
+        self, state: ClusterState, now: datetime, all_jobs: Callable[[], Iterable[str]]
+    ) -> list[str]:
+        """Return the IDs of the jobs whose problems may have changed since the last call."""
+        changed: list[str] = []
+        shared_stamp = _shared_stamp(state, now)
+        if shared_stamp != self._shared_stamp:
+            self._shared_stamp = shared_stamp
+            changed += all_jobs()
+        for table in _TABLES:
+            changed += self._changed_in(state, table)
+        return changed
+
+    def _changed_in(self, state: ClusterState, table: _Table) -> Iterator[str]:
+        if table.by_job is None:
+            return
+        old_whole, old = self._seen.get(table, (0, {}))
+        whole = table.whole(state)
+        if whole == old_whole:
+            return
+        new = table.by_job(state)
+        self._seen[table] = whole, new
+        yield from (job_id for job_id, stamp in new.items() if old.get(job_id) != stamp)
+        yield from (job_id for job_id in old if job_id not in new)
+
+
+def _shared_stamp(state: ClusterState, now: datetime) -> object:
+    """Return a stamp of the inputs whose changes count for all jobs."""
+    # Before failures have a table of their own, any change of the state may affect them.
+    basis = state.level if state.has(Rule.OPEN_FAILURES) else state.digest()
+    return basis, _minute(now), [table.whole(state) for table in _TABLES if table.by_job is None]
+
+
+def _depends_on_time(state: ClusterState, job: Job) -> bool:
+    """Whether the job can be late, can take too long, or has a failure that can expire."""
+    if job.spec.late_after_seconds or job.spec.notify.too_long_seconds:
+        return True
+    return job.id in state.failures.acknowledged_counts
+
+
+def _minute(now: datetime) -> float:
+    return now.timestamp() // 60
