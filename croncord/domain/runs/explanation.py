@@ -278,8 +278,6 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
 
 
 def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
-    reason = f": {explain_reason(run.reason, spec)}" if run.reason else ""
-    detail = f" ({run.detail})" if run.detail else ""
     if run.state is RunState.RUNNING:
         return Step(at=None, text=f"The run is in progress on {run.node}.", node=run.node)
     if run.state is RunState.PENDING and run.node is not None:
@@ -291,28 +289,54 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     if run.is_waiting or run.awaits_turn or run.is_held or (run.is_open and run.is_unreported):
         return _held_back(run)
     if run.state is RunState.PENDING:
-        until = (
-            reason
-            or f" until it is due at {when(run.due_at)}, or until the runs ahead of it have finished"
-        )
-        return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
-    ended = _ending(run.state, run.exit_code, run.signal)
-    reason, rule = _special_cause(run, spec) or (reason, _rule(run.reason))
-    if run.reason is Reason.LATE and run.ended_by == HANDOVER:  # the detail explains it
-        reason, rule = "", None
+        return _queued(run, spec)
+    return _end(run, spec)
+
+
+def _queued(run: Run, spec: JobSpec | None) -> Step:
+    if run.reason:
+        why = f": {explain_reason(run.reason, spec)}"
+    else:
+        why = f" until it is due at {when(run.due_at)}, or until the runs ahead of it have finished"
+    return Step(at=None, text=f"The run is queued{why}{_detail(run)}.", rule=_rule(run.reason))
+
+
+def _end(run: Run, spec: JobSpec | None) -> Step:
+    cause, rule = _cause(run, spec)
+    text = f"The run {_ending(run.state, run.exit_code, run.signal)}"
+    if _was_ended_by_decision(run):
+        text += f" by {actor(run.ended_by)}"
+    text += f"{cause}{_detail(run)}"
     if spec and catch_up_host(spec) and run.reason in WITHOUT_NODE and is_missed_time(run):
-        detail += f"; {_misfire(spec)}"
-    by_itself = (
-        run.claimed_at or run.delegated_to or run.trigger is Trigger.ELSEWHERE or not run.ended_by
-    )
-    by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
+        text += f"; {_misfire(spec)}"
     return Step(
         at=run.finished_at,
-        text=f"The run {ended}{by}{reason}{detail}.",
+        text=f"{text}.",
         node=_node(run.ended_by) or run.node,
         term=run.ended_term or None,
         rule=rule,
     )
+
+
+def _was_ended_by_decision(run: Run) -> bool:
+    """Whether the sentence names an actor, as in "was skipped by the leader n1"."""
+    may_have_run = run.claimed_at or run.delegated_to or run.trigger is Trigger.ELSEWHERE
+    return bool(run.ended_by) and not may_have_run and run.state is not RunState.FAILED
+
+
+def _detail(run: Run) -> str:
+    return f" ({run.detail})" if run.detail else ""
+
+
+def _cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None]:
+    """Return the clause that explains a run's end, and the setting that caused it."""
+    if run.reason is Reason.LATE and run.ended_by == HANDOVER:  # the detail explains it
+        return "", None
+    if special := _special_cause(run, spec):
+        return special
+    if run.reason is None:
+        return "", None
+    return f": {explain_reason(run.reason, spec)}", _rule(run.reason)
 
 
 def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | None:
