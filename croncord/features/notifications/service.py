@@ -125,26 +125,26 @@ class NotificationService:
         body = read_fields(ChannelBody, request.body)
         state = await self._state_client.read()
         old = state.channels.get(name)
-        is_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
-        is_kept = (
-            old is not None and old.kind == body.kind and is_secret and not (body.url or body.key)
-        )
+        if old is not None and old.kind != body.kind:
+            old = None  # nothing carries over to a channel of another kind
+        has_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
+        # An edit without a URL and a key keeps the stored ones.
+        is_kept = old is not None and has_secret and not (body.url or body.key)
+        url = body.url or KINDS[body.kind].url
         errors = _channel_errors(body, is_kept=is_kept)
-        if is_secret and not is_kept and not errors:
-            errors += self._host_errors("url", urlsplit(body.url or KINDS[body.kind].url).hostname)
-        if body.make_default and len({*state.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
-            message = (
-                f"there can be at most {CHANNELS_LISTED_MAX} default channels; remove one first"
-            )
-            errors.append(FieldError("make_default", message))
+        if has_secret and not is_kept and not errors:
+            errors += self._host_errors("url", urlsplit(url).hostname)
+        if body.make_default:
+            errors += _default_channel_errors(state, name)
         if errors:
             raise Invalid(errors)
-        sealed, key_id, shown = b"", "", body.command or ", ".join(body.to)
         if is_kept and old is not None:
             sealed, key_id, shown = old.sealed, old.key_id, old.shown
-        elif is_secret:
+        elif has_secret:
             sealed, key_id = self._seal(f"{CHANNEL_SEAL}{name}", _secret_of(body))
-            shown = redacted_url(body.url or KINDS[body.kind].url)
+            shown = redacted_url(url)
+        else:
+            sealed, key_id, shown = b"", "", body.command or ", ".join(body.to)
 
         def command(at: datetime) -> PutChannel:
             channel = Channel(
@@ -160,10 +160,7 @@ class NotificationService:
                 updated_at=at,
                 updated_by=caller.name,
             )
-            style = body.style or (old.style if old and old.kind == body.kind else None)
-            if style != style_of(channel):  # the default needs no feature level
-                channel = msgspec.structs.replace(channel, style=style)
-            return PutChannel(at=at, by=caller.name, channel=channel)
+            return PutChannel(at=at, by=caller.name, channel=_with_style(channel, body, old))
 
         channel = await self._state_client.propose(command)
         if body.make_default and name not in self._state_client.state.notify_rule.channels:
@@ -413,7 +410,36 @@ def _secret_of(body: ChannelBody) -> str:
     return body.url if body.kind == "webhook" else json.dumps({"url": body.url, "key": body.key})
 
 
+def _with_style(channel: Channel, body: ChannelBody, old: Channel | None) -> Channel:
+    """Give the channel the requested style, or else the one that it had."""
+    style = body.style
+    if not style and old is not None:
+        style = old.style
+    if style == style_of(channel):  # the default is not stored, so it needs no feature level
+        return channel
+    return msgspec.structs.replace(channel, style=style)
+
+
+def _default_channel_errors(state: ClusterState, name: str) -> Iterator[FieldError]:
+    if len({*state.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
+        message = f"there can be at most {CHANNELS_LISTED_MAX} default channels; remove one first"
+        yield FieldError("make_default", message)
+
+
 def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
+    """Validate a channel. With `is_kept`, it keeps its stored URL and key."""
+    errors = [*_presence_errors(body, is_kept=is_kept), *_url_and_key_errors(body)]
+    errors += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
+    if body.style == "changes" and body.kind in INCIDENT_TOOLS:
+        title = KINDS[body.kind].title
+        errors.append(FieldError("style", f"must be events, because {title} groups alerts itself"))
+    if body.body and (message := body_template_error(body.body)):
+        errors.append(FieldError("body", message))
+    return errors
+
+
+def _presence_errors(body: ChannelBody, *, is_kept: bool) -> Iterator[FieldError]:
+    """Report the fields that the channel's kind does not support, and the missing ones."""
     kind = KINDS[body.kind]
     given: dict[ChannelField, object] = {
         "url": body.url,
@@ -423,38 +449,28 @@ def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
         "command": body.command,
         "body": body.body,
     }
-    errors = [
-        FieldError(field, f"is not supported for {body.kind} channels")
-        for field, value in given.items()
-        if value and field not in (*kind.needs, *kind.takes)
-    ]
-    errors += [
-        FieldError(field, f"is required for {body.kind} channels: {kind.get}")
-        for field in kind.needs
-        if not given[field] and not (is_kept and field in ("url", "key"))
-    ]
+    for field, value in given.items():
+        if value and field not in (*kind.needs, *kind.takes):
+            yield FieldError(field, f"is not supported for {body.kind} channels")
+    for field in kind.needs:
+        is_stored = is_kept and field in ("url", "key")
+        if not given[field] and not is_stored:
+            yield FieldError(field, f"is required for {body.kind} channels: {kind.get}")
+
+
+def _url_and_key_errors(body: ChannelBody) -> Iterator[FieldError]:
     if body.url and (message := url_error(body.url)):
-        errors.append(FieldError("url", message))
+        yield FieldError("url", message)
     elif body.url and body.kind == "ntfy" and not urlsplit(body.url).path.strip("/"):
-        errors.append(FieldError("url", "must end with a topic, such as https://ntfy.sh/backups"))
+        yield FieldError("url", "must end with a topic, such as https://ntfy.sh/backups")
     elif body.key and body.kind == "alertmanager" and "@" in urlsplit(body.url).netloc:
         message = "cannot be combined with a username and password in the URL; remove one of them"
-        errors.append(FieldError("key", message))
+        yield FieldError("key", message)
     if not body.key.isascii() or not body.key.isprintable() or " " in body.key:
-        errors.append(
-            FieldError(
-                "key",
-                "must be printable ASCII without spaces; copy the key exactly as the service shows it",
-            )
+        yield FieldError(
+            "key",
+            "must be printable ASCII without spaces; copy the key exactly as the service shows it",
         )
-    errors += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
-    if body.style == "changes" and body.kind in INCIDENT_TOOLS:
-        errors.append(
-            FieldError("style", f"must be events, because {kind.title} groups alerts itself")
-        )
-    if body.body and (message := body_template_error(body.body)):
-        errors.append(FieldError("body", message))
-    return errors
 
 
 def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
