@@ -65,24 +65,9 @@ def alarms(
 
     arrived = (it for it in LATE_REPORTS.of(state) if not is_arriving(state, it, now))
     reported = tuple((it, late_report_deadline(state, it)) for it in islice(arrived, BATCH))
-    late = [
-        job_id
-        for job_id, watch in state.watches.items()
-        if watch.since is not None
-        and (job := state.jobs.get(job_id)) is not None
-        and is_overdue(job, watch, now)
-        and expectations.is_late(state, job, watch.since, now)
-        and not must_wait(job_id)
-    ][:BATCH]
+    late = _late_jobs(state, now, expectations, must_wait)[:BATCH]
     expectations.keep(state.watches)
-    too_long = [
-        run.id
-        for run in state.open_runs.values()
-        if (job := state.jobs.get(run.job_id)) is not None
-        and job.spec.notify.too_long_seconds is not None
-        and takes_too_long(job, run, state.watches.get(job.id, _NOTHING), now)
-        and not must_wait(job.id)
-    ][:BATCH]
+    too_long = _long_runs(state, now, must_wait)[:BATCH]
     found = deadlines.check(state, now, must_wait)
     ends_delay_alert = state.cluster_delays.has_ended(now)
     if not (late or too_long or found.of_runs or found.missed or ends_delay_alert or reported):
@@ -98,6 +83,35 @@ def alarms(
         ends_delay_alert=ends_delay_alert,
         reported=reported,
     )
+
+
+def _late_jobs(
+    state: ClusterState, now: datetime, expectations: Expectations, must_wait: Callable[[str], bool]
+) -> list[str]:
+    """Return the IDs of the jobs that need a `late` alert."""
+    found = []
+    for job_id, watch in state.watches.items():
+        if watch.since is None:
+            continue
+        job = state.jobs.get(job_id)
+        if job is None or not is_overdue(job, watch, now):
+            continue
+        if expectations.is_late(state, job, watch.since, now) and not must_wait(job_id):
+            found.append(job_id)
+    return found
+
+
+def _long_runs(state: ClusterState, now: datetime, must_wait: Callable[[str], bool]) -> list[str]:
+    """Return the IDs of the runs that need a `too_long` alert."""
+    found = []
+    for run in state.open_runs.values():
+        job = state.jobs.get(run.job_id)
+        if job is None or job.spec.notify.too_long_seconds is None:
+            continue
+        watch = state.watches.get(job.id, _NOTHING)
+        if takes_too_long(job, run, watch, now) and not must_wait(job.id):
+            found.append(run.id)
+    return found
 
 
 log = logging.getLogger(__name__)
