@@ -123,14 +123,24 @@ def due_batches(
         else:
             others.append(group)
     batches = [Batch(it, is_update=False) for it in _merged(urgent)]
-    last_update = max((it.sent_at for it in rows if it.was_in_update and it.sent_at), default=None)
-    waiting = [row for it in others for row in it.waiting]
-    unchanged = [row for it in others for row in it.unchanged]
-    if any(_needs_reminder(it, now) for it in (*unchanged, *waiting)):
-        batches.append(Batch(waiting + _as_reminders(unchanged), is_update=True))
-    elif any(it.needs_update(last_update, now) for it in others):
-        batches.append(Batch(waiting, is_update=True))
+    if update := _due_update(others, _last_update(rows), now):
+        batches.append(update)
     return batches
+
+
+def _last_update(rows: Iterable[Reported]) -> datetime | None:
+    return max((it.sent_at for it in rows if it.was_in_update and it.sent_at), default=None)
+
+
+def _due_update(groups: list[_Group], last_update: datetime | None, now: datetime) -> Batch | None:
+    """Return one message for all groups without urgent news. A reminder also repeats old news."""
+    waiting = [row for it in groups for row in it.waiting]
+    unchanged = [row for it in groups for row in it.unchanged]
+    if any(_needs_reminder(it, now) for it in (*unchanged, *waiting)):
+        return Batch(waiting + _as_reminders(unchanged), is_update=True)
+    if any(it.needs_update(last_update, now) for it in groups):
+        return Batch(waiting, is_update=True)
+    return None
 
 
 def _has_reported_cause(row: Reported) -> bool:
