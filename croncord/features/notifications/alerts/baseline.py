@@ -72,9 +72,7 @@ def find(run: Run, rows: Sequence[Run], now: datetime) -> Finding | None:
         return Finding("shorter", f"took {_span(seconds)}; {_took(took)}")
     lines = _usual([row.log.lines for row in rows])
     if lines.is_far_below(run.log.lines) and lines.low >= _LINES:
-        count = run.log.lines
-        printed = f"{count:,} line{'s' if count > 1 else ''}" if count else "nothing"
-        return Finding("quieter", f"printed {printed}; {_printed(lines)}")
+        return Finding("quieter", f"printed {_line_count(run.log.lines)}; {_printed(lines)}")
     return None
 
 
@@ -92,6 +90,12 @@ def _usual(values: Sequence[float]) -> Baseline:
     if count < ENOUGH:
         return Baseline(ordered[0], ordered[-1], f"the last {count}")
     return Baseline(ordered[1], ordered[-2], f"{count - 2} of the last {count}")
+
+
+def _line_count(count: int) -> str:
+    if count == 0:
+        return "nothing"
+    return "1 line" if count == 1 else f"{count:,} lines"
 
 
 def _took(usual: Baseline) -> str:

@@ -169,11 +169,10 @@ def _wait_seconds(answer: Answer) -> float | None:
     """Return the retry delay from `Retry-After`, or from a Discord or Telegram response body."""
     fields = answer.fields
     inner = fields.get("parameters")
-    for raw in (
-        answer.headers.get("Retry-After"),
-        fields.get("retry_after"),
-        inner.get("retry_after") if isinstance(inner, dict) else None,
-    ):
+    delays = [answer.headers.get("Retry-After"), fields.get("retry_after")]
+    if isinstance(inner, dict):
+        delays.append(inner.get("retry_after"))
+    for raw in delays:
         try:
             seconds = float(raw or "")
         except (TypeError, ValueError):

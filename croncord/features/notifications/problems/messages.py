@@ -73,7 +73,9 @@ def with_routed_jobs(state: ClusterState, channel: str, alert: Notice) -> Notice
 def missing_ends(state: ClusterState, now: datetime) -> Iterator[ProblemMessage]:
     """Yield an event for each received alert that has ended without one, as in a mute."""
     ended = {key: it for key, it in INCIDENTS.of(state).items() if has_ended(state, it, now)}
-    for it in state.deliveries.values() if ended else ():
+    if not ended:
+        return
+    for it in state.deliveries.values():
         ended.pop(f"{it.channel}/{incident_key(it.notice)}", None)
     for key, alert in ended.items():
         yield ProblemMessage(
