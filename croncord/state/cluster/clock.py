@@ -91,22 +91,29 @@ class RescheduleJobs(
         for run in [*state.open_runs.values()]:
             if _counted_from(run) > at + AHEAD:
                 state.put_run(_restart_timers(run, at))
-        for job_id, watch in [*state.watches.items()]:
-            rewound = msgspec.structs.replace(
-                watch,
-                since=watch.since and min(watch.since, at),
-                recorded_until=watch.recorded_until and min(watch.recorded_until, at),
-            )
-            if watch.since and watch.since > at and state.has(Rule.RESUMED_TIMERS):
-                first, last = watch.set_back or (watch.since, watch.since)
-                before = first if last == watch.since else watch.since
-                rewound = msgspec.structs.replace(rewound, set_back=(before, at))
-            store_watch(state, job_id, watch, rewound)
+        _rewind_alert_timers(state, at)
         drop_backlog_after(state, at)
         end_replaced_rules(state, at)
         if jobs:
             _notify_clock_set_back(state, self)
         return Outcome(tuple(jobs), rows=tuple(rows))
+
+
+def _rewind_alert_timers(state: ClusterState, at: datetime) -> None:
+    """Let the alert timers that count from a future time count from `at`."""
+    for job_id, watch in [*state.watches.items()]:
+        rewound = msgspec.structs.replace(
+            watch,
+            since=watch.since and min(watch.since, at),
+            recorded_until=watch.recorded_until and min(watch.recorded_until, at),
+        )
+        if watch.since and watch.since > at and state.has(Rule.RESUMED_TIMERS):
+            # The timer continues from `true_since` if the clock returns. After two steps back in
+            # a row, as from 12:00 to 11:00 to 10:00, that is still its start before the first.
+            before, after = watch.set_back or (watch.since, watch.since)
+            true_since = before if after == watch.since else watch.since
+            rewound = msgspec.structs.replace(rewound, set_back=(true_since, at))
+        store_watch(state, job_id, watch, rewound)
 
 
 def _restart_timers(run: Run, at: datetime) -> Run:
