@@ -91,9 +91,9 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
 
     def apply(self, state: ClusterState) -> Outcome[NodeRole]:
         """Consume one use of the token and admit the node; the value is the role to request."""
-        role = self.role
-        token = state.join_tokens.get(self.token_id) if self.token_id else None
+        role, token = self.role, None
         if self.token_id:
+            token = state.join_tokens.get(self.token_id)
             if token is None or token.expires_at <= self.at:
                 return refuse(
                     "forbidden",
@@ -101,7 +101,8 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
                     before="the join token has expired or is not known",
                 )
             role = self.role if token.role == "auto" else token.role
-            if any(use.request_sha256 == self.request_sha256 for use in token.uses):
+            is_repeated = any(use.request_sha256 == self.request_sha256 for use in token.uses)
+            if is_repeated:
                 return Outcome(role)
             if refusal := _refuse_if_used_up(token):
                 return refusal
@@ -118,12 +119,22 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
                 before=f"a node named {self.name!r} is a member and answers",
             )
         if token is not None:
-            use = JoinUse(name=self.name, request_sha256=self.request_sha256, at=self.at)
-            state.join_tokens[token.id] = msgspec.structs.replace(
-                token,
-                uses_left=token.uses_left - (not token.is_reusable),
-                uses=(*token.uses, use)[-USES_KEPT:],
-            )
+            self._use_token(state, token)
+        self._add_node(state, role, token, old)
+        return Outcome(role)
+
+    def _use_token(self, state: ClusterState, token: JoinToken) -> None:
+        use = JoinUse(name=self.name, request_sha256=self.request_sha256, at=self.at)
+        state.join_tokens[token.id] = msgspec.structs.replace(
+            token,
+            uses_left=token.uses_left if token.is_reusable else token.uses_left - 1,
+            uses=(*token.uses, use)[-USES_KEPT:],
+        )
+
+    def _add_node(
+        self, state: ClusterState, role: NodeRole, token: JoinToken | None, old: Node | None
+    ) -> None:
+        """Store the node as joining. It replaces `old`, the previous node of that name."""
         if old is not None:
             ban_disk(state, old, self, has_deregistered=bool(old.ephemeral_seconds))
         node = Node(
@@ -136,14 +147,13 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
             joined_at=self.at,
             changed_at=self.at,
         )
-        state.nodes[node.name] = (
-            _with_terms(node, token, old) if state.has(Rule.ADMISSION_TERMS) else node
-        )
+        if state.has(Rule.ADMISSION_TERMS):
+            node = _with_terms(node, token, old)
+        state.nodes[node.name] = node
         _put_identity(state, self)
         unassign_refused(state, state.runs_of_node(node.name))
         for run in state.runs_of_node(node.name):  # the previous node of that name left them
             note_secrets(state, run)
-        return Outcome(role)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return AuditText(
