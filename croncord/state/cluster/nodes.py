@@ -87,9 +87,8 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
         rows: list[Run] = []
         if old is None or old.joining:
             rows = _run_on_join(state, node, self)
-        elif old.boot and node.boot not in {"", old.boot}:  # not reported below feature level 2
-            wanted = [job for job in _host_event_jobs(state) if job.spec.target.on_boot]
-            rows = _run_once(state, node, self, "boot", wanted)
+        elif _has_rebooted(old, node):
+            rows = _run_on_boot(state, node, self)
         return Outcome(node, rows=tuple(rows))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -123,6 +122,17 @@ def _host_event_jobs(state: ClusterState) -> list[Job]:
 def _run_on_join(state: ClusterState, node: Node, command: PutNode) -> list[Run]:
     wanted = [job for job in _host_event_jobs(state) if job.spec.target.on_join]
     return _run_once(state, node, command, "join", wanted)
+
+
+def _has_rebooted(old: Node, node: Node) -> bool:
+    if not old.boot or not node.boot:  # not reported below feature level 2
+        return False
+    return node.boot != old.boot
+
+
+def _run_on_boot(state: ClusterState, node: Node, command: PutNode) -> list[Run]:
+    wanted = [job for job in _host_event_jobs(state) if job.spec.target.on_boot]
+    return _run_once(state, node, command, "boot", wanted)
 
 
 def _run_once(
