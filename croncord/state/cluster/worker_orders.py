@@ -77,26 +77,11 @@ class OrderTracker:
 
         `members` is the result of `addresses_of`.
         """
-        if self._delegations is None:  # the answer to its last report may not have reached it
-            own = (it for it in state.lost.values() if it.delegated_to == self.name)
-            self._active_attempts |= {
-                LogKey(it.id, 1) for it in own if it.reason is Reason.NODE_DOWN
-            }
+        is_first = self._delegations is None
+        if is_first:
+            self._add_lost_delegated_runs(state)
         delegations = self._delegation_news(state)
-        given = state.runs_of_node(self.name)
-        mine = {run.id: run for run in given if _may_be_taken(state, run)}
-        self._holds_back = len(mine) < len(given)
-        self._active_attempts |= {LogKey(run.id, run.attempt) for run in mine.values()}
-        lost = []
-        for key in sorted(
-            self._active_attempts - {LogKey(run.id, run.attempt) for run in mine.values()}
-        ):
-            if not self._is_lost_here(state, key):
-                self._active_attempts.discard(key)
-            elif key.run_id in state.open_runs:
-                mine[key.run_id] = state.open_runs[key.run_id]
-            else:
-                lost.append(state.lost[key.run_id])
+        mine, lost = self._runs_to_send(state)
         runs = tuple(mine.values())
         jobs = _definitions(state, state.nodes[self.name], (*runs, *lost))
         names = sorted({name for job in jobs for name in job.spec.secrets})
@@ -121,6 +106,31 @@ class OrderTracker:
             delegations=delegations,
             members=members,
         )
+
+    def _add_lost_delegated_runs(self, state: ClusterState) -> None:
+        """Follow the lost runs that the worker has started by itself.
+
+        It may not have named them, because the answer to its last report may not have reached it.
+        """
+        own = (it for it in state.lost.values() if it.delegated_to == self.name)
+        self._active_attempts |= {LogKey(it.id, 1) for it in own if it.reason is Reason.NODE_DOWN}
+
+    def _runs_to_send(self, state: ClusterState) -> tuple[dict[str, Run], list[Run]]:
+        """Return the worker's open runs by ID and its lost runs, and forget all other attempts."""
+        given = state.runs_of_node(self.name)
+        mine = {run.id: run for run in given if _may_be_taken(state, run)}
+        self._holds_back = len(mine) < len(given)
+        assigned = {LogKey(run.id, run.attempt) for run in mine.values()}
+        self._active_attempts |= assigned
+        lost = []
+        for key in sorted(self._active_attempts - assigned):
+            if not self._is_lost_here(state, key):
+                self._active_attempts.discard(key)
+            elif key.run_id in state.open_runs:  # the attempt is lost, but its run is retried
+                mine[key.run_id] = state.open_runs[key.run_id]
+            else:
+                lost.append(state.lost[key.run_id])
+        return mine, lost
 
     def _is_lost_here(self, state: ClusterState, key: LogKey) -> bool:
         if lost_attempt(state, self.name, key.run_id, key.attempt) is not None:
