@@ -133,24 +133,31 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
 
 
 def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:
+    """Update, recall or reclaim a delegation whose job or node has changed. Return lost records."""
     job, node = state.jobs.get(owner.job_id), state.nodes.get(owner.node)
-    is_gone = node is None or node.disk != owner.disk
-    if owner.outlasts_node:  # a restore or a join token lists a node before it has joined
-        is_gone = node is not None and not node.joining
-    if is_gone or state.job_or_deleted(owner.job_id) is None:
+    if _is_node_gone(owner, node) or state.job_or_deleted(owner.job_id) is None:
         return _reclaim(state, owner, command)
     terms = owner.terms if job is None else _following_times(owner.terms, job)
-    if job is None or node is None or _is_unwanted(state, job, node, terms):
+    if job is None or node is None or terms.is_recalled or _is_unwanted(state, job, node, terms):
         terms = replace(terms, is_recalled=True)
-    if terms.is_recalled:
         owner = _with_stop(state, owner, job, command.at)
-    elif job and node:
+    else:
         is_adopted = is_adopted_on(state, node.name, job.id)
         terms = replace(terms, job_version=job.version, is_adopted=is_adopted)
     if terms.set_back_at and terms.set_back_at != owner.terms.set_back_at:
+        # The clock was set back, so the node has to report the later times again.
         owner = replace(owner, reported_until=min(owner.reported_until, terms.set_back_at))
     state.delegations.put(replace(owner, terms=terms, undecided_from=job.next_due if job else None))
     return []
+
+
+def _is_node_gone(owner: Delegation, node: Node | None) -> bool:
+    """Whether the node that got the delegation was removed or replaced. `node` has its name now."""
+    if owner.outlasts_node:
+        # After a restore, the former node may still be running until a new one has joined under
+        # its name. A restore or a join token lists a node before it has joined.
+        return node is not None and not node.joining
+    return node is None or node.disk != owner.disk
 
 
 def _with_stop(state: ClusterState, owner: Delegation, job: Job | None, at: datetime) -> Delegation:
