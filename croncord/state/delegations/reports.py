@@ -1,9 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """A node's report of the delegated times that it has started, skipped or missed."""
 
-from collections.abc import Iterable
-from datetime import timedelta
-from typing import Final
+from collections.abc import Collection, Iterable
+from datetime import datetime, timedelta
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
@@ -13,7 +13,7 @@ from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import is_in_target
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Kill, Run
 from croncord.state.command import Command, Event, Part
 from croncord.state.delegations.alerts import extend_hold
 from croncord.state.delegations.expecting import expected_runs, lose
@@ -97,23 +97,23 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def _apply(
         self, state: ClusterState, owner: Delegation, job: Job, report: JobReport
     ) -> list[Run]:
-        entries = {it.time: it for it in report.entries if owner.reported_until < it.time}
+        """Record the new entries of one job, and advance its delegation."""
         seconds = max(0, int(report.until.timestamp()) - int(owner.reported_until.timestamp()))
-        room = seconds + EXCESS_MAX - owner.excess
-        times = sorted(it for it in entries if it <= report.until)[:room]
+        # A schedule has at most one time per second.
+        entries = _new_entries(owner, report, limit=seconds + EXCESS_MAX - owner.excess)
+        times = list(entries)
         owner = replace(
             owner,
             excess=max(0, owner.excess + len(times) - seconds),
             reported_until=max(owner.reported_until, report.until),
             series=drop_from_backlog(state, owner.series, times),
         )
-        if report.has_backlog or any(entries[it].is_overdue(self.at) for it in times):
+        if report.has_backlog or any(it.is_overdue(self.at) for it in entries.values()):
             extend_hold(state, job.id, self.at)
         if owner.has_backlog or report.has_backlog:
             state.waits.mark(job.id)
         rows: list[Run] = []
-        for time in times:
-            entry = entries[time]
+        for entry in entries.values():
             rows += self._record(state, owner, job, entry, report)
             if entry.action == "returned" and state.has(Rule.ONE_RETURNED_TIME):
                 owner = replace(owner, has_returned=True)
@@ -126,21 +126,31 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         )
         state.delegations.put(owner)
         settle_silence(state, job.id, owner.terms.target, times, self.at)
+        rows += self._settle_expected(state, owner, times, is_final=report.is_final)
+        if report.is_final:
+            end_delegation(state, owner, self.at)
+        return rows
+
+    def _settle_expected(
+        self, state: ClusterState, owner: Delegation, times: Collection[datetime], *, is_final: bool
+    ) -> list[Run]:
+        """Decide about the records that are still unreported after the node has reported `times`."""
+        rows: list[Run] = []
         expected = expected_runs(state, owner)
         for run in expected:
             if run.nominal_time > owner.reported_until:
-                rows += self._hand_back(state, run, expected) if report.is_final else ()
+                if is_final:  # otherwise, a later report covers it
+                    rows += self._hand_back(state, run, expected)
             elif run.nominal_time in times:  # under the ID from before the clock was set back
                 rows += self._skip(state, run, Reason.CLOCK_SET_BACK)
             else:
                 rows += lose(state, [run], self, f"{self.node} has no record of this time")
-        if report.is_final:
-            end_delegation(state, owner, self.at)
         return rows
 
     def _record(
         self, state: ClusterState, owner: Delegation, job: Job, entry: Entry, report: JobReport
     ) -> list[Run]:
+        """Store the run of one entry, unless its time has a record other than an unreported one."""
         if state.has(Rule.DELEGATED_VERSIONS):
             version = delegated_version(state, owner, entry.job_version)
         else:
@@ -151,21 +161,46 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         known = state.run(run.id)
         if known and not known.is_unreported:
             return []
-        if known:
-            run = replace(run, flow=known.flow)
-        elif lost := state.failures.of_run(run.id):
-            run = replace(run, flow=lost.run.flow.removeprefix(run.id))
-        elif run.target and (first := min(state.delegations.of_job(job.id))) != self.node:
-            run = replace(run, flow=entry.run_id(job.id, first))
-        run = replace(run, decided_at=min(max(entry.at, entry.time), self.at))
+        run = replace(
+            run,
+            flow=known.flow if known else self._flow_of(state, run, entry),
+            decided_at=min(max(entry.at, entry.time), self.at),
+        )
         if entry.business_date and abs(entry.business_date.year - entry.time.year) > 1:
             run = replace(run, business_date=None)  # date arithmetic must not overflow
         withdraw_unmet(state, run)
-        is_older = report.newest_start is not None and entry.time < report.newest_start
-        if entry.is_overdue(self.at) or (is_older and self.at - entry.at > _PROMPT):
-            run = replace(run, late_report="older" if is_older else "newest")
+        if late_report := self._late_report(entry, report):
+            run = replace(run, late_report=late_report)
         if not entry.has_started:
             return self._record_unstarted(state, owner, run, entry)
+        kill = None if entry.time in report.ended else owner.kill_for(entry.time)
+        return self._record_started(state, run, entry, kill)
+
+    def _flow_of(self, state: ClusterState, run: Run, entry: Entry) -> str:
+        """Return `Run.flow` for a run whose unreported record is not in the state."""
+        if lost := state.failures.of_run(run.id):  # the failure has a copy of that record
+            return lost.run.flow.removeprefix(run.id)
+        if run.target:
+            # A job for every node has one workflow run per time: `web2` joins that of `web1`.
+            first_node = min(state.delegations.of_job(run.job_id))
+            if first_node != self.node:
+                return entry.run_id(run.job_id, first_node)
+        return ""
+
+    def _late_report(self, entry: Entry, report: JobReport) -> Literal["", "older", "newest"]:
+        """Return `Run.late_report`, which is empty if the entry is reported in time.
+
+        If a node reconnects and reports its runs of 01:00 and 02:00, they are `older` and `newest`.
+        """
+        is_overdue = entry.is_overdue(self.at)
+        is_older = report.newest_start is not None and entry.time < report.newest_start
+        if is_older and (is_overdue or self.at - entry.at > _PROMPT):
+            return "older"
+        return "newest" if is_overdue else ""
+
+    def _record_started(
+        self, state: ClusterState, run: Run, entry: Entry, kill: Kill | None
+    ) -> list[Run]:
         members = [it for it in state.nodes.index.members if state.nodes[it].up]
         run = replace(
             run,
@@ -174,7 +209,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             replicas=choose_replicas(run.id, self.member, members),
             due_at=min(run.due_at, max(entry.at, entry.time)),
             claimed_at=run.decided_at,
-            kill=None if entry.time in report.ended else owner.kill_for(entry.time),
+            kill=kill,
         )
         forget_missed_times(state, run)
         return self._open(state, run)
@@ -224,3 +259,10 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def created_runs(self, state: ClusterState) -> Iterable[Run]:
         times = {(report.job_id, it.time) for report in self.reports for it in report.entries}
         return (it for it in state.runs_of_node(self.node) if (it.job_id, it.nominal_time) in times)
+
+
+def _new_entries(owner: Delegation, report: JobReport, *, limit: int) -> dict[datetime, Entry]:
+    """Return the first `limit` entries since the previous report, by time and in that order."""
+    entries = {it.time: it for it in report.entries if owner.reported_until < it.time}
+    times = sorted(it for it in entries if it <= report.until)
+    return {time: entries[time] for time in times[:limit]}
