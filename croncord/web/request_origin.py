@@ -86,28 +86,38 @@ def resolve_proxies(
     proxied = forwarded_info(request, trusted) if trusted else None
     if proxied is None and public is None:
         return request
-    host = (proxied and proxied.host) or request.headers.get("Host", "")
+    host = _requested_host(request, proxied, public)
     root = public.path if public and _is_below(public.path, request.rel_url.raw_path) else ""
     changes: dict[str, Any] = {"remote": proxied.address} if proxied else {}
     if root:
-        url = request.rel_url
-        own_path = url.raw_path.removeprefix(root) or "/"
-        changes["rel_url"] = URL.build(
-            path=own_path, query_string=url.raw_query_string, encoded=True
-        )
-    if public and proxied and not proxied.host:
-        host = public.host  # the Host header has the proxy's internal name for this node
+        changes["rel_url"] = _without_prefix(request.rel_url, root)
     if public and public.is_at(host, with_port=proxied is None):
         visit = RequestOrigin(
             public.origin, host, public.scheme == "https", public.path, is_public=True
         )
+    elif proxied and proxied.scheme:
+        visit = RequestOrigin(f"{proxied.scheme}://{host}", host, proxied.scheme == "https", root)
     else:
-        scheme = (proxied and proxied.scheme) or request.scheme
-        is_https = scheme == "https" if proxied and proxied.scheme else is_tls
-        visit = RequestOrigin(f"{scheme}://{host}", host, is_https, root)
+        visit = RequestOrigin(f"{request.scheme}://{host}", host, is_tls, root)
     sent = request.clone(**changes) if changes else request
     sent[_VISIT] = visit
     return sent
+
+
+def _requested_host(
+    request: web.Request, proxied: ForwardedInfo | None, public: PublicAddress | None
+) -> str:
+    """Return the host in the browser's URL."""
+    if proxied and proxied.host:
+        return proxied.host
+    if proxied and public:
+        return public.host  # the Host header has the proxy's internal name for this node
+    return request.headers.get("Host", "")
+
+
+def _without_prefix(url: URL, root: str) -> URL:
+    path = url.raw_path.removeprefix(root) or "/"
+    return URL.build(path=path, query_string=url.raw_query_string, encoded=True)
 
 
 def _is_below(root: str, path: str) -> bool:
