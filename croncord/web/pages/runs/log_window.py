@@ -76,6 +76,15 @@ class Window(NamedTuple):
         return max(1, self.first - WINDOW_LINES) if self.first > 1 else 0
 
 
+class _Reading(NamedTuple):
+    """The lines of a `Window` before they are rendered."""
+
+    reader: OutputLines
+    lines: deque[Line]
+    is_end: bool
+    trouble: str
+
+
 def parse_window_query(query: dict[str, str]) -> WindowQuery:
     """Parse `?first=120`, `?find=error&hit=2` or `?at=4096`. Invalid numbers are ignored."""
     first = _number(query.get("first", ""))
@@ -95,9 +104,28 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
     if marked:
         above = _ABOVE_ERROR if wanted.is_error else _ABOVE_HIT
         wanted = wanted._replace(first=max(1, marked - above))
+    reader, lines, is_end, trouble = await _read_lines(output, wanted, is_brief=is_brief)
+    is_past_the_end = wanted.first and not (lines or trouble or marked)
+    if is_past_the_end:  # such as `?first=500` for a log of 100 lines
+        return await read_window(output, WindowQuery())
+    unfinished = reader.unfinished() if is_end else []
+    return Window(
+        html=html_of(lines, wanted.find, marked),
+        unfinished=html_of(unfinished, wanted.find),
+        place=reader.place,
+        first=lines[0].number if lines else 1,
+        last=lines[-1].number if lines else 0,
+        is_end=is_end,
+        progress=_last_progress([*lines, *unfinished]) if is_end else None,
+        trouble=trouble,
+        find=find,
+    )
+
+
+async def _read_lines(output: Output, wanted: WindowQuery, *, is_brief: bool) -> _Reading:
+    """Read from line `wanted.first`, or else the tail. An error keeps the lines read so far."""
     lines: deque[Line] = deque(maxlen=None if wanted.first else WINDOW_LINES)
     reader, trouble, is_end = OutputLines(), "", True
-    progress = None
     try:
         is_large = output.run.log.bytes > COUNTED_BYTES_MAX
         if is_brief or (is_large and not wanted.first):
@@ -107,34 +135,23 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
             async for chunk in chunks:
                 reader.feed(chunk)
                 while taken := reader.take(_lines_to_take(wanted, reader)):
-                    is_early = wanted.first > taken[0].number
-                    lines += (
-                        [line for line in taken if line.number >= wanted.first]
-                        if is_early
-                        else taken
-                    )
+                    if taken[0].number < wanted.first:
+                        taken = [line for line in taken if line.number >= wanted.first]
+                    lines += taken
                 await asyncio.sleep(0)  # do not block the event loop on a long log
                 if wanted.first and len(lines) >= wanted.lines:
                     is_end = False
                     break
     except (NotFound, Unreachable, StoreError) as error:
         trouble = error.message
-    if wanted.first and not (lines or trouble or marked):
-        return await read_window(output, WindowQuery())
-    unfinished = reader.unfinished() if is_end else []
-    for line in (*lines, *unfinished) if is_end else ():
-        progress = progress if line.progress is None else line.progress
-    return Window(
-        html=html_of(lines, wanted.find, marked),
-        unfinished=html_of(unfinished, wanted.find),
-        place=reader.place,
-        first=lines[0].number if lines else 1,
-        last=lines[-1].number if lines else 0,
-        is_end=is_end,
-        progress=progress,
-        trouble=trouble,
-        find=find,
-    )
+    return _Reading(reader, lines, is_end, trouble)
+
+
+def _last_progress(lines: list[Line]) -> int | None:
+    for line in reversed(lines):
+        if line.progress is not None:
+            return line.progress
+    return None
 
 
 async def _look_for(output: Output, wanted: WindowQuery) -> tuple[Find | None, int]:
