@@ -22,37 +22,46 @@ class Step(NamedTuple):
 
 def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
     """Yield the events of a run's timeline, each with the time since the previous one."""
-    is_open = run.state in OPEN_STATES
-    times = {
-        "Scheduled": run.due_at,
-        "Created": with_scheduler and run.decided_at,
-        "Assigned": with_scheduler and run.assigned_at,
-        "Claimed": with_scheduler and (run.attempt > 1 or not run.delegated_to) and run.claimed_at,
-        "Started": run.started_at,
-        "Marked as lost": run.lost_at,
-        "Node reconnected": run.reconnected_at,
-    }
-    past = [(word, at) for word, at in times.items() if at]
-    if run.state == "running" and run.claimed_at and not (run.started_at or with_scheduler):
-        past.append(("Started", run.claimed_at))  # the exact start is recorded later
-    past.sort(key=lambda step: step[1])
+    tone = "run" if run.state in OPEN_STATES else "ok"
     before = None
-    for word, at in past:
+    for word, at in _past_events(run, with_scheduler=with_scheduler):
         remark = "" if before is None else _since(before, at)
         if word == "Assigned" and run.node:
             remark = f"to {run.node}, {remark}".removesuffix(", ")
-        yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
+        yield Step(word, at, remark, "mute" if word == "Scheduled" else tone)
         before = at
     if run.reason == "unreported":
         yield Step("Not reported", run.finished_at, f"by {run.delegated_to}", "warn")
     elif run.finished_at:
-        tone = "ok" if run.state == "succeeded" else "bad" if run.state in BROKEN_STATES else "warn"
-        yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
-    elif is_open:
-        is_running = run.state == "running"
-        yield Step(
-            "Running" if is_running else "Not started", None, "", "run" if is_running else "mute"
-        )
+        yield Step("Finished", run.finished_at, _since(before, run.finished_at), _result_tone(run))
+    elif run.state == "running":
+        yield Step("Running", None, "", "run")
+    elif run.state in OPEN_STATES:
+        yield Step("Not started", None, "", "mute")
+
+
+def _past_events(run: RunView, *, with_scheduler: bool) -> list[tuple[str, str]]:
+    """Return the name and time of each event before the run's end, oldest first."""
+    times: dict[str, str | None] = {"Scheduled": run.due_at}
+    if with_scheduler:
+        times["Created"] = run.decided_at
+        times["Assigned"] = run.assigned_at
+        # A node starts the first attempt of an autonomous job without a claim.
+        if run.attempt > 1 or not run.delegated_to:
+            times["Claimed"] = run.claimed_at
+    times["Started"] = run.started_at
+    times["Marked as lost"] = run.lost_at
+    times["Node reconnected"] = run.reconnected_at
+    past = [(word, at) for word, at in times.items() if at]
+    if run.state == "running" and run.claimed_at and not (run.started_at or with_scheduler):
+        past.append(("Started", run.claimed_at))  # the exact start is recorded later
+    return sorted(past, key=lambda event: event[1])
+
+
+def _result_tone(run: RunView) -> str:
+    if run.state == "succeeded":
+        return "ok"
+    return "bad" if run.state in BROKEN_STATES else "warn"
 
 
 def kill_steps(run: RunView) -> Iterator[Step]:
