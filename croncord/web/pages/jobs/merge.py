@@ -45,11 +45,7 @@ def merge_edits(
     user saw: `mine:3` or `saved:3`.
     """
     current, version = typed_from_job(saved), saved["version"]
-    mine, theirs = _parsed(typed), _parsed(current)
-    old = _parsed(typed_from_job({**base, "version": ""})) if base else None
-    differing = [name for name in mine if name != "paused" and mine[name] != theirs[name]]
-    taken = [name for name in differing if old and old[name] == mine[name]]
-    both = [it for it in differing if not old or old[it] not in (mine[it], theirs[it])]
+    taken, both = _changed_fields(typed, current, base)
     choices = {name: typed.get(f"keep.{name}") for name in both}
     if not {*choices.values()} <= {f"mine:{version}", f"saved:{version}"}:
         return _conflicts(both, current, typed)
@@ -63,6 +59,21 @@ def merge_edits(
         titles = ", ".join(TITLES[name] for name in taken)
         typed.notes.append(f"Merged with the changes of version {version}: {titles}.")
     return []
+
+
+def _changed_fields(
+    typed: Typed, saved: Typed, base: Mapping[str, Any] | None
+) -> tuple[list[str], list[str]]:
+    """Return the fields that only the saved version has changed, and those that both sides have."""
+    mine, theirs = _parsed(typed), _parsed(saved)
+    # `merge_pause` handles `paused`.
+    differing = [name for name in mine if name != "paused" and mine[name] != theirs[name]]
+    if not base:
+        return [], differing
+    old = _parsed(typed_from_job({**base, "version": ""}))
+    only_saved = [name for name in differing if old[name] == mine[name]]
+    both = [name for name in differing if old[name] not in (mine[name], theirs[name])]
+    return only_saved, both
 
 
 def edited_job(job: JobAnswer, typed: Typed) -> dict[str, Any]:
