@@ -12,7 +12,7 @@ from multidict import MultiDict
 from croncord.domain.feature_level import Rule
 from croncord.errors import Invalid, Malformed
 from croncord.operations import STOP_THE_HOST, Input
-from croncord.operations.join_tokens import JoinTokenRef
+from croncord.operations.join_tokens import JoinTokenRef, JoinTokenView
 from croncord.operations.nodes import (
     AcceptedLabels,
     CurrentRole,
@@ -23,6 +23,7 @@ from croncord.operations.nodes import (
     NodeView,
 )
 from croncord.operations.runs import RunsQuery
+from croncord.service.auth.rbac import Caller
 from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.cluster.node_filter import NodeFilter
 from croncord.service.filters import values_of
@@ -75,15 +76,8 @@ class NodePages:
         caller, query = auth.caller(request), request.query
         context = await cluster_context(self._frame, caller)
         everything: list[NodeView] = context["nodes"]
-        wanted, problem = _filter(query.items()), ""
-        found = everything
-        if any(wanted):
-            try:
-                found = await self._frame.services.cluster.nodes(
-                    wanted._replace(state=()), stale=True
-                )
-            except Invalid as error:
-                problem, found = "; ".join(each.message for each in error.errors), []
+        wanted = _filter(query.items())
+        found, problem = await self._matching_in_any_state(wanted, everything)
         states = Counter(node.state for node in found)
         found = [node for node in found if not wanted.state or node.state in wanted.state]
         groupings = _groupings(everything)
@@ -93,11 +87,8 @@ class NodePages:
         running = await self._frame.services.runs.list(
             caller, RunsQuery(state=("running",), limit=_RUNNING_SHOWN, stale="allow")
         )
-        tokens = []
-        if caller.may("admin"):
-            tokens = (await self._frame.services.join_tokens.unexpired(caller, Input())).items
         context |= {
-            "join_tokens": [token for token in tokens if token.uses_left != 0],
+            "join_tokens": await self._usable_join_tokens(caller),
             "running": running.items,
             "nodes": [] if groups else page["items"],
             "groups": page["items"] if groups else [],
@@ -119,6 +110,24 @@ class NodePages:
             "pages": shown("/nodes", query, page, NODES_SIZE),
         }
         return await self._frame.page(request, "nodes.html", context)
+
+    async def _matching_in_any_state(
+        self, wanted: NodeFilter, everything: list[NodeView]
+    ) -> tuple[list[NodeView], str]:
+        """Return the nodes that the page counts by state, and the error if the filter is invalid."""
+        if not any(wanted):
+            return everything, ""
+        try:
+            found = await self._frame.services.cluster.nodes(wanted._replace(state=()), stale=True)
+        except Invalid as error:
+            return [], "; ".join(each.message for each in error.errors)
+        return found, ""
+
+    async def _usable_join_tokens(self, caller: Caller) -> list[JoinTokenView]:
+        if not caller.may("admin"):
+            return []
+        tokens = await self._frame.services.join_tokens.unexpired(caller, Input())
+        return [token for token in tokens.items if token.uses_left != 0]
 
     async def drain(self, request: web.Request) -> web.Response:
         """Drain all nodes that match the filter."""
