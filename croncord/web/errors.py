@@ -67,6 +67,11 @@ class UnsupportedMedia(CronCordError):
     exit_code = 2
 
 
+def invalid_fields(error: Exception | None) -> tuple[FieldError, ...]:
+    """Return the fields that an error names. Only `Invalid` names any."""
+    return error.errors if isinstance(error, Invalid) else ()
+
+
 def problem_of(error: Exception) -> ProblemDetails:
     """Convert an exception to a problem. An unexpected one is logged with an error ID."""
     if isinstance(error, CronCordError):
@@ -78,7 +83,7 @@ def problem_of(error: Exception) -> ProblemDetails:
             hint=_shortened(error.hint),
             errors=[
                 FieldError(_shortened(it.field, _FIELD_CHARACTERS_MAX), _shortened(it.message))
-                for it in (error.errors[:_ERRORS_MAX] if isinstance(error, Invalid) else ())
+                for it in invalid_fields(error)[:_ERRORS_MAX]
             ],
             outcome="unknown" if isinstance(error, OutcomeUnknown) else "",
         )

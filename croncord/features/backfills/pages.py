@@ -17,6 +17,7 @@ from croncord.schedule.relative import past_instant
 from croncord.state.runs.backfills import TICKS_MAX
 from croncord.text.timestamps import iso_utc
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.detail import JOB_LINKS
@@ -112,7 +113,7 @@ class BackfillPages:
         started = RunsQuery(
             job=job.id, trigger=("backfill",), state=_NOT_QUEUED, limit=_RUNS_SHOWN, stale="allow"
         )
-        invalid = error.errors if isinstance(error, Invalid) else ()
+        invalid = invalid_fields(error)
         context = {
             "job": job,
             "active": active.items,

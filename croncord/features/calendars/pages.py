@@ -26,6 +26,7 @@ from croncord.schedule import zone_info, zone_names
 from croncord.service.auth.rbac import Caller
 from croncord.text.timestamps import iso_utc
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.format import instant
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -216,7 +217,7 @@ class CalendarPages:
         spec: CalendarSpec | None = None,
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        for field_error in error.errors if isinstance(error, Invalid) else ():
+        for field_error in invalid_fields(error):
             name = {"text": "file", "url": "value"}.get(field_error.field, field_error.field)
             errors.setdefault(name if name in _NAMES else "", []).append(field_error.message)
         context = {

@@ -7,17 +7,18 @@ with matches, and finally a summary that names any unreachable nodes.
 import re
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from aiohttp import web
 
-from croncord.errors import CronCordError, Invalid, NotFound
+from croncord.errors import CronCordError, NotFound
 from croncord.features.search.operations import Hit, SearchQuery
 from croncord.features.search.service import Result, SearchService, Summary
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.text.ansi import plain_text
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.pages.time_range import TimeRange, time_range
@@ -106,7 +107,6 @@ class LogSearch:
 
     def _search(self, request: web.Request, period: TimeRange) -> AsyncGenerator[Result, None]:
         caller, query = auth.caller(request), request.query
-        stream = query.get("stream", "")
         wanted = SearchQuery(
             q=query.get("q", ""),
             regex=bool(query.get("regex")),
@@ -116,7 +116,7 @@ class LogSearch:
             ignore_case=not query.get("case"),
             node=query.get("node", ""),
             run=query.get("run", ""),
-            stream="stdout" if stream == "stdout" else "stderr" if stream == "stderr" else "",
+            stream=_stream_named(query.get("stream", "")),
             since=period.since,
             until=period.until,
             limit=SIZE,
@@ -212,9 +212,18 @@ class LogSearch:
         return (self._frame.fragment(request, template, context).text or "").encode()
 
 
+def _stream_named(name: str) -> Literal["", "stdout", "stderr"]:
+    """Return the stream to search. Any other name selects both."""
+    match name:
+        case "stdout" | "stderr":
+            return name
+        case _:
+            return ""
+
+
 def _problems(error: CronCordError | None) -> dict[str, str]:
     """Return the validation errors by field."""
-    return {each.field: each.message for each in error.errors} if isinstance(error, Invalid) else {}
+    return {each.field: each.message for each in invalid_fields(error)}
 
 
 def _around(hit: Hit) -> list[Line]:

@@ -9,6 +9,7 @@ from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Json
 from croncord.operations import webhooks as ops
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.query import job_path
@@ -67,7 +68,7 @@ class WebhooksPage:
     ) -> web.Response:
         caller, ref = auth.caller(request), request.match_info["job"]
         errors: dict[str, list[str]] = {}
-        for each in error.errors if isinstance(error, Invalid) else ():
+        for each in invalid_fields(error):
             errors.setdefault(each.field, []).append(each.message)
         can_respect_pauses = self._frame.services.replica.state.has(Rule.WEBHOOKS_RESPECT_PAUSES)
         context = {

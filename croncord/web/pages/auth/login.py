@@ -12,6 +12,7 @@ from croncord.errors import (
 )
 from croncord.operations.auth import UserRef
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.forms import form_of
 from croncord.web.pages.auth.resubmit import carried_in
 from croncord.web.pages.auth.sign_in_form import show_sign_in
@@ -120,7 +121,7 @@ class LoginPages:
         error: CronCordError | None = None,
         usable: bool = True,
     ) -> web.Response:
-        fields = {e.field: e.message for e in error.errors} if isinstance(error, Invalid) else {}
+        fields = {e.field: e.message for e in invalid_fields(error)}
         context = {
             "secret": secret,
             "name": name,

@@ -17,6 +17,7 @@ from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.plans.bulk_patch import change_errors
 from croncord.text.parsing import parse_list, parse_seconds, quoted
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.format import duration
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame
@@ -73,7 +74,7 @@ class BulkEditPages:
         except CronCordError as caught:
             error = caught
         errors: dict[str, list[str]] = {}
-        for it in error.errors if isinstance(error, Invalid) else ():
+        for it in invalid_fields(error):
             errors.setdefault(it.field if it.field in typed else "", []).append(it.message)
         suggestions = await self._suggestions(caller, jobs)
         context |= {"jobs": jobs, "error": error, "errors": errors, "suggestions": suggestions}
@@ -159,17 +160,23 @@ def _changes(typed: Mapping[str, str]) -> ops.BulkChanges:
     return changes
 
 
+def _outcome_of(job: ops.EditedJob) -> Outcome:
+    """Return the job's error or else its changes, with the form's titles for the field names."""
+    if job.error:
+        field, colon, message = job.error.partition(": ")
+        return Outcome((), f"{TITLES.get(field, field)}{colon}{message}", tuple(job.warnings))
+    diff = tuple(
+        (TITLES.get(it.field, it.field), _text(it.field, it.before), _text(it.field, it.after))
+        for it in job.diff
+    )
+    return Outcome(diff, "", tuple(job.warnings))
+
+
 def _grouped(jobs: Iterable[ops.EditedJob]) -> list[tuple[Outcome, list[str]]]:
     """Return the names of the jobs by outcome, those with warnings first."""
     names: dict[Outcome, list[str]] = {}
     for job in jobs:
-        diff = tuple(
-            (TITLES.get(it.field, it.field), _text(it.field, it.before), _text(it.field, it.after))
-            for it in (() if job.error else job.diff)
-        )
-        field, colon, message = (job.error or "").partition(": ")
-        error = f"{TITLES.get(field, field)}{colon}{message}"
-        names.setdefault(Outcome(diff, error, tuple(job.warnings)), []).append(job.job)
+        names.setdefault(_outcome_of(job), []).append(job.job)
     return sorted(names.items(), key=lambda group: not group[0].warnings)
 
 

@@ -19,6 +19,7 @@ from croncord.service.lookup import find_job
 from croncord.service.runs.input_files import Files
 from croncord.service.state_client import require_startable
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.forms import Form, files_of, form_of
 from croncord.web.pages.auth.resubmit import LACKS, SECRET
 from croncord.web.pages.frame import Frame, see_other
@@ -181,7 +182,7 @@ class StartFormPage:
         error: Invalid | None = None,
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        for field_error in error.errors if error else ():
+        for field_error in invalid_fields(error):
             errors.setdefault(field_error.field, []).append(field_error.message)
         services, kept = self._frame.services, {}
         kept_secrets: list[str] = []
