@@ -159,8 +159,12 @@ def cookie_name(request: web.Request) -> str:
     """Return a cluster-specific cookie name: browsers share cookies between a host's ports."""
     cluster_id = request.app[SERVICES].replica.state.cluster_id
     visit = visit_of(request)
-    # Browsers accept `__Host-` only for the path `/`.
-    prefix = ("__Secure-" if visit.root else "__Host-") if visit.is_https else ""
+    if not visit.is_https:
+        prefix = ""
+    elif visit.root:
+        prefix = "__Secure-"  # browsers accept `__Host-` only for the path `/`
+    else:
+        prefix = "__Host-"
     return f"{prefix}croncord_{hashlib.sha256(cluster_id.encode()).hexdigest()[:8]}"
 
 

@@ -153,7 +153,12 @@ def meter(share: float | None, *, label: str) -> Markup:
     if share is None:
         return Markup("")
     filled = round(max(0.0, min(1.0, share)) * 100, 1)
-    tone = "bad" if filled >= 95 else "warn" if filled >= 85 else "calm"
+    if filled >= 95:
+        tone = "bad"
+    elif filled >= 85:
+        tone = "warn"
+    else:
+        tone = "calm"
     return Markup(
         '<svg class="meter t-{tone}" role="img" aria-label="{label}" width="64" height="6"'
         ' viewBox="0 0 100 6" preserveAspectRatio="none"><path class="mx" d="M0 0h100v6H0z"/>'

@@ -310,7 +310,12 @@ def offset_words(milliseconds: float | None) -> str:
     if milliseconds is None:
         return "–"
     size = abs(milliseconds)
-    sign = "−" if milliseconds < 0 else "+" if size >= 0.5 else ""
+    if milliseconds < 0:
+        sign = "−"
+    elif size >= 0.5:
+        sign = "+"
+    else:
+        sign = ""  # it is shown as 0 ms
     if size >= 120_000:
         return f"{sign}{duration(size / 1000)}"
     return f"{sign}{size / 1000:.1f} s" if size >= 1000 else f"{sign}{size:.0f} ms"
@@ -319,11 +324,10 @@ def offset_words(milliseconds: float | None) -> str:
 def sentence(text: str) -> str:
     """Capitalize an error message and end it with a period."""
     text = text.strip()
-    return (
-        f"{text[:1].upper()}{text[1:]}{'' if text.endswith(('.', '!', '?')) else '.'}"
-        if text
-        else ""
-    )
+    if not text:
+        return ""
+    period = "" if text.endswith((".", "!", "?")) else "."
+    return f"{text[:1].upper()}{text[1:]}{period}"
 
 
 def notice_kind(kind: str) -> str:

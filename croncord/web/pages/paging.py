@@ -60,6 +60,11 @@ def shown(
         next_url = address(
             path, kept, cursor=following, at=start + count, trail=".".join(steps[-_TRAIL_MAX:])
         )
-    of = f" of {total:,}" if total is not None else " and more" if following else ""
+    if total is not None:
+        of = f" of {total:,}"
+    elif following:
+        of = " and more"
+    else:
+        of = ""
     words = f"{start + 1:,}–{start + count:,}{of}" if count else "0"
     return Pager(words=words, previous=previous, next=next_url)

@@ -43,5 +43,10 @@ async def show_sign_in(
         "password_sign_in": frame.services.policy.password_sign_in,
         "methods": await frame.slot(request, SIGN_IN_METHODS, AfterSignIn(next_path, carried)),
     }
-    status = error.status if error else web.HTTPUnauthorized.status_code if carried else 200
+    if error:
+        status = error.status
+    elif carried:
+        status = web.HTTPUnauthorized.status_code
+    else:
+        status = 200
     return await frame.page(request, "login.html", context, status=status)

@@ -73,11 +73,12 @@ def _diff_lines(unified: Sequence[str], limit: int) -> list[DiffLine]:
     for line in unified[2:]:
         if line.startswith("@@"):
             found.append(DiffLine("gap", line))
+        elif line.startswith("+"):
+            found.append(DiffLine("add", line[1:]))
+        elif line.startswith("-"):
+            found.append(DiffLine("del", line[1:]))
         else:
-            kind: Literal["add", "del", "same"] = (
-                "add" if line[0] == "+" else "del" if line[0] == "-" else "same"
-            )
-            found.append(DiffLine(kind, line[1:]))
+            found.append(DiffLine("same", line[1:]))
         if len(found) >= limit:
             found.append(DiffLine("gap", "more lines differ"))
             break
