@@ -70,23 +70,37 @@ def describe_changes(before: Job, after: Job) -> Iterator[str]:
 
 
 def _change(name: str, old: Any, new: Any) -> str:
+    """Summarize how a field has changed, such as `60 -> 120` or `added nightly`."""
     if name == "script":
-        return "replaced" if old and new else "added" if new else "removed"
+        if old and new:
+            return "replaced"
+        return "added" if new else "removed"
+    old, new = _comparable(name, old), _comparable(name, new)
+    if isinstance(new, list | dict):
+        return _changed_entries(old, new)
+    return " -> ".join("none" if it in (None, "") else fmt.cell(it) for it in (old, new))
+
+
+def _comparable(name: str, value: Any) -> Any:
+    """Return a field's value as a single value, a list of texts, or a dictionary by name."""
     if name == "parameters":
-        old, new = ({it["name"]: it for it in value} for value in (old, new))
-    elif name == "after":
-        old, new = ([f"{it['job']}:{it['on']}" for it in value] for value in (old, new))
-    elif name == "wait_for":
-        old, new = ([*map(wait_condition_text, value)] for value in (old, new))
-    elif name in ARGUMENT_LISTS:
-        old, new = command_text(old), command_text(new)
-    elif name == "schedule":
-        old, new = ([value] if isinstance(value, str) else value for value in (old, new))
-    if not isinstance(new, list | dict):
-        return " -> ".join("none" if it in (None, "") else fmt.cell(it) for it in (old, new))
+        return {it["name"]: it for it in value}
+    if name == "after":
+        return [f"{it['job']}:{it['on']}" for it in value]
+    if name == "wait_for":
+        return [wait_condition_text(it) for it in value]
+    if name in ARGUMENT_LISTS:
+        return command_text(value)
+    if name == "schedule" and isinstance(value, str):
+        return [value]
+    return value
+
+
+def _changed_entries(old: Any, new: list[Any] | dict[str, Any]) -> str:
     groups = {
         "added": [it for it in new if it not in old],
         "removed": [it for it in old if it not in new],
-        "changed": [it for it in new if isinstance(new, dict) and new[it] != old.get(it, new[it])],
     }
+    if isinstance(new, dict):
+        groups["changed"] = [key for key in new if key in old and new[key] != old[key]]
     return "; ".join(f"{verb} {fmt.cell(it)}" for verb, it in groups.items() if it) or "reordered"
