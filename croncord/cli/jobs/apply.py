@@ -87,8 +87,7 @@ async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
     else:
         print_plan(plan, brief=True)
     if plan.errors:
-        count = fmt.plural(len({it.job for it in plan.errors}), "rejected change")
-        note(f"Nothing {'would be' if args.dry_run else 'was'} changed, because of {count}.")
+        _note_rejection(plan, is_dry_run=args.dry_run)
         if args.json:  # a node's plan omits the rejected jobs
             shown = {it.job: it for it in plan.items}
             changes = compare(files, request.body, await jobs_by_name(client))
@@ -103,17 +102,30 @@ async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
         note("Nothing was changed.")
         return 1
     saving = Saving(client, files, plan.items, override=args.override)
+    await _save_and_report(saving, plan, is_atomic=is_atomic, as_json=args.json)
+    if saving.done:
+        await note_unconfirmed(client, jobs={*saving.done})
+    return 1 if saving.errors else 0
+
+
+def _note_rejection(plan: plans.Plan, *, is_dry_run: bool) -> None:
+    count = fmt.plural(len({it.job for it in plan.errors}), "rejected change")
+    note(f"Nothing {'would be' if is_dry_run else 'was'} changed, because of {count}.")
+
+
+async def _save_and_report(
+    saving: Saving, plan: plans.Plan, *, is_atomic: bool, as_json: bool
+) -> None:
+    """Save the changes, and print the result. JSON is also printed if saving is interrupted."""
     unchanged = [it.job for it in plan.items if it.change == "unchanged"]
     try:
         await saving.run(is_atomic=is_atomic)
     finally:
-        if args.json:
+        if as_json:
             _print_rows(plan.items, saving.errors, {*saving.done, *unchanged})
-    if (total := len(plan.items) - len(unchanged)) and not args.json:
+    total = len(plan.items) - len(unchanged)
+    if total and not as_json:
         echo(f"Applied {len(saving.done)} of {fmt.plural(total, 'change')}.")
-    if saving.done:
-        await note_unconfirmed(client, jobs={*saving.done})
-    return 1 if saving.errors else 0
 
 
 def _confirm_deletion(jobs: int) -> bool:
