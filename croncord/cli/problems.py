@@ -1,6 +1,7 @@
 """`croncord problem`: list and acknowledge open problems."""
 
 import argparse
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -70,13 +71,24 @@ def _print_problems(found: ops.OpenProblemPage) -> None:
     for it in found.items:
         heading = fmt.printable(f"{it.name} {it.summary}")
         echo(heading if it.acknowledged_at else paint(heading, "yellow"))
-        facts = (it.key, it.since and f"began {fmt.when(it.since, now)}", it.muted and "muted")
-        known = f"acknowledged by {it.acknowledged_by} {fmt.relative(it.acknowledged_at, now)}"
-        for line in (
-            ", ".join(fact for fact in facts if fact),
-            it.detail,
-            it.acknowledged_at and (f"{known}: {it.note}" if it.note else known),
-            it.advice and f"-> {it.advice}",
-        ):
-            if line:
-                echo(f"  {fmt.cell(line)}")
+        for line in _problem_details(it, now):
+            echo(f"  {fmt.cell(line)}")
+
+
+def _problem_details(problem: ops.OpenProblem, now: datetime) -> Iterator[str]:
+    """Yield the lines below a problem's heading."""
+    facts = [problem.key]
+    if problem.since:
+        facts.append(f"began {fmt.when(problem.since, now)}")
+    if problem.muted:
+        facts.append("muted")
+    if line := ", ".join(filter(None, facts)):
+        yield line
+    if problem.detail:
+        yield problem.detail
+    if problem.acknowledged_at:
+        ago = fmt.relative(problem.acknowledged_at, now)
+        known = f"acknowledged by {problem.acknowledged_by} {ago}"
+        yield f"{known}: {problem.note}" if problem.note else known
+    if problem.advice:
+        yield f"-> {problem.advice}"

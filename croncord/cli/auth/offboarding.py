@@ -18,5 +18,7 @@ async def remove_creator(
     except NotFound:  # a node before 0.4
         created = None
     await client.call(removal, ref)
-    for heading, names in created.value.summary(creator) if created else ():
+    if created is None:
+        return
+    for heading, names in created.value.summary(creator):
         note(f"{heading}: {', '.join(map(fmt.cell, names))}.")

@@ -294,8 +294,9 @@ def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
         )
     if len(run.outcome.runs) > 1:
         echo(f"Overall: {run.outcome.summary}.")
-        for line in failed_members(run) if run.group else ():
-            echo(line)
+        if run.group:
+            for line in failed_members(run):
+                echo(line)
     if change and change.is_changed:
         before = fmt.printable(f"{change.from_image} ({change.from_digest})")
         echo(f"The image changed since the last success, which used {before}.")

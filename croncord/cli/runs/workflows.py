@@ -120,9 +120,13 @@ def _step_details(part: FlowPart, run: RunView | None) -> str:
         return ""
     if run.reason == "warning" and run.messages.warnings:
         return f"warning: {run.messages.warnings[-1]}"
-    signal, code = run.signal, run.exit_code
     reason = reason_words(run.reason)
-    ended = f"signal {signal}" if signal else f"exit {code}" if code else ""
+    if run.signal:
+        ended = f"signal {run.signal}"
+    elif run.exit_code:
+        ended = f"exit {run.exit_code}"
+    else:
+        ended = ""
     has_cause = run.reason not in (None, "dependency_failed")
     detail = run.detail if has_cause and not run.started_at else ""
     return ": ".join(filter(None, (reason, ended, run.error or last_line(run.excerpt) or detail)))
