@@ -53,24 +53,13 @@ def find_connection(
     Raises ConfigError for an invalid URL or an unreadable file.
     """
     data_dir = local_data_dir(environment)
-    local_ca = data_dir / "ca.pem"
     local_url = _read_local_file(data_dir / "address")
-    given = url or environment.get("CRONCORD_URL") or local_url or DEFAULT_URL
-    urls = tuple(_parse_url(part.strip()) for part in given.split(",") if part.strip())
-    if not urls:
-        raise ConfigError(
-            f"{given!r} contains no URL", hint=f"Specify a node URL, such as {DEFAULT_URL}."
-        )
-    chosen = token or environment.get("CRONCORD_TOKEN") or ""
-    if not chosen and (file := environment.get("CRONCORD_TOKEN_FILE")):
-        chosen = _read_token(Path(file))
+    urls = _parse_urls(url or environment.get("CRONCORD_URL") or local_url or DEFAULT_URL)
+    chosen = token or _token_from(environment)
     local = "" if chosen else _read_local_file(data_dir / "admin.token")
     tls = None
     if any(url.scheme == "https" for url in urls):
-        given_ca = ca or environment.get("CRONCORD_CA_FILE")
-        tls = _trust(Path(given_ca), alone=True) if given_ca else None
-        if tls is None and _exists(local_ca):
-            tls = _trust(local_ca, alone=False)
+        tls = _tls_context(ca or environment.get("CRONCORD_CA_FILE"), data_dir / "ca.pem")
     remote = [it.origin() for it in urls if not _is_local_node(it, local_url)]
     return Connection(
         urls=urls,
@@ -106,6 +95,15 @@ def _exists(path: Path) -> bool:
         return False  # another user's directory
 
 
+def _tls_context(given_ca: str | None, local_ca: Path) -> ssl.SSLContext | None:
+    """Trust only a given CA, or else the system's CAs and that of the local node, if any."""
+    if given_ca:
+        return _trust(Path(given_ca), alone=True)
+    if _exists(local_ca):
+        return _trust(local_ca, alone=False)
+    return None
+
+
 def _trust(path: Path, *, alone: bool) -> ssl.SSLContext:
     try:
         return client_context(path, system_cas=not alone)
@@ -125,6 +123,15 @@ def local_data_dir(environment: Mapping[str, str]) -> Path:
     return Path(environment.get("CRONCORD_DATA_DIR") or default_data_dir(environment))
 
 
+def _parse_urls(text: str) -> tuple[URL, ...]:
+    urls = tuple(_parse_url(part.strip()) for part in text.split(",") if part.strip())
+    if not urls:
+        raise ConfigError(
+            f"{text!r} contains no URL", hint=f"Specify a node URL, such as {DEFAULT_URL}."
+        )
+    return urls
+
+
 def _parse_url(text: str) -> URL:
     try:
         url = URL(text)
@@ -139,8 +146,12 @@ def _parse_url(text: str) -> URL:
     return url.origin().with_path(prefix_of_path(url.path))
 
 
-def _read_token(path: Path) -> str:
-    return read_key_file(path, "CRONCORD_TOKEN_FILE")
+def _token_from(environment: Mapping[str, str]) -> str:
+    if token := environment.get("CRONCORD_TOKEN"):
+        return token
+    if file := environment.get("CRONCORD_TOKEN_FILE"):
+        return read_key_file(Path(file), "CRONCORD_TOKEN_FILE")
+    return ""
 
 
 def _read_local_file(path: Path) -> str:

@@ -57,13 +57,20 @@ def _problem(body: bytes) -> dict[str, Any] | None:
     return value if isinstance(value, dict) and "title" in value else None
 
 
-def _invalid(problem: dict[str, Any], detail: str, hint: str) -> CronCordError:
+def _listed_fields(problem: dict[str, Any]) -> list[FieldError]:
+    """Return the invalid fields of a response, ignoring whatever is malformed."""
     listed = problem.get("errors")
-    fields = [
-        FieldError(str(e.get("field", "")), str(e.get("message", "")))
-        for e in (listed if isinstance(listed, list) else [])
-        if isinstance(e, dict)
+    if not isinstance(listed, list):
+        return []
+    return [
+        FieldError(str(it.get("field", "")), str(it.get("message", "")))
+        for it in listed
+        if isinstance(it, dict)
     ]
+
+
+def _invalid(problem: dict[str, Any], detail: str, hint: str) -> CronCordError:
+    fields = _listed_fields(problem)
     if repeated := [it.field for it in fields if it.field.endswith(SEVERAL)]:
         option = f"--{repeated[0].removesuffix(SEVERAL)}"
         return Invalid(
