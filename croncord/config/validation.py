@@ -24,6 +24,7 @@ from croncord.net.addresses import (
 )
 
 _SHUTDOWN_WAIT_SECONDS_MAX = 7 * 86_400
+_TLS_FILES = ("tls_cert", "tls_key", "tls_ca")
 
 
 def check(settings: Settings) -> None:
@@ -194,12 +195,26 @@ def _check_allowed_hosts(hosts: Sequence[str]) -> None:
 
 
 def _check_tls(settings: Settings) -> None:
-    files = {key: getattr(settings, key) for key in ("tls_cert", "tls_key", "tls_ca")}
-    missing = [key for key, path in files.items() if path is None]
-    given = [key for key in files if key not in missing]
+    given = [key for key in _TLS_FILES if getattr(settings, key) is not None]
     has_cluster_ca = bool(settings.join) or (settings.data_dir / "cluster-ca.pem").exists()
-    only_verifies = (settings.role == "worker" or settings.tls_auto) and given == ["tls_ca"]
-    if settings.tls_auto and given and not only_verifies:
+    _check_automatic_tls(settings, given)
+    if given:
+        _check_tls_files(settings, given, has_cluster_ca=has_cluster_ca)
+    elif not settings.tls_auto and settings.tls_mode == "allow":
+        raise ConfigError(
+            "tls_mode is allow, but no TLS certificate is configured",
+            hint="Set tls_cert, tls_key and tls_ca. Create the files with `croncord cluster init-tls`.",
+        )
+    if settings.advertise_http and not settings.advertise_http.startswith(WEB_SCHEMES):
+        raise ConfigError(
+            f"advertise_http: {settings.advertise_http!r} is not an HTTP or HTTPS URL",
+            hint="Example: https://n1.example.com:8470",
+        )
+
+
+def _check_automatic_tls(settings: Settings, given: list[str]) -> None:
+    """Reject the settings that contradict `tls_auto` or need it. `given` are the TLS files set."""
+    if settings.tls_auto and given and given != ["tls_ca"]:
         raise ConfigError(
             f"tls_auto and {given[0]} cannot be used together",
             hint="Remove tls_auto to use your own certificate, or remove tls_cert and tls_key.",
@@ -214,20 +229,19 @@ def _check_tls(settings: Settings) -> None:
             "tls_host is set, but tls_auto is not",
             hint="Set tls_auto, or list the names in allowed_host instead.",
         )
-    if given and missing and not (missing == ["tls_ca"] and has_cluster_ca) and not only_verifies:
+
+
+def _check_tls_files(settings: Settings, given: list[str], *, has_cluster_ca: bool) -> None:
+    """Require all three TLS files if one is set, with two exceptions."""
+    missing = [key for key in _TLS_FILES if key not in given]
+    if given == ["tls_ca"] and (settings.role == "worker" or settings.tls_auto):
+        return  # a worker only verifies the members, and `tls_auto` issues the certificate
+    if missing == ["tls_ca"] and has_cluster_ca:
+        return  # the node has the cluster's CA, or gets it when it joins
+    if missing:
         raise ConfigError(
             f"{given[0]} is set, but {' and '.join(missing)} {_is_or_are(missing)} not",
             hint="Set tls_cert, tls_key and tls_ca together. Create the files with `croncord cluster init-tls`.",
-        )
-    if not given and not settings.tls_auto and settings.tls_mode == "allow":
-        raise ConfigError(
-            "tls_mode is allow, but no TLS certificate is configured",
-            hint="Set tls_cert, tls_key and tls_ca. Create the files with `croncord cluster init-tls`.",
-        )
-    if settings.advertise_http and not settings.advertise_http.startswith(WEB_SCHEMES):
-        raise ConfigError(
-            f"advertise_http: {settings.advertise_http!r} is not an HTTP or HTTPS URL",
-            hint="Example: https://n1.example.com:8470",
         )
 
 
