@@ -41,10 +41,15 @@ def health_of(cluster: ClusterView) -> Health:
 def judge(cluster: ClusterFacts) -> Health:
     """Evaluate the response of `GET /api/v1/cluster`."""
     checks = tuple(_checks(cluster))
-    worst = {check.verdict for check in checks if check.check != "spare"}
-    verdict: Verdict = "bad" if "bad" in worst else "warning" if "warning" in worst else "ok"
     title, detail = _summary(cluster, checks)
-    return Health(verdict, title, f"{detail}.", checks)
+    return Health(_worst_verdict(checks), title, f"{detail}.", checks)
+
+
+def _worst_verdict(checks: Sequence[HealthCheck]) -> Verdict:
+    verdicts = {check.verdict for check in checks if check.check != "spare"}
+    if "bad" in verdicts:
+        return "bad"
+    return "warning" if "warning" in verdicts else "ok"
 
 
 def has_leader(cluster: ClusterFacts) -> bool:
@@ -74,6 +79,7 @@ def _absent_voters(cluster: ClusterFacts) -> int:
 
 
 def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str, str]:
+    """Return the title and the detail of the cluster's health, which name its worst problem."""
     nodes = [node for node in cluster.nodes if is_expected(node)]
     down = [node.name for node in nodes if node.state == "down"]
     up = f"{len(nodes) - len(down)} of {plural(len(nodes), 'node')} up"
@@ -90,23 +96,29 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
         else "cannot tolerate a node failure"
     )
     if down:
-        who = ", ".join(down) if len(down) <= NAMES_SHOWN else f"{len(down)} nodes"
-        title = f"{who} {'is' if len(down) == 1 else 'are'} down"
-        return title, f"{leads}, {tolerates}"
+        return _down_title(down), f"{leads}, {tolerates}"
     problems = [it for it in checks if it.verdict != "ok" and it.check != "spare"]
     if not problems:
         return cluster.problems_title or "Healthy", f"{leads}, {tolerates}"
     worst, *others = sorted(problems, key=lambda check: check.verdict != "bad")
     other_checks = dict.fromkeys(it.check for it in others)
     more = f"; also check: {', '.join(other_checks)}" if other_checks else ""
-    jobs = len(cluster.troubled_jobs)
-    if worst.verdict != "bad" and any(worst.check == it.check.check for it in cluster.problems):
-        title = cluster.problems_title
-    elif worst.check == "jobs":  # from an older release
-        title = f"{plural(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
-    else:
-        title = "Needs attention"
-    return title, f"{worst.message}{more}; {leads}, {tolerates}"
+    return _problem_title(cluster, worst), f"{worst.message}{more}; {leads}, {tolerates}"
+
+
+def _down_title(names: Sequence[str]) -> str:
+    who = ", ".join(names) if len(names) <= NAMES_SHOWN else f"{len(names)} nodes"
+    return f"{who} {'is' if len(names) == 1 else 'are'} down"
+
+
+def _problem_title(cluster: ClusterFacts, worst: HealthCheck) -> str:
+    is_open_problem = any(worst.check == it.check.check for it in cluster.problems)
+    if is_open_problem and worst.verdict != "bad":
+        return cluster.problems_title
+    if worst.check == "jobs":  # from an older release
+        jobs = len(cluster.troubled_jobs)
+        return f"{plural(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
+    return "Needs attention"
 
 
 def _without_a_leader(cluster: ClusterFacts, summary: str, up: str) -> tuple[str, str]:
@@ -137,20 +149,16 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
         summary += f" ({cluster.pause_note})" if cluster.pause_note else ""
         yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
     waits_for_mounts = any(it.check == MOUNTS for node in present for it in node.checks)
+    all_up = "every node is reachable" + ("" if waits_for_mounts else " and accepts runs")
+    yield from _up(nodes, can_remove=has_leader(cluster)) or [HealthCheck("nodes", "ok", all_up)]
     for check, run_check, ok_message in (
-        (
-            "nodes",
-            partial(_up, can_remove=has_leader(cluster)),
-            "every node is reachable" + ("" if waits_for_mounts else " and accepts runs"),
-        ),
         ("clocks", _clocks, f"no clock is more than {CLOCK_WARNING_MS} ms off"),
         ("versions", _versions, "every node runs the same version"),
         ("time zones", partial(_zones, cluster), "all members use the same time zone rules"),
         ("disks", _disks, f"no disk is more than {DISK_WARNING_PERCENT} % full"),
         ("copies of the state", _lag, "every node is up to date with the replicated state"),
     ):
-        found = run_check(nodes if check == "nodes" else present)
-        yield from found or [HealthCheck(check, "ok", ok_message)]
+        yield from run_check(present) or [HealthCheck(check, "ok", ok_message)]
     yield from _ticks(cluster)
     yield from _stranded(cluster)
     yield from _delay(cluster)
