@@ -178,10 +178,13 @@ def _month_names(months: Sequence[int]) -> str:
 def _positions(numbers: Iterable[int]) -> str:
     """List positions, of which the negative ones count from the end: "5th and 2nd-last"."""
     ordered = sorted(numbers, key=lambda n: (n < 0, n))
-    words = [
-        _ordinal(n) if n > 0 else f"{_ordinal(-n)}-last" if n < -1 else "last" for n in ordered
-    ]
-    return _listed(words, ordered)
+    return _listed([_position(n) for n in ordered], ordered)
+
+
+def _position(number: int) -> str:
+    if number > 0:
+        return _ordinal(number)
+    return f"{_ordinal(-number)}-last" if number < -1 else "last"
 
 
 def _cron(table: CronTable) -> str:
@@ -280,24 +283,23 @@ def _days(rule: DayRule) -> str:
     if rule.every_day:
         return ""
     months = [m for m in range(1, 13) if rule.months >> m & 1]
+    in_months = "" if len(months) == 12 else f" in {_spans(months, MONTH_NAMES, 1)}"
     by_day = _by_day(rule) if rule.days_restricted else ""
     by_weekday = _by_weekday(rule) if rule.weekdays_restricted else ""
-    if not rule.both and not (by_day and by_weekday):
-        by_day = by_weekday = ""  # either field matches every date
-    if by_day and not by_weekday and rule.days and not (rule.last_day or rule.nearest):
-        return _dates(rule, months)
-    in_months = "" if len(months) == 12 else f"in {_spans(months, MONTH_NAMES, 1)}"
     if by_day and by_weekday:
-        if not rule.both:
-            days = f"on {by_day} of the month, and also on {by_weekday}"
-        else:
+        if rule.both:
             days = f"on {by_day} of the month, but only if it is {_single(rule)}"
-        return f"{days}, {in_months}" if in_months else days
-    if by_day:
-        return f"on {by_day} of {_spans(months, MONTH_NAMES, 1) if in_months else 'the month'}"
+        else:
+            days = f"on {by_day} of the month, and also on {by_weekday}"
+        return f"{days},{in_months}" if in_months else days
+    # If either field suffices, the unrestricted one matches every date, as in `0 0 1-31 6 mon`.
+    if not rule.both or not (by_day or by_weekday):
+        return f"every day{in_months}"
     if by_weekday:
-        return f"on {by_weekday}" + (f" {in_months}" if in_months else "")
-    return f"every day {in_months}"
+        return f"on {by_weekday}{in_months}"
+    if rule.last_day or rule.nearest:
+        return f"on {by_day} of {_spans(months, MONTH_NAMES, 1) if in_months else 'the month'}"
+    return _dates(rule, months)
 
 
 def _dates(rule: DayRule, months: Sequence[int]) -> str:

@@ -74,7 +74,9 @@ def _plain_notes(expr: str, text: str, hash_key: str) -> list[str]:
     table = cron_table(text)
     columns = text.split()
     by_field = dict(zip(FIELDS[-len(columns) :], columns, strict=True))
-    notes = [_SPREAD if hash_key else _APPROXIMATE] if is_spread(expr) else []
+    notes = []
+    if is_spread(expr):
+        notes.append(_SPREAD if hash_key else _APPROXIMATE)
     notes += _day_notes(table.rule, by_field)
     notes += [note for field, column in by_field.items() for note in _step_notes(field, column)]
     notes += _frequency_notes(table, by_field)

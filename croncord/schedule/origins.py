@@ -123,7 +123,12 @@ def _landing(table: DayTable, origin: Origin) -> Landing | None:
 
 
 def _members(schedule: Schedule) -> Iterator[tuple[CronSchedule, DayTable]]:
-    for it in schedule.members if isinstance(schedule, UnionSchedule) else (schedule,):
+    """Yield the parts of a schedule that use business days, each with its table."""
+    if isinstance(schedule, UnionSchedule):
+        members = schedule.members
+    else:
+        members = frozenset({schedule})
+    for it in members:
         if (
             isinstance(it, CronSchedule)
             and isinstance(it.table, DayTable)

@@ -88,18 +88,23 @@ def _days_of_year(parts: DayParts, year: int) -> int:
     from dateutil import rrule  # type: ignore[import-untyped]  # noqa: PLC0415  # start-up time
 
     start = date(year, 1, 1)
-    plain = [rrule.weekday(day) for day, n in parts.weekdays if not n]
-    numbered = [rrule.weekday(day, n) for day, n in parts.weekdays if n]
+    if parts.weekdays:
+        # Given both kinds of weekday at once, dateutil requires a date to match both.
+        plain = [rrule.weekday(day) for day, n in parts.weekdays if not n]
+        numbered = [rrule.weekday(day, n) for day, n in parts.weekdays if n]
+        weekday_groups = [group for group in (plain, numbered) if group]
+    else:
+        weekday_groups = [rrule.weekdays]
+    # With months given, numbered weekdays count within each month.
+    default_months = range(1, 13) if parts.unit == "month" else None
     mask = 0
-    # Given both kinds of weekday at once, dateutil requires a date to match both.
-    for weekdays in filter(None, (plain, numbered)) if parts.weekdays else [rrule.weekdays]:
+    for weekdays in weekday_groups:
         for found in rrule.rrule(
             rrule.YEARLY,
             dtstart=start,
             interval=MAXYEAR,  # ends after the first year even if nothing matches
             wkst=parts.week_start,
-            # With months given, numbered weekdays count within each month.
-            bymonth=parts.months or (range(1, 13) if parts.unit == "month" else None),
+            bymonth=parts.months or default_months,
             byweekno=parts.weeks or None,
             byyearday=parts.year_days or None,
             bymonthday=parts.month_days or None,
