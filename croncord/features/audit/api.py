@@ -70,7 +70,9 @@ async def verify(call: Call[VerifyQuery]) -> web.Response:
 
 def _accepted(request: web.Request) -> str:
     accept = request.headers.get("Accept", "")
-    return "ndjson" if NDJSON in accept else "csv" if CSV in accept else ""
+    if NDJSON in accept:
+        return "ndjson"
+    return "csv" if CSV in accept else ""
 
 
 async def _ndjson(entries: AsyncGenerator[AuditView, None]) -> AsyncIterator[bytes]:

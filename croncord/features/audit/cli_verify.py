@@ -96,7 +96,9 @@ async def _verify_cluster(client: Transport, args: argparse.Namespace) -> int:
             note("Keep the anchor outside the cluster, and pass it with --anchor next time.")
         elif is_altered:
             note("hint: See /docs/secure/audit#if-verification-fails in the manual.")
-    return 0 if result.intact else _ALTERED if is_altered else Unreachable.exit_code
+    if result.intact:
+        return 0
+    return _ALTERED if is_altered else Unreachable.exit_code
 
 
 def _print_report(name: str, report: ChainReport) -> None:

@@ -135,8 +135,11 @@ class BackupService:
             after = ""
             while cells := (await totals.page((day, after))).cells:
                 is_large = sum(len(cell) for _, cell in cells) > BODY_BYTES_MAX // 2
-                for part in [[it] for it in cells] if is_large else [cells]:
-                    yield BackupTotals(page=TotalsPage(day=day, cells=part))
+                if is_large:
+                    for cell in cells:
+                        yield BackupTotals(page=TotalsPage(day=day, cells=[cell]))
+                else:
+                    yield BackupTotals(page=TotalsPage(day=day, cells=cells))
                 after = cells[-1][0]
         if since := totals.complete_since():
             yield BackupTotals(complete_since_ms=milliseconds(since))
@@ -190,9 +193,8 @@ class BackupService:
             begin = OutputPiece(
                 run_id=run.id, attempt=number, offset=0, started_ms=started_ms, data=b""
             )
-            async for piece in self._output(
-                begin, replicas, Counter() if number in no_gap else gaps
-            ):
+            counted = Counter[str]() if number in no_gap else gaps
+            async for piece in self._output(begin, replicas, counted):
                 yield piece
 
     async def _output(

@@ -73,9 +73,10 @@ async def _delete_one(client: Transport, args: argparse.Namespace) -> int:
         await client.call(DELETE_JOB, JobDeletion(job=name, kill=args.kill, override=args.override))
     print_done(args, f"Deleted {fmt.cell(name)}.", job=name, state="deleted")
     quoted = fmt.printable(shlex.quote(name))
-    for job in result.items if result else ():
+    if result is not None:
         kill = f" To kill: croncord run kill {quoted} --all"
-        note_warnings(it + kill if it.endswith(ops.STILL_ACTIVE) else it for it in job.warnings)
+        for job in result.items:
+            note_warnings(it + kill if it.endswith(ops.STILL_ACTIVE) else it for it in job.warnings)
     await _finish(client, args, result, quoted)
     return 0
 
@@ -108,7 +109,9 @@ async def _delete_many(client: Transport, args: argparse.Namespace) -> int:
 
 def _note_other_warnings(result: ops.DeletionResult | None) -> None:
     """Print the warnings except those about active runs, which the list of jobs shows."""
-    for job in result.items if result else ():
+    if result is None:
+        return
+    for job in result.items:
         note_warnings((it for it in job.warnings if not it.endswith(ops.STILL_ACTIVE)), job.name)
 
 

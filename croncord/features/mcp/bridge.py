@@ -57,9 +57,15 @@ class _Bridge:
         except RpcError as error:
             _write(error.response_to(body))
             return
-        is_batched = isinstance(body, list)
+        if isinstance(body, list):
+            self._dispatch(body, is_batched=True)
+        else:
+            self._dispatch([body], is_batched=False)
+
+    def _dispatch(self, values: list[Any], *, is_batched: bool) -> None:
+        """Start to answer the messages of one line. Their responses are written together."""
         errors, requests = [], []
-        for value in body if is_batched else [body]:
+        for value in values:
             try:
                 message = protocol.read_message(value, is_batched=is_batched)
             except RpcError as error:

@@ -1,6 +1,6 @@
 """The replicated description of a commit that is not applied."""
 
-from typing import Final, TypeVar
+from typing import Final, Literal, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -26,15 +26,19 @@ def pending_commit(
 ) -> PendingCommit:
     """Describe a plan. `delay` is a temporary reason why it could not be applied."""
     plan = planned.plan
+    state: Literal["behind", "held", "failed"]
     if plan.errors:
+        state = "failed"
         text = f"has {plural(len(plan.errors), 'error')}: {error_text(plan.errors[0])}"
     elif planned.held:
+        state = "held"
         text = f"is held because {planned.held}"
     else:
+        state = "behind"
         text = f"is not applied yet: {delay or summary(plan).removesuffix('.')}"
     return PendingCommit(
         commit=commit,
-        state="failed" if plan.errors else "held" if planned.held else "behind",
+        state=state,
         message=shorten(f"commit {short_commit(commit)} {text}", _MESSAGE_MAX),
         plan=msgspec.json.encode(_shortened(_without_script_warnings(plan))),
         content=content,

@@ -22,16 +22,9 @@ def is_complete(claims: Mapping[str, Any], settings: Settings) -> bool:
 def user_from(claims: Mapping[str, Any], settings: Settings) -> ProviderUser:
     """Return the user. Raises Forbidden if there is no valid name or no role."""
     name = _name(claims, settings.oidc_name_claim)
-    claimed_groups = claims.get(settings.oidc_groups_claim, ())
-    groups = (
-        [claimed_groups]
-        if isinstance(claimed_groups, str)
-        else claimed_groups
-        if isinstance(claimed_groups, list)
-        else []
-    )
+    groups = _groups(claims, settings.oidc_groups_claim)
     default = None if settings.oidc_default_role == "none" else settings.oidc_default_role
-    reach = reach_of([str(group) for group in groups], settings.group_roles, default)
+    reach = reach_of(groups, settings.group_roles, default)
     if reach is None:
         raise Forbidden(
             f"{name} is not in any group that has a role in CronCord",
@@ -39,6 +32,16 @@ def user_from(claims: Mapping[str, Any], settings: Settings) -> ProviderUser:
         )
     account = Account(issuer=settings.oidc_issuer, subject=claims["sub"])
     return ProviderUser(account, name, reach.role, reach.grants)
+
+
+def _groups(claims: Mapping[str, Any], claim: str) -> list[str]:
+    """Return the user's groups. The claim is a list of names or a single name."""
+    value = claims.get(claim)
+    if isinstance(value, str):
+        return [value]
+    if isinstance(value, list):
+        return [str(group) for group in value]
+    return []
 
 
 def _name(claims: Mapping[str, Any], claim: str) -> str:

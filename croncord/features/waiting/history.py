@@ -99,7 +99,9 @@ class ResultSearch(LeaderTask):
     def _unsearched(self) -> Iterator[tuple[Job, date, DateResult]]:
         state = self._replica.state
         for job_id, days in state.waits.for_jobs.items():
-            for day in days if job_id in state.jobs else ():
+            if job_id not in state.jobs:
+                continue
+            for day in days:
                 known = date_result(state, job_id, day)
                 if not known.has_history or (job_id, day) not in self._searched:
                     yield state.jobs[job_id], day, known
