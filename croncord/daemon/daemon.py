@@ -108,6 +108,7 @@ from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.service import Services
 from croncord.service.cluster.admission import host_of
+from croncord.service.cluster.membership import MembershipService
 from croncord.service.cluster.shrinking import ShrinkService
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
@@ -569,7 +570,10 @@ class Daemon(BackgroundTasks):
         self._in_background("cache", self._services.cache.keep_dropping_unused(self._clock))
         self._in_background("audit-events", self._services.audit_events.run())
         shrinking = ShrinkService(
-            self._services.state_client, settings.name, self._services.membership, self._peers
+            self._services.state_client,
+            settings.name,
+            self._services.get(MembershipService),
+            self._peers,
         )
         receiver = ReportReceiver(
             self._replica, self._node_reports, self._dispatcher.report_arrived
@@ -679,7 +683,7 @@ class Daemon(BackgroundTasks):
     async def _become_worker(self) -> None:
         await become_worker(
             replica=self._replica,
-            membership=self._services.membership,
+            membership=self._services.get(MembershipService),
             keys=self._workers.keys,
             only_here=self._sole_copies(),
             agent=self._execution.agent,

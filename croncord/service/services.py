@@ -15,36 +15,22 @@ from croncord.protocol.script_syntax import SyntaxCheck
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
-from croncord.service.auth.offboarding import OffboardingService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.users import UserService
 from croncord.service.cluster.admission import AdmissionService
-from croncord.service.cluster.consistency import ConsistencyService
 from croncord.service.cluster.feature_level import LevelService
-from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.cluster.join_tokens import JoinTokenService
-from croncord.service.cluster.membership import MembershipService
-from croncord.service.cluster.node_secrets import NodeSecretsService
-from croncord.service.cluster.node_trust import NodeTrustService
 from croncord.service.cluster.service import ClusterService
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.events import EventFeed, EventListener
 from croncord.service.jobs.manual_runs import ManualRuns
 from croncord.service.jobs.service import JobService
-from croncord.service.jobs.tags import TagService
-from croncord.service.jobs.test_runs import JobTestService
-from croncord.service.jobs.timeline import TimelineService
-from croncord.service.jobs.why import WhyService
 from croncord.service.large_inputs import LargeInputs
 from croncord.service.live_pages import LivePages
 from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
-from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.service.plans.service import PlanService
-from croncord.service.problems.service import ProblemService
-from croncord.service.runs.approvals import ApprovalService
-from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.runs.failures import FailureService
 from croncord.service.runs.input_files import InputFileService
 from croncord.service.runs.reruns import RerunService
@@ -58,7 +44,11 @@ T = TypeVar("T")
 
 
 class Services:
-    """The core services, and the components that the services of features are built from."""
+    """The components of a node, and its most widely used services.
+
+    `get` builds every other service on first use. A service must be built here if it subscribes to
+    the replicated state, if it needs more than these attributes, or if one that is built here uses it.
+    """
 
     def __init__(
         self,
@@ -99,7 +89,6 @@ class Services:
         self.clock, self.ages = clock, ages or clock
         self.ledger, self.logs = ledger, logs
         self.audit, self.peers = audit, peers
-        # This member's open problems, by their kind in `KINDS`. Remove an entry to end it.
         self.vault = vault
         self.secret_stores = secret_stores
         self.workers = workers
@@ -119,16 +108,10 @@ class Services:
             self.cluster.not_ready,
             policy=policy,
         )
-        self.offboarding = OffboardingService(state_client, self.access, policy)
         self.level = LevelService(state_client)
-        self.membership = MembershipService(state_client, name)
         self.join_tokens = JoinTokenService(
             state_client, name, invitations, authority, tls_auto=bool(ca_with_key())
         )
-        self.job_checks = JobChecksService(state_client)
-        self.consistency = ConsistencyService(state_client, name, peers)
-        self.node_trust = NodeTrustService(state_client, self.cluster, vault)
-        self.node_secrets = NodeSecretsService(state_client, vault, node_reports)
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
         self.admission = AdmissionService(
             state_client, invitations, keys, authority, ca_with_key, abandoned=abandoned
@@ -145,14 +128,11 @@ class Services:
             name=name,
             node_reports=node_reports,
         )
-        self.approvals = ApprovalService(state_client, self.runs)
         self.flows = WorkflowService(state_client, ledger, self.runs, node_reports)
         self.reruns = RerunService(
             state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
         )
         self.failures = FailureService(state_client, ledger)
-        self.failure_actions = FailureActions(state_client, self.failures, self.reruns)
-        self.problems = ProblemService(state_client, self.failures, self.failure_actions)
         manual_runs = ManualRuns(
             state_client,
             self.runs,
@@ -163,18 +143,13 @@ class Services:
         )
         self.jobs = JobService(state_client, scripts, patterns, manual_runs)
         self.plans = PlanService(state_client, patterns, scripts)
-        self.bulk_edit = BulkEditService(state_client, patterns, self.plans, scripts)
-        self.tags = TagService(state_client)
-        self.trials = JobTestService(state_client, self.runs, patterns)
-        self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)
-        self.timeline = TimelineService(state_client, ledger)
         self._by_class: dict[Any, Any] = {
             type(it): it for it in (*vars(self).values(), self.jobs.checks)
         }
 
     def get(self, kind: type[T]) -> T:
-        """Return the service of that class. A feature's service is built on first use: `kind(self)`."""
+        """Return the service of that class. If there is none yet, build it as `kind(self)`."""
         if kind not in self._by_class:
             self._by_class[kind] = cast("Callable[[Services], T]", kind)(self)
         return cast("T", self._by_class[kind])

@@ -2,12 +2,14 @@
 
 import builtins
 import os
+import pkgutil
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from croncord.domain.feature_level import LEVEL
+from croncord.service import Services
 from tests.support.nodes.fleet import Fleet, FleetNode
 from tests.support.releases import Release
 from tests.support.run_with_release import import_from_release
@@ -20,6 +22,23 @@ NODE_LEVEL, CLIENT_LEVEL = map(int, os.environ["CRONCORD_TEST_LEVELS"].split())
 
 if not NODE_SOURCE:
     builtins.__import__ = import_from_release  # the old tests import names that have moved
+FORMER_ATTRIBUTES = {
+    "approvals": "runs.approvals:ApprovalService",
+    "bulk_edit": "plans.bulk_edit:BulkEditService",
+    "consistency": "cluster.consistency:ConsistencyService",
+    "failure_actions": "runs.failure_actions:FailureActions",
+    "job_checks": "cluster.job_checks:JobChecksService",
+    "membership": "cluster.membership:MembershipService",
+    "node_secrets": "cluster.node_secrets:NodeSecretsService",
+    "node_trust": "cluster.node_trust:NodeTrustService",
+    "offboarding": "auth.offboarding:OffboardingService",
+    "problems": "problems.service:ProblemService",
+    "tags": "jobs.tags:TagService",
+    "timeline": "jobs.timeline:TimelineService",
+    "trials": "jobs.test_runs:JobTestService",
+    "why": "jobs.why:WhyService",
+}
+"""The release's tests find these services as attributes of `Services`. Today's use `get`."""
 
 
 class Checkout(Release):
@@ -28,6 +47,9 @@ class Checkout(Release):
 
 def pytest_configure():
     if not NODE_SOURCE:
+        for name, path in FORMER_ATTRIBUTES.items():
+            kind = pkgutil.resolve_name(f"croncord.service.{path}")
+            setattr(Services, name, property(lambda services, kind=kind: services.get(kind)))
         return
     start, checkout = FleetNode.start, Checkout("", "", NODE_LEVEL)
 

@@ -30,6 +30,8 @@ from croncord.operations.jobs import JobQuery, JobsQuery, WhyQuery
 from croncord.operations.problems import ProblemsQuery
 from croncord.operations.runs import KillBody, RunKill, RunsQuery, RunView
 from croncord.operations.timeline import PreviewQuery
+from croncord.service.jobs.why import WhyService
+from croncord.service.problems.service import ProblemService
 from croncord.service.runs.views import with_outcome
 from croncord.text.ansi import plain_text, readable
 from croncord.web.api.endpoint import Call, I
@@ -109,7 +111,9 @@ async def cluster_status(call: Call[Input]) -> Json:
 
 @_tool("read", args.ListFailures, "List all that is wrong now, such as failing or late jobs.")
 async def list_problems(call: Call[args.ListFailures]) -> Json:
-    page = await call.services.problems.list(call.caller, ProblemsQuery(**asdict(call.input)))
+    page = await call.services.get(ProblemService).list(
+        call.caller, ProblemsQuery(**asdict(call.input))
+    )
     if not page.items:
         await _require_jobs(call, call.input.job, call.input.tag)
     problems = [
@@ -170,7 +174,9 @@ async def get_job(call: Call[args.GetJob]) -> Json:
     "and what happens next.",
 )
 async def why(call: Call[args.Why]) -> Json:
-    answer = await call.services.why.explain(call.caller, WhyQuery(**asdict(call.input)))
+    answer = await call.services.get(WhyService).explain(
+        call.caller, WhyQuery(**asdict(call.input))
+    )
     return {
         **_UNTRUSTED,
         **pick(answer, "job reason summary now"),

@@ -5,6 +5,7 @@ from croncord.features.waiting.operations import RELEASE_RUN
 from croncord.operations.runs import RunRef, RunView
 from croncord.service import Caller, Services
 from croncord.service.implements import implements
+from croncord.service.runs.approvals import ApprovalService
 from croncord.state.waiting.commands import ReleaseRun
 
 
@@ -12,7 +13,7 @@ class ReleaseService:
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
         self._runs = services.runs
-        self._approvals = services.approvals
+        self._approvals = services.get(ApprovalService)
 
     @implements(RELEASE_RUN)
     async def release(self, caller: Caller, request: RunRef) -> RunView:

@@ -3,25 +3,21 @@
 from collections import defaultdict
 
 from croncord.clock.pacing import paced
-from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
 from croncord.operations import auth as ops
-from croncord.service.auth.authentication import AccessService
+from croncord.service import Services
 from croncord.service.auth.job_permissions import webhook_problem
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
-from croncord.service.state_client import StateClient
 
 
 class OffboardingService:
     """Follows `created_by` from a user or token."""
 
-    def __init__(
-        self, state_client: StateClient, access: AccessService, policy: SecurityPolicy
-    ) -> None:
-        self._state_client = state_client
-        self._access = access
-        self._policy = policy
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._access = services.access
+        self._policy = services.policy
 
     @implements(ops.LIST_CREDENTIALS)
     async def created_by(self, caller: Caller, query: ops.CreatorQuery) -> ops.CreatedCredentials:

@@ -11,10 +11,9 @@ from croncord.errors import CronCordError
 from croncord.operations import Input
 from croncord.operations.cluster import GET_CONSISTENCY, ConsistencyView
 from croncord.protocol.peer_status import PeerStatus
-from croncord.protocol.peers import Peers
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
-from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import members_of
 
 ANSWER_SECONDS: Final = 2.0
@@ -25,11 +24,11 @@ ROUND_PAUSE_SECONDS: Final = 0.2
 class ConsistencyService:
     """Finds members whose replicated state has diverged."""
 
-    def __init__(self, state_client: StateClient, name: str, peers: Peers | None) -> None:
-        self._state_client = state_client
-        self._replica = state_client.replica
-        self._name = name
-        self._peers = peers
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._replica = services.replica
+        self._name = services.name
+        self._peers = services.peers
 
     @implements(GET_CONSISTENCY)
     async def compare(self, caller: Caller, _given: Input) -> ConsistencyView:

@@ -13,13 +13,13 @@ from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.scheduler.obstacles import obstacle_for
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
 from croncord.service.jobs.script_check import false_success_causes
 from croncord.service.lookup import seen_jobs
 from croncord.service.problems.summary import counts_by_kind
-from croncord.service.state_client import StateClient
 from croncord.state.adoptions.table import is_left_to_host
 
 _CAUSES_SHOWN: Final = 20
@@ -49,8 +49,8 @@ _OWN_CONTAINER: Final = _Cause(
 class JobChecksService:
     """Finds problems with the nodes, users, rollouts, scripts and adopted entries of jobs."""
 
-    def __init__(self, state_client: StateClient) -> None:
-        self._state_client = state_client
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
 
     @implements(GET_JOB_CHECKS)
     async def checks(self, caller: Caller, given: ReadInput) -> JobChecksView:

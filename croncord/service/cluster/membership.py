@@ -10,10 +10,10 @@ import msgspec
 from croncord.errors import Conflict, NotFound, NotReady
 from croncord.operations.nodes import REMOVE_NODE, NodeRemoval
 from croncord.protocol.join import WORKER_TOKEN_ID
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.worker_token import cannot_revoke
 from croncord.service.implements import implements
-from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.worker_orders import is_worker
 
@@ -24,9 +24,9 @@ _POLL_SECONDS: Final = 0.05
 class MembershipService:
     """Removes nodes, and turns this member into a worker."""
 
-    def __init__(self, state_client: StateClient, name: str) -> None:
-        self._state_client = state_client
-        self._name = name
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._name = services.name
 
     @implements(REMOVE_NODE)
     async def remove(self, caller: Caller, given: NodeRemoval) -> None:

@@ -1,6 +1,6 @@
 """Reports which secrets a node has received, before or after its removal."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from croncord.domain.node_model import RemovedNode
 from croncord.errors import NotFound
@@ -11,12 +11,10 @@ from croncord.operations.nodes import (
     NodeSecretsView,
 )
 from croncord.protocol.join import WORKER_TOKEN_ID
-from croncord.protocol.ports import Vault
-from croncord.protocol.vitals import NodeReport
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.join_tokens import token_view
 from croncord.service.implements import implements
-from croncord.service.state_client import StateClient
 from croncord.state.cluster.workers import removal_record, worker_policy
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
@@ -25,15 +23,10 @@ from croncord.text.timestamps import iso_or_none
 class NodeSecretsService:
     """Reports what has to be changed if a node is compromised."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        vault: Vault | None,
-        node_reports: Callable[[], Sequence[NodeReport]],
-    ) -> None:
-        self._state_client = state_client
-        self._vault = vault
-        self._node_reports = node_reports
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._vault = services.vault
+        self._node_reports = services.state_client.node_reports
 
     @implements(LIST_NODE_SECRETS)
     async def of(self, caller: Caller, given: NodeRef) -> NodeSecretsView:

@@ -19,11 +19,9 @@ from croncord.operations.nodes import (
     NodeReservation,
     NodeView,
 )
-from croncord.protocol.ports import Vault
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.cluster.service import ClusterService
 from croncord.service.implements import implements
-from croncord.service.state_client import StateClient
 from croncord.state.cluster.workers import (
     AcceptLabels,
     RequireWorkerKeys,
@@ -35,12 +33,10 @@ from croncord.state.cluster.workers import (
 class NodeTrustService:
     """Changes the attributes that a node cannot choose for itself."""
 
-    def __init__(
-        self, state_client: StateClient, cluster: ClusterService, vault: Vault | None
-    ) -> None:
-        self._state_client = state_client
-        self._cluster = cluster
-        self._vault = vault
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._cluster = services.cluster
+        self._vault = services.vault
 
     @implements(ACCEPT_LABELS)
     async def accept_labels(self, caller: Caller, given: LabelAcceptance) -> NodeView:

@@ -8,6 +8,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import jobs as ops
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visibility_key
 from croncord.service.cache import size_of
@@ -16,7 +17,6 @@ from croncord.service.implements import implements
 from croncord.service.jobs.views import busy_state
 from croncord.service.lookup import job_ids_by_tag, job_ids_with_tags
 from croncord.service.paging import page
-from croncord.service.state_client import StateClient
 from croncord.state.failures.reading import jobs_with_failures, still_failing
 from croncord.state.state import ClusterState
 
@@ -26,8 +26,8 @@ JobIds = AbstractSet[str]
 class TagService:
     """Counts by intersecting the indexes of the state, because open pages ask on each refresh."""
 
-    def __init__(self, state_client: StateClient) -> None:
-        self._state_client = state_client
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
 
     @implements(ops.LIST_TAGS)
     async def list(self, caller: Caller, query: ops.TagsQuery) -> ops.TagPage:

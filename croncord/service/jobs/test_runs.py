@@ -12,13 +12,11 @@ from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import Json
 from croncord.operations.runs import RunView
+from croncord.service import Services
 from croncord.service.auth.approval_permissions import require_test_run
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import find_job
-from croncord.service.patterns import PatternChecker
-from croncord.service.runs.service import RunService
-from croncord.service.state_client import StateClient
 from croncord.state.runs.trials import TryJob
 
 TRIAL_SECONDS: Final = 900
@@ -39,12 +37,10 @@ _MANUAL_ONLY: Final[Json] = {
 class JobTestService:
     """Starts test runs of unsaved job definitions."""
 
-    def __init__(
-        self, state_client: StateClient, runs: RunService, patterns: PatternChecker
-    ) -> None:
-        self._patterns = patterns
-        self._state_client = state_client
-        self._runs = runs
+    def __init__(self, services: Services) -> None:
+        self._patterns = services.patterns
+        self._state_client = services.state_client
+        self._runs = services.runs
 
     async def start(self, caller: Caller, fields: Json) -> RunView:
         """Run a definition once on a matching node and return the run.

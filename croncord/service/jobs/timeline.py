@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 
 from croncord.domain.totals import Total
 from croncord.operations import timeline as ops
-from croncord.protocol.ports import RunHistory
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visibility_key
 from croncord.service.cache import size_of
@@ -70,11 +70,11 @@ class CachedValue(Generic[T]):
 class TimelineService:
     """Provides the counts for the timeline charts."""
 
-    def __init__(self, state_client: StateClient, ledger: RunHistory) -> None:
-        self._state_client = state_client
-        self._ledger = ledger
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._ledger = services.ledger
         self._open_ticks = OpenTicks()
-        self._cache = state_client.cache
+        self._cache = services.cache
         self._planned: PlannedRuns | None = None
 
     @implements(ops.COUNT_PAST_RUNS)

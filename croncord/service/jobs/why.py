@@ -1,6 +1,6 @@
 """Explains what happened at a scheduled time, and what blocks a job's next run."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
@@ -23,10 +23,10 @@ from croncord.domain.runs.superseding import current_runs
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
 from croncord.protocol.ports import RunFilter, RunHistory
-from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.schedule.relative import expand_relative
 from croncord.scheduler.obstacles import Obstacle
+from croncord.service import Services
 from croncord.service.adoption_status import explain_unrecorded_time, handover_text
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
@@ -35,7 +35,6 @@ from croncord.service.jobs.next_run import explain_job_status, next_view, node_o
 from croncord.service.lookup import find_job
 from croncord.service.problems.kinds import Problem
 from croncord.service.runs.views import run_view, with_business_date
-from croncord.service.state_client import StateClient
 from croncord.state.deleted_jobs import ABSENCES
 from croncord.state.runs.backlog import backlog_record
 from croncord.state.state import ClusterState
@@ -137,15 +136,10 @@ _DAY = timedelta(days=1)
 class WhyService:
     """Explains why a job did or did not run at a given time."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        ledger: RunHistory,
-        node_reports: Callable[[], Sequence[NodeReport]] = tuple,
-    ) -> None:
-        self._state_client = state_client
-        self._ledger = ledger
-        self._node_reports = node_reports
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._ledger = services.ledger
+        self._node_reports = services.state_client.node_reports
 
     @implements(EXPLAIN_JOB)
     async def explain(self, caller: Caller, query: WhyQuery) -> WhyAnswer:

@@ -25,6 +25,7 @@ from croncord.operations.job_plans import (
     PlannedChange,
 )
 from croncord.operations.jobs import FieldChange
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.idempotency import handling_repetition
@@ -33,13 +34,10 @@ from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.saving import save_job
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job
-from croncord.service.patterns import PatternChecker
 from croncord.service.plans.bulk_patch import check_request, edited_fields
 from croncord.service.plans.commit import definition_bytes, in_parts
 from croncord.service.plans.comparison import Comparison, Step
-from croncord.service.plans.service import PlanService
-from croncord.service.script_checker import ScriptChecker, ScriptWarnings
-from croncord.service.state_client import StateClient
+from croncord.service.script_checker import ScriptWarnings
 
 _Results = dict[Step, ops.EditedJob]
 
@@ -47,17 +45,11 @@ _Results = dict[Step, ops.EditedJob]
 class BulkEditService:
     """Previews and applies bulk edits."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        patterns: PatternChecker,
-        plans: PlanService,
-        scripts: ScriptChecker,
-    ) -> None:
-        self._scripts = scripts
-        self._state_client = state_client
-        self._patterns = patterns
-        self._plans = plans
+    def __init__(self, services: Services) -> None:
+        self._scripts = services.scripts
+        self._state_client = services.state_client
+        self._patterns = services.patterns
+        self._plans = services.plans
 
     @implements(ops.EDIT_JOBS)
     async def edit(self, caller: Caller, request: ops.BulkEdit) -> ops.BulkEditReport:

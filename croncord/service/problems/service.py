@@ -11,6 +11,7 @@ from croncord.domain.feature_level import Rule
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import problems as ops
 from croncord.operations.failures import FailureChange, FailureSelection
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import tags_of
 from croncord.service.filters import values_of
@@ -22,8 +23,6 @@ from croncord.service.problems.index import GROUPS, Problems
 from croncord.service.problems.kinds import KINDS, Problem, label_of
 from croncord.service.problems.summary import count
 from croncord.service.runs.failure_actions import FailureActions
-from croncord.service.runs.failures import FailureService
-from croncord.service.state_client import StateClient
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.notifications.reports import AcknowledgeProblem
 from croncord.text.format import plural
@@ -31,12 +30,10 @@ from croncord.text.timestamps import iso_or_none
 
 
 class ProblemService:
-    def __init__(
-        self, state_client: StateClient, failures: FailureService, actions: FailureActions
-    ) -> None:
-        self._state_client = state_client
-        self._failures = failures
-        self._actions = actions
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._failures = services.failures
+        self._actions = services.get(FailureActions)
 
     @implements(ops.LIST_PROBLEMS)
     async def list(self, caller: Caller, query: ops.ProblemsQuery) -> ops.OpenProblemPage:

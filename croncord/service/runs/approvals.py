@@ -4,13 +4,12 @@ from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
 from croncord.operations.runs import APPROVE_RUN, REJECT_RUN, RunRef, RunRejection, RunView
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_wait
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.implements import implements
-from croncord.service.runs.service import RunService
 from croncord.service.runs.views import run_view
-from croncord.service.state_client import StateClient
 from croncord.state.runs.approval_rules import is_own_request
 from croncord.state.runs.approvals import DecideApproval
 
@@ -18,9 +17,9 @@ from croncord.state.runs.approvals import DecideApproval
 class ApprovalService:
     """Lists, approves and rejects runs that await approval."""
 
-    def __init__(self, state_client: StateClient, runs: RunService) -> None:
-        self._state_client = state_client
-        self._runs = runs
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._runs = services.runs
 
     def waiting(self, caller: Caller) -> list[RunView]:
         """Return the runs that await approval, oldest first. Reads the local state."""

@@ -10,14 +10,15 @@ from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunView
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
-from croncord.service.runs.failures import CurrentFailure, FailureService
-from croncord.service.runs.reruns import RerunService, has_lost_its_node
-from croncord.service.state_client import StateClient, has_caller_left
+from croncord.service.runs.failures import CurrentFailure
+from croncord.service.runs.reruns import has_lost_its_node
+from croncord.service.state_client import has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.failures.reading import is_still_open
@@ -29,12 +30,10 @@ _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
 class FailureActions:
     """Each failure gets its own command, permission check and audit entry."""
 
-    def __init__(
-        self, state_client: StateClient, failures: FailureService, reruns: RerunService
-    ) -> None:
-        self._state_client = state_client
-        self._failures = failures
-        self._reruns = reruns
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._failures = services.failures
+        self._reruns = services.reruns
 
     @implements(ops.ACKNOWLEDGE_FAILURES)
     async def acknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:

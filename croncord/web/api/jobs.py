@@ -14,6 +14,7 @@ from croncord.errors import NotFound, VersionChanged
 from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.service import Caller
+from croncord.service.jobs.test_runs import JobTestService
 from croncord.service.lookup import find_job
 from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import NameTaken
@@ -71,7 +72,7 @@ async def create(call: Call[ops.JobFields]) -> web.Response:
 
 @handles(ops.TRY_JOB)
 async def try_job(call: Call[ops.JobFields]) -> web.Response:
-    run = await call.services.trials.start(call.caller, call.input.body)
+    run = await call.services.get(JobTestService).start(call.caller, call.input.body)
     return json_response(run, status=202, headers={"Location": f"/api/v1/runs/{run.id}"})
 
 

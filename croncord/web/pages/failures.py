@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.domain.fields import read_fields
 from croncord.operations import failures as ops
 from croncord.service.filters import values_of
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.web import auth
 from croncord.web.format import count
 from croncord.web.forms import Form, form_of
@@ -26,7 +27,7 @@ class FailurePages:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._actions = frame.services.failure_actions
+        self._actions = frame.services.get(FailureActions)
 
     def routes(self) -> list[web.RouteDef]:
         return [

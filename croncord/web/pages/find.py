@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.domain.auth.credentials import Role
 from croncord.operations.jobs import JobAnswer, JobsQuery, TagsQuery
 from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.tags import TagService
 from croncord.web import auth
 from croncord.web.format import job_state
 from croncord.web.pages.frame import Frame, Link
@@ -83,7 +84,7 @@ class FindPage:
         ]
         found += self._pages(caller, words)
         if words:
-            tags = await self._frame.services.tags.list(
+            tags = await self._frame.services.get(TagService).list(
                 caller, TagsQuery(q=typed, limit=_TAGS, stale="allow")
             )
             for tag in tags.items:

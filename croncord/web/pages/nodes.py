@@ -25,7 +25,10 @@ from croncord.operations.nodes import (
 from croncord.operations.runs import RunsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.service.autonomous.nodes import with_unconfirmed
+from croncord.service.cluster.membership import MembershipService
 from croncord.service.cluster.node_filter import NodeFilter
+from croncord.service.cluster.node_secrets import NodeSecretsService
+from croncord.service.cluster.node_trust import NodeTrustService
 from croncord.service.filters import values_of
 from croncord.text.parsing import pairs_text, parse_pairs
 from croncord.web import auth
@@ -177,7 +180,7 @@ class NodePages:
         caller, name = auth.caller(request), request.match_info["name"]
         form, services = await form_of(request), self._frame.services
         force, revoke = form.get("force") == "on", form.get("revoke_token") == "on"
-        await services.membership.remove(
+        await services.get(MembershipService).remove(
             caller, NodeRemoval(name=name, force=force, revoke_token=revoke)
         )
         is_remembered = any(it.name == name for it in services.replica.state.removed.values())
@@ -189,7 +192,7 @@ class NodePages:
     async def secrets(self, request: web.Request) -> web.Response:
         """Show the secrets that a current or removed node has received."""
         name = request.match_info["name"]
-        report = await self._frame.services.node_secrets.of(
+        report = await self._frame.services.get(NodeSecretsService).of(
             auth.caller(request), NodeRef(name=name)
         )
         return await self._frame.page(request, "node_secrets.html", {"report": report})
@@ -203,7 +206,7 @@ class NodePages:
             body = msgspec.json.decode(shown_labels, type=AcceptedLabels)
         except (msgspec.DecodeError, UnicodeError):
             raise Malformed("the form has no valid labels", hint="Reload the page.") from None
-        await self._frame.services.node_trust.accept_labels(
+        await self._frame.services.get(NodeTrustService).accept_labels(
             caller, LabelAcceptance(name=name, body=body)
         )
         return see_other(await _list_before(request), f"Accepted the labels of {name}.")

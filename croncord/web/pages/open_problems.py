@@ -6,6 +6,7 @@ from aiohttp import web
 from croncord.domain.fields import read_fields
 from croncord.operations import problems as ops
 from croncord.service.filters import values_of
+from croncord.service.problems.service import ProblemService
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -21,7 +22,7 @@ class OpenProblemPages:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._problems = frame.services.problems
+        self._problems = frame.services.get(ProblemService)
 
     def routes(self) -> list[web.RouteDef]:
         return [

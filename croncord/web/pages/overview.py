@@ -25,8 +25,11 @@ from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
+from croncord.service.jobs.timeline import TimelineService
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
+from croncord.service.problems.service import ProblemService
 from croncord.service.problems.summary import count, title
+from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.totals import job_name, last_failed_run
 from croncord.state.state import ClusterState
 from croncord.web import auth
@@ -103,17 +106,19 @@ class Overview:
     async def _attention(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Any]:
         services, state = self._services, self._services.replica.state
         job_ids = job_ids_with_tags(state, caller, tags)
-        failed = await services.timeline.failed_jobs(caller, tags)
+        failed = await services.get(TimelineService).failed_jobs(caller, tags)
         current = await services.failures.current(caller, tags, stale=True)
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
         listed = {it.job.id for it in current}
         others = {job_id: it for job_id, it in failed.items() if job_id not in listed}
-        problems = await services.problems.find(caller, ProblemsQuery(tag=tags, stale="allow"))
+        problems = await services.get(ProblemService).find(
+            caller, ProblemsQuery(tag=tags, stale="allow")
+        )
         ungrouped = {group: it for group, it in problems.items() if group.kind != "failure"}
         failing = count(problems, "failure")
         return {
             "problems_title": title(problems),
-            "problems": await services.problems.page(caller, ungrouped, _PROBLEMS),
+            "problems": await services.get(ProblemService).page(caller, ungrouped, _PROBLEMS),
             "rows": await attention(services, caller, groups.items),
             "causes": groups.total,
             "failing": failing,
@@ -125,8 +130,8 @@ class Overview:
             **_closed_failures(state, services.ledger, others),
             "waiting": waiting_runs(state, caller, open_runs_of(state, job_ids)),
             "approvals": [
-                (run, services.approvals.may_approve(caller, run.id))
-                for run in services.approvals.waiting(caller)
+                (run, services.get(ApprovalService).may_approve(caller, run.id))
+                for run in services.get(ApprovalService).waiting(caller)
                 if job_ids is None or run.job_id in job_ids
             ],
         }
@@ -148,7 +153,7 @@ class Overview:
         }
 
     async def _timeline(self, caller: Caller, tags: tuple[str, ...], zone: str) -> dict[str, Any]:
-        timeline, query = self._services.timeline, TimelineQuery(tag=tags)
+        timeline, query = self._services.get(TimelineService), TimelineQuery(tag=tags)
         now = self._services.clock.now()
         coming = await timeline.coming(caller, query)
         upcoming = [(job, None) for job in coming.seldom] + [

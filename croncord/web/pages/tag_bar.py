@@ -15,6 +15,7 @@ from multidict import MultiDict
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations.jobs import TagsQuery, TagView
 from croncord.service.filters import values_of
+from croncord.service.jobs.tags import TagService
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.paging import POSITION, SIZE, shown
@@ -71,7 +72,7 @@ class _TaggedUrl:
 async def tag_bar(frame: Frame, request: web.Request, query: Pairs | None = None) -> TagBar:
     """Return the bar for the current page. Its links keep `query`, by default that of the request."""
     url = _TaggedUrl(request.path, request.query.items() if query is None else query)
-    found = await frame.services.tags.list(
+    found = await frame.services.get(TagService).list(
         auth.caller(request),
         TagsQuery(tag=url.tags, sort="relevance", limit=TAGS_SHOWN, stale="allow"),
     )
@@ -102,7 +103,7 @@ class TagList:
         back = local_path(query.get("next", ""), "/jobs")
         path, _, parameters = back.partition("?")
         url = _TaggedUrl(path, parse_qsl(parameters))
-        found = await self._frame.services.tags.list(
+        found = await self._frame.services.get(TagService).list(
             auth.caller(request),
             TagsQuery(
                 q=query.get("q", ""), tag=url.tags, limit=SIZE, cursor=query.get("cursor", "")

@@ -18,6 +18,7 @@ from croncord.domain.runs.record import Run
 from croncord.features.backfills.operations import BackfillQuery
 from croncord.features.backfills.tasks import BackfillRecorder
 from croncord.operations import failures as ops
+from croncord.service.runs.failure_actions import FailureActions
 from tests.simulation.failures.repair_workload import NOTHING, SUCCESS, EndlessError, RepairUsers
 from tests.simulation.workflow.checker import Report
 from tests.simulation.workflow.scenario import main
@@ -87,7 +88,7 @@ class Repairs(RepairUsers):
     async def _give_up(self, run_id: str) -> None:
         self.report.counts["acknowledged as no longer needed"] += 1
         change = ops.FailureChange(body=ops.FailureSelection(run=run_id))
-        await self.services.failure_actions.acknowledge(ADMIN, change)
+        await self.services.get(FailureActions).acknowledge(ADMIN, change)
 
     async def _run_list_source(self, failed: Run) -> None:
         """An edit has made the job a fan-out, and its workflow run has no list for it."""

@@ -13,6 +13,7 @@ from croncord.operations import failures as ops
 from croncord.operations.runs import KillBody, RunKill
 from croncord.scheduler.planner import plan
 from croncord.scheduler.planner_input import PlannerTimeouts
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
@@ -231,7 +232,7 @@ class RepairUsers:
 
     async def rerun_failures(self, job: str) -> list[ops.FailureResult]:
         request = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
-        results = (await self.services.failure_actions.rerun(ADMIN, request)).results
+        results = (await self.services.get(FailureActions).rerun(ADMIN, request)).results
         for it in results:
             self.trace.append(f"    {self.name(it.run)}: {it.error or 'queued'}")
             if not it.error:
@@ -247,7 +248,7 @@ class RepairUsers:
 
     async def _acknowledge(self, job: str) -> None:
         change = ops.FailureChange(body=ops.FailureSelection(job=job))
-        await self.services.failure_actions.acknowledge(ADMIN, change)
+        await self.services.get(FailureActions).acknowledge(ADMIN, change)
 
     async def _backfill(self, _job: str) -> None:
         now = self.backend.clock.now()

@@ -9,6 +9,7 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.waiting.service import ReleaseService
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill, RunRef, RunView
+from croncord.service.runs.failure_actions import FailureActions
 from tests.simulation.batch.days import DAY_SECONDS
 from tests.simulation.batch.history import FAILURE, NOTHING, Pace, business_date
 from tests.simulation.batch.jobs import INBOX, api_fields
@@ -136,12 +137,12 @@ class FailureUsers(BatchUsers):
 
     async def rerun_failures(self, job: str) -> None:
         change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
-        await self._retry(lambda it: it.failure_actions.rerun(USER, change))
+        await self._retry(lambda it: it.get(FailureActions).rerun(USER, change))
 
     async def repair(self, job: str) -> None:
         """Rerun a job's failures. Where a rerun had found nothing to do, repeat it as advised."""
         change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
-        report, _ = await self._read(lambda it: it.failure_actions.rerun(USER, change))
+        report, _ = await self._read(lambda it: it.get(FailureActions).rerun(USER, change))
         for run_id in [it.rerun for it in report.results if "`croncord run rerun" in it.error]:
             await self._retry(lambda it, run_id=run_id: it.reruns.rerun(USER, run_id))
         runs = self._history.runs
@@ -170,13 +171,13 @@ class FailureUsers(BatchUsers):
 
     async def _acknowledge_run(self, run_id: str) -> None:
         change = ops.FailureChange(body=ops.FailureSelection(run=run_id))
-        await self._retry(lambda it: it.failure_actions.acknowledge(USER, change))
+        await self._retry(lambda it: it.get(FailureActions).acknowledge(USER, change))
 
     async def _unacknowledge(self) -> None:
         for failure in self._one_of(await self.failures(acknowledged=True)):
             change = ops.FailureChange(body=ops.FailureSelection(job=failure.job))
             await self._retry(
-                lambda it, change=change: it.failure_actions.unacknowledge(USER, change)
+                lambda it, change=change: it.get(FailureActions).unacknowledge(USER, change)
             )
 
     async def failures(self, *, acknowledged: bool = False) -> list[Listed]:

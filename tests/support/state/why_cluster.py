@@ -1,5 +1,7 @@
 """A cluster state with real scheduling decisions and a run history in memory, for `job why`."""
 
+from types import SimpleNamespace
+
 from croncord.operations.jobs import WhyQuery
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.why import WhyService
@@ -80,7 +82,8 @@ class WhyCluster(Cluster):
         """Ask about a time: text, or an instant."""
         state_client = StateClient(self.replica, ManualClock(self.now))
         text = at if isinstance(at, str) else at.isoformat()
-        return await WhyService(state_client, self.ledger).explain(EVE, WhyQuery(job=job, at=text))
+        services = SimpleNamespace(state_client=state_client, ledger=self.ledger)
+        return await WhyService(services).explain(EVE, WhyQuery(job=job, at=text))
 
 
 def text_of(told):

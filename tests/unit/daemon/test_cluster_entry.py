@@ -20,6 +20,7 @@ from croncord.operations.cluster import NodeKeyPolicy, NodeKeyPolicyChange
 from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.peer_status import PeerStatus
+from croncord.service.cluster.node_trust import NodeTrustService
 from croncord.web.peer_routes import BODY_BYTES_MAX, PATH, join_route
 from tests.support.backend.peer_server import SECRET, PeerServer
 from tests.support.backend.services import ADMIN, CLUSTER_SECRET, Backend, fast_directory
@@ -292,7 +293,7 @@ async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
 
 
 async def test_a_worker_with_a_token_reports_its_conflicting_secret_file(backend, api, tmp_path):
-    await backend.services.node_trust.require_keys(
+    await backend.services.get(NodeTrustService).require_keys(
         ADMIN, NodeKeyPolicyChange(body=NodeKeyPolicy(required=True))
     )
     (secret_file := tmp_path / "secret").write_bytes(CLUSTER_SECRET)

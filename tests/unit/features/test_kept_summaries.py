@@ -21,6 +21,7 @@ from croncord.operations.runs import RunRead, RunsQuery
 from croncord.service import Caller
 from croncord.service.runs import history as history_pages
 from croncord.service.runs.context import RunContextService
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.web.pages.runs.group_progress import group_progress
 from tests.support.backend.past_runs import record_run
 from tests.support.backend.planner import planner_backend
@@ -120,7 +121,7 @@ def acknowledgment(site):
     yield site.backend.start("extract"), "list"
     yield site.backend.end("extract", "failed"), "list metrics"
     change = FailureChange(body=FailureSelection(job="extract"))
-    yield site.services.failure_actions.acknowledge(ADMIN, change), "metrics"
+    yield site.services.get(FailureActions).acknowledge(ADMIN, change), "metrics"
     yield site.backend.clock.advance(3600), "ahead page"
 
 

@@ -8,7 +8,10 @@ from croncord.operations.job_plans import RUNS_TWICE
 from croncord.operations.jobs import JobQuery, WhyQuery
 from croncord.operations.problems import ProblemsQuery
 from croncord.service import Caller
+from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.jobs.check import JobCheck
+from croncord.service.jobs.why import WhyService
+from croncord.service.problems.service import ProblemService
 from tests.support.backend.cron_host import cron_host
 from tests.support.backend.services import ADMIN
 from tests.support.state.adoption_records import set_adoption
@@ -27,7 +30,7 @@ async def add(backend, name="backup", job=None, **record):
 
 async def checks(backend, caller=ADMIN):
     found = [it for it in backend.services.cluster.health(caller).checks if it.check == "adoptions"]
-    of_jobs = await backend.services.job_checks.checks(caller, ReadInput())
+    of_jobs = await backend.services.get(JobChecksService).checks(caller, ReadInput())
     assert found == [it for it in of_jobs.items if it.check == "adoptions"]
     return [it.message for it in found]
 
@@ -81,7 +84,7 @@ async def test_users_see_only_their_jobs_and_only_admins_see_files(backend, page
     state, now = backend.replica.state, backend.clock.now()
     await backend.do(set_adoption(state, "x", now, has_job=False, phase="releasing", alert="down"))
 
-    found = await backend.services.problems.list(SHOP, ProblemsQuery())
+    found = await backend.services.get(ProblemService).list(SHOP, ProblemsQuery())
     assert [(it.name, it.detail) for it in found.items] == [("ours", "An admin can see the cause.")]
     assert await checks(backend, SHOP) == ["ours is in conflict with cron or systemd on n1"]
     assert (await checks(backend))[0].startswith("an adopted entry has an unfinished handover")
@@ -114,7 +117,7 @@ async def host():
 
 async def why(host, at=""):
     at = at and f"{host.backend.started_at:%Y-%m-%d}T{at}Z"
-    return await host.backend.services.why.explain(ADMIN, WhyQuery(job=JOB, at=at))
+    return await host.backend.services.get(WhyService).explain(ADMIN, WhyQuery(job=JOB, at=at))
 
 
 @pytest.mark.heavy
@@ -172,7 +175,7 @@ async def test_nothing_advises_resuming_a_released_job(backend, page_client):
     services = backend.services
     found = await services.get(JobCheck).warnings(ADMIN, JobQuery(job="backup"))
     assert any(it.startswith(RUNS_TWICE) for it in found.warnings)
-    assert (await services.job_checks.checks(ADMIN, ReadInput())).items == []
+    assert (await services.get(JobChecksService).checks(ADMIN, ReadInput())).items == []
     await page_client.sign_in()
     page = await page_client.text("/jobs/backup")
     assert "its entry was released to cron on n1" in page

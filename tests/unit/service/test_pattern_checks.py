@@ -16,6 +16,7 @@ from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.search.operations import SearchQuery
 from croncord.operations.jobs import JobFields
 from croncord.service import Caller
+from croncord.service.jobs.test_runs import JobTestService
 from tests.support.backend.services import ADMIN, OPERATOR, VIEWER
 from tests.support.waiting import eventually
 
@@ -83,7 +84,7 @@ async def test_daemon_compiles_no_pattern_of_a_user(backend, compiled):
     await jobs.patch(ADMIN, "job", {"parameters": job_with(f"{MARK}5")["parameters"]})
     await jobs.restore(ADMIN, "job", 1)
     await jobs.run(ADMIN, "job", parameters={"P0": f"{MARK}2"})
-    await backend.services.trials.start(ADMIN, job_with(f"{MARK}6"))
+    await backend.services.get(JobTestService).start(ADMIN, job_with(f"{MARK}6"))
     assert (await import_job(backend, job_with(f"{MARK}7"), dry_run=False)).done
     assert [it async for it in backend.search.search(VIEWER, SearchQuery(q=MARK, regex=True))]
     assert compiled == []

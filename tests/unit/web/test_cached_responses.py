@@ -21,6 +21,7 @@ from croncord.operations.failures import FailureChange, FailureSelection
 from croncord.operations.nodes import NodeRef
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.runs.kills import RequestKill
 from croncord.web.pages.shared import SHARED_SECONDS, SharedPages
@@ -115,7 +116,7 @@ class Changes:
     async def acknowledge(self):
         for job_id in list(jobs_with_failures(self._backend.state)):
             change = FailureChange(body=FailureSelection(job=job_id))
-            await self._services.failure_actions.acknowledge(ADMIN, change)
+            await self._services.get(FailureActions).acknowledge(ADMIN, change)
 
     async def expire_record(self):
         await self._backend.ledger.delete([run.id for run in self._finished()])

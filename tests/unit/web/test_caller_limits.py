@@ -15,6 +15,7 @@ from croncord.errors import Conflict, Invalid
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
 from croncord.operations.runs import RunRef
 from croncord.operations.webhooks import JobWebhooks
+from croncord.service.runs.approvals import ApprovalService
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs import starting
 from tests.support.backend.services import (
@@ -147,7 +148,7 @@ async def test_pending_approvals_are_limited_for_each_requester(backend, monkeyp
     with pytest.raises(Conflict, match=r"user:bob already has .* waiting for approval"):
         await jobs.run(OPERATOR, "guarded")
     await jobs.run(ADMIN, "guarded")
-    await backend.services.approvals.approve(ADMIN, RunRef(run=first.id))
+    await backend.services.get(ApprovalService).approve(ADMIN, RunRef(run=first.id))
     await jobs.run(OPERATOR, "guarded")
     backend.replica.state.level = 3
     await jobs.run(OPERATOR, "guarded")

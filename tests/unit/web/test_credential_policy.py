@@ -14,6 +14,7 @@ from croncord.features.webhooks.service import WebhookService
 from croncord.operations.auth import Creation, CreatorQuery, PageQuery, TokenRef
 from croncord.operations.webhooks import JobWebhooks
 from croncord.service.auth import authentication as access_module
+from croncord.service.auth.offboarding import OffboardingService
 from croncord.service.auth.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,
     INTERVAL_SECONDS,
@@ -255,4 +256,6 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(backend):
         assert "remain valid: child." in page
         assert "have stopped working: indirect (job deploy)." in page
     with pytest.raises(Forbidden):
-        await services.offboarding.created_by(OPERATOR, CreatorQuery(created_by="user:ada"))
+        await services.get(OffboardingService).created_by(
+            OPERATOR, CreatorQuery(created_by="user:ada")
+        )

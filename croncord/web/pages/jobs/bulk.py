@@ -14,6 +14,7 @@ from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
 from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.jobs.service import JobService
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.web import auth
 from croncord.web.format import sentence
 from croncord.web.forms import form_of
@@ -152,7 +153,7 @@ class BulkPages:
             )
             for it in jobs
         )
-        report = await self._frame.services.bulk_edit.run(
+        report = await self._frame.services.get(BulkEditService).run(
             caller, BulkEditBody(jobs=targets), skips_rejected=True
         )
         outcomes = [

@@ -14,6 +14,8 @@ from croncord.operations.jobs import JobAnswer, TagsQuery
 from croncord.schedule import zone_names
 from croncord.service import Caller
 from croncord.service.autonomous.nodes import with_unconfirmed
+from croncord.service.jobs.tags import TagService
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.service.plans.bulk_patch import change_errors
 from croncord.text.parsing import parse_list, parse_seconds, quoted
 from croncord.web import auth
@@ -92,7 +94,7 @@ class BulkEditPages:
         changes = _changes(context["typed"])
         body = ops.BulkEditBody(jobs=(*targets,), changes=changes, dry_run=dry_run)
         caller = auth.caller(request).overriding(context["typed"]["override"])
-        edited = await self._services.bulk_edit.run(caller, body, skips_rejected=False)
+        edited = await self._services.get(BulkEditService).run(caller, body, skips_rejected=False)
         items = edited.items
         changed = [it for it in items if it.diff and not it.error]
         job_ids = [it.id for it in changed if it.id]
@@ -112,7 +114,7 @@ class BulkEditPages:
         self, caller: Caller, jobs: Sequence[JobAnswer]
     ) -> dict[str, Sequence[str]]:
         query = TagsQuery(sort="relevance", limit=_SUGGESTIONS_MAX, stale="allow")
-        tags = await self._services.tags.list(caller, query)
+        tags = await self._services.get(TagService).list(caller, query)
         return {
             "timezone": zone_names(),
             "add_tags": _entries(it.name for it in tags.items),

@@ -10,6 +10,7 @@ from markupsafe import Markup
 from croncord.clock.pacing import paced
 from croncord.operations.timeline import AheadAnswer, TimelineQuery
 from croncord.schedule import zone_info
+from croncord.service.jobs.timeline import TimelineService
 from croncord.web import auth
 from croncord.web.charts import minute_strip
 from croncord.web.format import instant
@@ -40,7 +41,9 @@ class DayPage:
         return [web.get("/day", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        ahead = await self._frame.services.timeline.ahead(auth.caller(request), TimelineQuery())
+        ahead = await self._frame.services.get(TimelineService).ahead(
+            auth.caller(request), TimelineQuery()
+        )
         hours = hours_of(ahead, self._frame.choices(request).zone)
         collisions = [
             (it, [job for job in it.jobs if _can_spread(*job.schedule)])

@@ -25,6 +25,7 @@ from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.autonomous.nodes import contact_warnings, down_owners, with_unconfirmed
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
+from croncord.service.problems.service import ProblemService
 from croncord.service.runs.views import run_view
 from croncord.state.failures.reading import failures_of
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
@@ -107,7 +108,9 @@ class JobPage:
         problems = ProblemsQuery(job=job.id, stale="allow")
         context = {
             "job": job,
-            "problems": (await self._frame.services.problems.list(caller, problems)).items,
+            "problems": (
+                await self._frame.services.get(ProblemService).list(caller, problems)
+            ).items,
             "drift": job.managed_by and comparison_of(job.managed_by.diff),
             "failure": failure and run_view(failure),
             "same_error": failure and await same_error(self._frame.services, caller, failure),

@@ -29,6 +29,8 @@ from croncord.schedule import as_typed, zone_names
 from croncord.schedule.english import to_cron
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
+from croncord.service.jobs.test_runs import JobTestService
+from croncord.service.jobs.timeline import TimelineService
 from croncord.service.jobs.views import spec_json
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.plans.managed_views import managed_by
@@ -308,7 +310,7 @@ class JobEditor:
                 fields = {**merge_into_job(job, fields), "id": job.id}
             if typed.problems:
                 raise Invalid(typed.problems)
-            trial = await self._frame.services.trials.start(caller, fields)
+            trial = await self._frame.services.get(JobTestService).start(caller, fields)
         except CronCordError as error:
             form_problem = FieldError("", f"{sentence(error.message)} {error.hint}".strip())
             typed.problems = list(error.errors) if isinstance(error, Invalid) else [form_problem]
@@ -493,7 +495,7 @@ class JobEditor:
         first = instant(answers[0]["times"][0]) if expr and answers[0]["times"] else None
         if first is None or spread(expr) == expr:
             return None
-        ahead = await self._frame.services.timeline.ahead(caller, TimelineQuery())
+        ahead = await self._frame.services.get(TimelineService).ahead(caller, TimelineQuery())
         since = instant(ahead.since)
         minute = int((first - since).total_seconds()) // 60 if since else -1
         planned = ahead.minutes[minute] if 0 <= minute < len(ahead.minutes) else 0

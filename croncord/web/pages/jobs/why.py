@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.errors import Invalid
 from croncord.operations.jobs import JobQuery, WhyQuery
 from croncord.schedule import zone_info
+from croncord.service.jobs.why import WhyService
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.pages.frame import Frame
@@ -31,7 +32,9 @@ class WhyPage:
         problem, explanation = "", None
         try:
             wanted = for_job(at, request.query.get("zone") or job.timezone, job.timezone)
-            explanation = await services.why.explain(caller, WhyQuery(job=job.id, at=wanted))
+            explanation = await services.get(WhyService).explain(
+                caller, WhyQuery(job=job.id, at=wanted)
+            )
         except Invalid as error:
             problem = error.message
         asked = instant(explanation.asked) if explanation else None

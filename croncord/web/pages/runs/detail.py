@@ -26,6 +26,8 @@ from croncord.operations.runs import (
     RunView,
 )
 from croncord.protocol.artifacts import Listing
+from croncord.service.problems.service import ProblemService
+from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.context import RunContextService
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
@@ -118,8 +120,8 @@ class RunPage:
             "job": job,
             "has_business_date": run_uses_date(state, record),
             "is_open": is_open,
-            "may_release": services.approvals.may_release(caller, run.id),
-            "may_approve": services.approvals.may_approve(caller, run.id),
+            "may_release": services.get(ApprovalService).may_release(caller, run.id),
+            "may_approve": services.get(ApprovalService).may_approve(caller, run.id),
             "is_live": output.is_open,
             "may_live": (is_open and not record.is_unreported)
             or (run.state, run.reason) == ("lost", "node_down"),
@@ -143,12 +145,12 @@ class RunPage:
         return see_other(f"/runs/{run.id}")
 
     async def approve(self, request: web.Request) -> web.Response:
-        approvals = self._frame.services.approvals
+        approvals = self._frame.services.get(ApprovalService)
         run = await approvals.approve(auth.caller(request), RunRef(run=request.match_info["run"]))
         return see_other(f"/runs/{run.id}", "Run approved.")
 
     async def reject(self, request: web.Request) -> web.Response:
-        approvals, form = self._frame.services.approvals, await form_of(request)
+        approvals, form = self._frame.services.get(ApprovalService), await form_of(request)
         body = RefuseBody(note=str(form.get("note", "")).strip())
         rejection = RunRejection(run=request.match_info["run"], body=body)
         run = await approvals.reject(auth.caller(request), rejection)
@@ -194,7 +196,7 @@ class RunPage:
             return ()
         query = ProblemsQuery(job=run.job_id, stale="allow")
         try:
-            found = await self._frame.services.problems.list(auth.caller(request), query)
+            found = await self._frame.services.get(ProblemService).list(auth.caller(request), query)
         except NotFound:
             return ()  # the job has just been deleted
         has_failed = run.state not in (*OPEN_STATES, "succeeded")

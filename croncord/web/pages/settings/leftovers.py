@@ -6,13 +6,16 @@ from urllib.parse import quote
 
 from croncord.operations import auth as ops
 from croncord.service import Caller, Services
+from croncord.service.auth.offboarding import OffboardingService
 
 _NAMES_CHARACTERS_MAX: Final = 800
 """Limit per URL-encoded list in a flash message, which is stored in a cookie."""
 
 
 async def leftovers_text(services: Services, caller: Caller, creator: str) -> str:
-    created = await services.offboarding.created_by(caller, ops.CreatorQuery(created_by=creator))
+    created = await services.get(OffboardingService).created_by(
+        caller, ops.CreatorQuery(created_by=creator)
+    )
     groups = created.summary(creator)
     return "".join(f" {heading}: {_first_names(names)}." for heading, names in groups)
 

@@ -19,6 +19,7 @@ from croncord.operations.bulk_edit import BulkEdit, BulkEditBody, BulkTarget
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.operations.jobs import JobQuery
 from croncord.service import Caller
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.state.jobs import PutJob
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 from tests.support.backend.cron_host import FILE, cron_host
@@ -121,7 +122,7 @@ async def by_git_source(backend):
 async def by_bulk_edit(backend):
     await backend.services.jobs.create(EDITOR, FORGED | {"origin": {}})
     body = BulkEditBody(jobs=(BulkTarget(job="scrub"),), patch={"origin": FORGED["origin"]})
-    await backend.services.bulk_edit.edit(EDITOR, BulkEdit(body=body))
+    await backend.services.get(BulkEditService).edit(EDITOR, BulkEdit(body=body))
 
 
 async def before_an_admins_edit(backend):

@@ -14,6 +14,7 @@ from croncord.features.discovery.messages import Move, Order, Results
 from croncord.features.discovery.tasks import Handovers
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.operations.problems import ProblemsQuery
+from croncord.service.problems.service import ProblemService
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.jobs import DeleteJob, PauseJob
@@ -339,7 +340,9 @@ async def test_a_deleted_job_whose_line_is_gone_leaves_nothing_behind(adopted, i
     else:
         await host.wait(61)
 
-    problems = await host.backend.services.problems.list(ADMIN, ProblemsQuery(kind=("adoption",)))
+    problems = await host.backend.services.get(ProblemService).list(
+        ADMIN, ProblemsQuery(kind=("adoption",))
+    )
     assert (await host.entries(), problems.items) == ([], [])
 
 

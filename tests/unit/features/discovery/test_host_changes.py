@@ -16,6 +16,7 @@ from croncord.operations import ReadInput
 from croncord.operations.jobs import JobQuery
 from croncord.operations.problems import ProblemsQuery
 from croncord.service.jobs.warnings import JobWarnings
+from croncord.service.problems.service import ProblemService
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN
 from tests.support.system.fake_systemd import FakeSystemd
@@ -70,7 +71,9 @@ async def problem(host):
     """Check the host, and return the text of the open problem."""
     host.restart()
     await host.wait(1)
-    found = await host.backend.services.problems.list(ADMIN, ProblemsQuery(kind=("adoption",)))
+    found = await host.backend.services.get(ProblemService).list(
+        ADMIN, ProblemsQuery(kind=("adoption",))
+    )
     assert len(found.items) <= 1
     return "".join(it.detail for it in found.items)
 

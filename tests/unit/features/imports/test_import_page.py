@@ -16,6 +16,7 @@ from croncord.features.imports.service import JOBS_MAX
 from croncord.operations import ReadInput
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
+from croncord.service.cluster.job_checks import JobChecksService
 from tests.support.backend.services import ADMIN
 from tests.support.builders import vitals
 from tests.support.web.page_client import check_html, open_pages, refused
@@ -241,5 +242,5 @@ async def test_job_whose_user_no_node_can_use_gets_the_remedy_and_no_stop_advice
 async def test_doctor_names_a_paused_import_that_cannot_run(backend):
     await took(backend, "@daily a", user="root", paused=True)
     await took(backend, "@daily b", user="croncord", paused=True)
-    (check,) = (await backend.services.job_checks.checks(ADMIN, ReadInput())).items
+    (check,) = (await backend.services.get(JobChecksService).checks(ADMIN, ReadInput())).items
     assert check.message.startswith("crontab-a: cannot run as root")

@@ -10,6 +10,7 @@ from croncord.domain.runs.record import Messages
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.problems import ProblemsQuery
 from croncord.service.problems.masking import masked_notice
+from croncord.service.problems.service import ProblemService
 from croncord.text.error_line import shortened
 from croncord.text.script_outputs import PASSES_CREDENTIAL
 from tests.support.backend.services import ADMIN
@@ -33,7 +34,7 @@ def sent(backend, **fields):
 
 
 async def problem_details(backend):
-    page = await backend.services.problems.list(ADMIN, ProblemsQuery())
+    page = await backend.services.get(ProblemService).list(ADMIN, ProblemsQuery())
     return [it.detail for it in page.items]
 
 

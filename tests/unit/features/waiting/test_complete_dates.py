@@ -6,6 +6,7 @@ import pytest
 from croncord.domain.auth.credentials import Grant
 from croncord.operations.jobs import JobQuery, WhyQuery
 from croncord.service import Caller
+from croncord.service.jobs.why import WhyService
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.scheduling import Assignment, AssignRuns
@@ -77,7 +78,7 @@ async def test_a_step_is_complete_after_the_last_time_of_its_upstream_job(backen
     assert await ran(backend) == ["extract", "load"]
     expected = f"its upstream job extract is scheduled for {TODAY} 14:00:00 UTC"
     assert await status(backend) == expected
-    why = await backend.services.why.explain(ADMIN, WhyQuery(job="report"))
+    why = await backend.services.get(WhyService).explain(ADMIN, WhyQuery(job="report"))
     assert expected in why.now[0].text
     await backend.wait(HOUR)
     assert await ran(backend) == ["extract", "load", "report"]
@@ -191,7 +192,7 @@ async def test_hidden_upstream_jobs_stay_hidden(backend, load_tags):
     await finish(backend, "load")
     await backend.start("extract", fire_dependents=False)
     run_id = await backend.start("report")
-    answers = [await backend.services.why.explain(TEAM, WhyQuery(job="report"))]
+    answers = [await backend.services.get(WhyService).explain(TEAM, WhyQuery(job="report"))]
     answers.append(await backend.services.runs.get(TEAM, run_id))
     failed = await backend.end("extract", "failed")
     await acknowledge(backend, failed)

@@ -14,6 +14,7 @@ from croncord.jobfiles.plan import JobChange, in_saving_order
 from croncord.operations.jobs import JobQuery, WhyQuery
 from croncord.operations.runs import KillBody, RunKill, RunRef
 from croncord.service import Caller
+from croncord.service.jobs.why import WhyService
 from croncord.service.runs.overdue import stranded_runs
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.restoring import RestoreParameters, Restoring
@@ -375,7 +376,7 @@ async def test_a_hidden_upstream_job_stays_hidden(backend):
     answers += [
         await services.runs.get(TEAM, answers[0].id),
         await services.runs.get(TEAM, expired),
-        await services.why.explain(TEAM, WhyQuery(job="report")),
+        await services.get(WhyService).explain(TEAM, WhyQuery(job="report")),
         await services.jobs.patch(TEAM, "report", {"wait_for": []}),
         await release(backend, answers[0].id, TEAM),
         await services.runs.kill(TEAM, RunKill(run=answers[0].id, body=KillBody())),

@@ -16,6 +16,8 @@ from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields
 from croncord.operations.runs import KillBody, RunKill, RunRef, RunRejection
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
+from croncord.service.jobs.test_runs import JobTestService
+from croncord.service.runs.approvals import ApprovalService
 from croncord.state.webhooks import PutJobAddress
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN, ADMIN_TOKEN, OPERATOR
@@ -66,7 +68,7 @@ async def start(backend, caller, name, **fields):
 
 
 async def approve(backend, name, by=SECOND_ADMIN):
-    await backend.services.approvals.approve(by, RunRef(run=backend.runs(name)[-1].id))
+    await backend.services.get(ApprovalService).approve(by, RunRef(run=backend.runs(name)[-1].id))
     await backend.schedule()
 
 
@@ -138,7 +140,7 @@ async def test_a_run_that_was_never_approved_is_skipped_and_starts_nothing(backe
     if ending == "cancel":
         await backend.services.runs.kill(ci, RunKill(run=run))
     elif ending == "reject":
-        await backend.services.approvals.reject(SECOND_ADMIN, RunRejection(run=run))
+        await backend.services.get(ApprovalService).reject(SECOND_ADMIN, RunRejection(run=run))
     await backend.wait(86400)
     assert states(backend, "gate") == ["skipped"]
     assert not any(backend.runs(name) for name in ("success", "failure", "always", "join"))
@@ -367,7 +369,7 @@ async def test_a_token_counts_as_its_creator(backend, way):
     run = await start(backend, requester, "deploy")
     if way == "revoked chain":
         await revoke(backend, requester)
-    assert not backend.services.approvals.may_approve(approver, run)
+    assert not backend.services.get(ApprovalService).may_approve(approver, run)
     with pytest.raises(Forbidden, match="same person"):
         await approve(backend, "deploy", approver)
     await approve(backend, "deploy")
@@ -403,7 +405,7 @@ async def test_a_token_needs_the_role_and_the_scope_to_approve(
     await backend.job("deploy", approver=approver)
     run = await start(backend, OPERATOR, "deploy")
     caller = await token(backend, ADMIN, "bot", **fields)
-    assert backend.services.approvals.may_approve(caller, run) == is_allowed
+    assert backend.services.get(ApprovalService).may_approve(caller, run) == is_allowed
     if is_allowed:
         await approve(backend, "deploy", caller)
     else:
@@ -459,7 +461,7 @@ async def test_a_job_that_requires_approval_has_no_test_runs(backend):
     job = await backend.job("deploy", approver="operator")
     for fields in ({"name": "deploy"}, {"id": job.id, "name": "other"}):
         with pytest.raises(Conflict, match="its runs require approval"):
-            await backend.services.trials.start(ADMIN, {"script": "true\n", **fields})
+            await backend.services.get(JobTestService).start(ADMIN, {"script": "true\n", **fields})
 
 
 async def release(backend, name, by):

@@ -15,6 +15,8 @@ from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQue
 from croncord.operations.runs import RunKill
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
+from croncord.service.jobs.test_runs import JobTestService
+from croncord.service.jobs.why import WhyService
 from tests.support.backend.services import ADMIN, OPERATOR
 
 BOTH = ["team-a", "team-b"]
@@ -65,7 +67,7 @@ async def test_adding_a_tag_does_not_bring_back_a_secret(backend, jobs):
         jobs.patch(TEAM_A, "grab", {"tags": BOTH}),
         jobs.replace(TEAM_A, "grab", wanted),
         jobs.restore(TEAM_A, "grab", 2),
-        backend.services.trials.start(TEAM_A, wanted),
+        backend.services.get(JobTestService).start(TEAM_A, wanted),
     ):
         with pytest.raises(Invalid, match="the secret DB is no longer available to this job"):
             await attempt
@@ -82,7 +84,7 @@ async def test_tag_added_before_the_secret_was_restricted_does_not_count(backend
     await put_secret(backend, tags=["team-b"])
     assert saved(backend).trusted_tags == ("team-a",)
     with pytest.raises(Invalid, match="no longer available"):
-        await backend.services.trials.start(TEAM_A, fields(secrets=["DB"], tags=BOTH))
+        await backend.services.get(JobTestService).start(TEAM_A, fields(secrets=["DB"], tags=BOTH))
 
 
 async def test_job_that_an_admin_shared_keeps_its_secret_when_either_team_edits(backend, jobs):
@@ -136,7 +138,9 @@ async def test_moving_the_upstream_job_suspends_the_dependency(backend, jobs):
     (warning,) = (await jobs.checks.warnings(TEAM_A, JobQuery(job="grab"))).warnings
     assert "no longer starts this job" in warning
     assert "exp" not in warning
-    assert "is suspended" in str(await backend.services.why.explain(TEAM_A, WhyQuery(job="grab")))
+    assert "is suspended" in str(
+        await backend.services.get(WhyService).explain(TEAM_A, WhyQuery(job="grab"))
+    )
     await jobs.patch(TEAM_B, "exp", {"name": "export"})
     await jobs.patch(ADMIN, "grab", {"description": "an unrelated change"})
     assert not await starts_downstream(backend, "export")
@@ -234,7 +238,7 @@ def daemon_users(backend):
 @pytest.mark.parametrize("user", ["", "root", "croncord"])
 @pytest.mark.parametrize("more", [(), (Grant(),)])
 async def test_daemon_user_and_root_require_a_grant_that_names_them(backend, jobs, user, more):
-    for attempt in (jobs.create, backend.services.trials.start):
+    for attempt in (jobs.create, backend.services.get(JobTestService).start):
         with pytest.raises(Forbidden) as refused:
             await attempt(operator("team-a", *more), fields(user=user))
         assert "run_as" in refused.value.hint
@@ -251,7 +255,7 @@ async def test_daemon_user_and_root_require_a_grant_that_names_them(backend, job
 async def test_nodes_check_a_user_that_the_grant_does_not_name(backend, jobs):
     wanted = fields(user="croncord", target={"nodes": ["n1"]})
     await jobs.create(operator("team-a"), wanted)
-    trial = await backend.services.trials.start(operator("team-a"), wanted)
+    trial = await backend.services.get(JobTestService).start(operator("team-a"), wanted)
     assert saved(backend).rights.needs_own_user
     assert backend.replica.state.job_version(trial.job_id, 1).rights.needs_own_user
 
@@ -278,7 +282,7 @@ async def test_another_team_s_tag_does_not_open_its_reserved_nodes(backend, jobs
         jobs.create(TEAM_A, fields("new", tags=BOTH)),
         jobs.patch(TEAM_A, "grab", {"tags": BOTH}),
         jobs.patch(as_other_user, "grab", {"tags": BOTH}),
-        backend.services.trials.start(TEAM_A, fields(tags=BOTH)),
+        backend.services.get(JobTestService).start(TEAM_A, fields(tags=BOTH)),
     ):
         with pytest.raises(Invalid, match="nodes are reserved for the tag 'team-b'"):
             await attempt

@@ -12,6 +12,7 @@ from croncord.operations.auth import Creation
 from croncord.operations.jobs import JobRef, JobsQuery, WhyQuery
 from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
+from croncord.service.jobs.why import WhyService
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.backend.services import ADMIN, PASSWORD
 
@@ -76,7 +77,7 @@ async def test_a_job_that_follows_a_hidden_one_does_not_name_it_and_keeps_follow
         await services.jobs.restore(TEAM_A, "report", 1),
         (await services.jobs.versions(TEAM_A, JobRef(job="report"))).items,
         await services.runs.get(TEAM_A, run.id),
-        await services.why.explain(TEAM_A, WhyQuery(job="report")),
+        await services.get(WhyService).explain(TEAM_A, WhyQuery(job="report")),
         run,
     ]
     upstream = (await services.runs.list(ADMIN, RunsQuery(job=HIDDEN))).items[0].id
@@ -115,9 +116,9 @@ async def test_a_lock_that_a_hidden_run_holds_is_reported_without_that_run(backe
     async def told(caller):
         return [
             (await services.runs.get(caller, waits)).waits_for,
-            (await services.why.explain(caller, WhyQuery(job="ours"))).now[-1].text,
+            (await services.get(WhyService).explain(caller, WhyQuery(job="ours"))).now[-1].text,
             (await services.runs.get(caller, skipped)).detail,
-            (await services.why.explain(caller, WhyQuery(job="ours too"))).summary,
+            (await services.get(WhyService).explain(caller, WhyQuery(job="ours too"))).summary,
         ]
 
     assert all(f"the lock db is held by run {holder}" in text for text in await told(ADMIN))

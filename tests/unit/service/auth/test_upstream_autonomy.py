@@ -9,6 +9,7 @@ from croncord.features.deleted_jobs.service import DeletedJobService
 from croncord.operations.bulk_edit import BulkEdit, BulkEditBody, BulkTarget
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.service import Caller
+from croncord.service.plans.bulk_edit import BulkEditService
 from tests.support.backend.cron_host import cron_host
 from tests.support.backend.managed_source import SampleSource
 from tests.support.backend.services import ADMIN, OPERATOR
@@ -89,7 +90,7 @@ async def test_an_editor_of_the_upstream_job_turns_off_its_autonomy(backend, way
 async def test_a_bulk_edit_rejects_the_dependency(backend):
     await backend.services.jobs.create(EDITOR, REPORT)
     body = BulkEditBody(jobs=(BulkTarget(job="mail"),), patch=AFTER)
-    [item] = (await backend.services.bulk_edit.edit(EDITOR, BulkEdit(body=body))).items
+    [item] = (await backend.services.get(BulkEditService).edit(EDITOR, BulkEdit(body=body))).items
     assert "is not allowed to change that" in item.error
     assert backend.state.job_named(BACKUP).spec.autonomous
 

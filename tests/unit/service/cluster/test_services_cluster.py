@@ -11,6 +11,7 @@ from croncord.operations.cluster import ClusterPause, LevelView, Paused
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.nodes import LogLevelChange, NodeRef, NodeRemoval, Space, WantedLogLevel
 from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.service.cluster.membership import MembershipService
 from croncord.service.state_client import ReadNote, read_note
 from croncord.state.cluster.nodes import SetLogLevel
 from croncord.state.state import Outcome, Refusal
@@ -69,7 +70,7 @@ async def test_only_an_admin_drains_and_removes_machines(backend):
             backend.services.cluster.set_log_level(
                 caller, LogLevelChange(name="n2", body=WantedLogLevel(level="debug"))
             ),
-            backend.services.membership.remove(caller, NodeRemoval(name="n2")),
+            backend.services.get(MembershipService).remove(caller, NodeRemoval(name="n2")),
             backend.services.cluster.pause(caller, ClusterPause()),
             backend.services.cluster.resume(caller, Input()),
             backend.services.cluster.transfer_leader(caller, Input()),
@@ -78,7 +79,7 @@ async def test_only_an_admin_drains_and_removes_machines(backend):
                 await change
     assert (await backend.services.cluster.drain(ADMIN, NodeRef(name="n2"))).state == "draining"
     assert (await backend.services.cluster.undrain(ADMIN, NodeRef(name="n2"))).state == "up"
-    await backend.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
+    await backend.services.get(MembershipService).remove(ADMIN, NodeRemoval(name="n2"))
     for ask in (
         backend.services.cluster.node("n2"),
         backend.services.cluster.drain(ADMIN, NodeRef(name="n2")),
@@ -118,7 +119,7 @@ async def test_a_busy_machine_is_not_removed(backend):
     await backend.job()
     await backend.launch((await backend.run()).id, node="n2")
     with pytest.raises(Conflict, match="has active runs"):
-        await backend.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
+        await backend.services.get(MembershipService).remove(ADMIN, NodeRemoval(name="n2"))
 
 
 async def test_pausing_the_cluster_shows(backend):

@@ -11,6 +11,7 @@ from croncord.operations.nodes import NodeRemoval
 from croncord.protocol.join import WORKER_TOKEN_ID, JoinRequest
 from croncord.raft import invitation
 from croncord.raft.invitation import JoinCall
+from croncord.service.cluster.membership import MembershipService
 from croncord.service.cluster.worker_token import without_reserved_labels
 from tests.support.backend.services import ADMIN
 from tests.support.backend.workers import introduce, join
@@ -113,7 +114,9 @@ async def test_revocation_is_refused_while_it_would_have_no_effect(backend):
     with pytest.raises(Conflict, match="cannot be revoked"):
         await services.join_tokens.revoke(ADMIN, ref)
     with pytest.raises(Conflict, match="cannot be revoked"):
-        await services.membership.remove(ADMIN, NodeRemoval(name="w1", revoke_token=True))
+        await services.get(MembershipService).remove(
+            ADMIN, NodeRemoval(name="w1", revoke_token=True)
+        )
     backend.worker_token = ""
     await services.join_tokens.revoke(ADMIN, ref)
     assert not backend.replica.state.join_tokens

@@ -9,6 +9,7 @@ from croncord.errors import Invalid
 from croncord.operations import ReadInput
 from croncord.operations.jobs import JobFields, JobQuery
 from croncord.service.auth.rbac import Caller
+from croncord.service.cluster.job_checks import JobChecksService
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.secrets import PutSecret
 from tests.support.backend.services import ADMIN
@@ -28,7 +29,7 @@ async def enable_containers(backend, name):
 
 
 async def doctor(backend, caller=ADMIN):
-    checks = (await backend.services.job_checks.checks(caller, ReadInput())).items
+    checks = (await backend.services.get(JobChecksService).checks(caller, ReadInput())).items
     assert all(it.verdict == "warning" and it.advice for it in checks)
     return [it.message for it in checks]
 

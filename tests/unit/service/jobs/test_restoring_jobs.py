@@ -11,6 +11,7 @@ from croncord.errors import Forbidden, Invalid, VersionChanged
 from croncord.operations.jobs import WhyQuery
 from croncord.service import Caller
 from croncord.service.jobs.saving import restorable_spec
+from croncord.service.jobs.why import WhyService
 from croncord.service.plans.commit import Save, commit_changes
 from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.tables import deleted_table
@@ -68,7 +69,9 @@ async def test_nothing_is_caught_up_and_the_rhythm_stays(backend, schedule):
     assert (await restore(backend, deleted)).next_due == due + timedelta(minutes=50)
     await backend.schedule()
     assert backend.runs("a") == []
-    why = await backend.services.why.explain(ADMIN, WhyQuery(job="a", at=due.isoformat()))
+    why = await backend.services.get(WhyService).explain(
+        ADMIN, WhyQuery(job="a", at=due.isoformat())
+    )
     assert why.kind == "deleted"
 
 

@@ -10,6 +10,7 @@ from croncord.errors import Conflict, Forbidden, Invalid, NotFound
 from croncord.operations.runs import RunKill, RunsQuery
 from croncord.service import Caller
 from croncord.service.jobs import test_runs
+from croncord.service.jobs.test_runs import JobTestService
 from tests.support.backend.services import ADMIN, OPERATOR, VIEWER
 
 TEAM = Caller(
@@ -21,7 +22,7 @@ OTHERS = Caller(
 
 
 async def start(backend, caller=OPERATOR, **fields):
-    run = await backend.services.trials.start(caller, {"script": "false\n", **fields})
+    run = await backend.services.get(JobTestService).start(caller, {"script": "false\n", **fields})
     return run.id
 
 
@@ -117,6 +118,8 @@ async def test_only_so_many_are_tried_at_once(backend, monkeypatch):
     await start(backend)
     with pytest.raises(Conflict, match="too many test runs: 2 are already active"):
         await start(backend)
-    await backend.services.trials.start(ADMIN, {"script": "true"})  # another caller's count
+    await backend.services.get(JobTestService).start(
+        ADMIN, {"script": "true"}
+    )  # another caller's count
     await backend.services.runs.kill(OPERATOR, RunKill(run=first))
     await start(backend)

@@ -6,6 +6,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid, OutcomeUnknown, TooLarge
 from croncord.operations.bulk_edit import BulkChanges, BulkEdit, BulkEditBody, BulkTarget
 from croncord.service import Caller
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.state.jobs import PutJob
 from croncord.state.plans.batch import ApplyJobs
 from tests.support.backend.services import ADMIN
@@ -23,7 +24,7 @@ async def jobs(backend):
 async def edit(backend, *targets, caller=ADMIN, **fields):
     jobs = tuple(BulkTarget(job=it) if isinstance(it, str) else it for it in targets or "abc")
     request = BulkEdit(body=BulkEditBody(jobs=jobs, **fields))
-    return await backend.services.bulk_edit.edit(caller, request)
+    return await backend.services.get(BulkEditService).edit(caller, request)
 
 
 def results(report):

@@ -20,9 +20,11 @@ from croncord.operations import ReadInput
 from croncord.operations import problems as ops
 from croncord.operations.jobs import JobsQuery, WhyQuery
 from croncord.service import Caller
+from croncord.service.jobs.why import WhyService
 from croncord.service.problems import index
 from croncord.service.problems.expiries import expiry_problems
 from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS
+from croncord.service.problems.service import ProblemService
 from croncord.service.problems.summary import count
 from croncord.state.notifications.cluster_problems import SetClusterProblem
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS, ChannelErrors
@@ -114,12 +116,14 @@ async def open_problem(backend, kind):
 
 
 async def listed(backend, caller=ADMIN, **query):
-    return (await backend.services.problems.list(caller, ops.ProblemsQuery(**query))).items
+    return (
+        await backend.services.get(ProblemService).list(caller, ops.ProblemsQuery(**query))
+    ).items
 
 
 async def acknowledge(backend, caller=ADMIN, **body):
     given = ops.AcknowledgeProblems(body=ops.ProblemAcknowledgmentBody(**body))
-    return (await backend.services.problems.acknowledge(caller, given)).keys
+    return (await backend.services.get(ProblemService).acknowledge(caller, given)).keys
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -180,7 +184,7 @@ async def test_a_problem_is_shown_as_the_state_of_its_job(backend, page_client, 
     await page_client.sign_in()
     for path in ("/jobs", f"/jobs/{kind}"):
         assert f"{problem.label}</span>" in await page_client.text(path)
-    why = await backend.services.why.explain(ADMIN, WhyQuery(job=kind))
+    why = await backend.services.get(WhyService).explain(ADMIN, WhyQuery(job=kind))
     assert problem.summary in why.summary
     assert "0 times" not in str(why)
     lines = await other_problems(backend.replica.state, now)
@@ -237,7 +241,7 @@ async def test_pages_list_each_problem_once_and_acknowledged_ones_last(backend):
     await acknowledge(backend, job="a")
     names, cursor = [], ""
     while cursor is not None:
-        page = await backend.services.problems.list(
+        page = await backend.services.get(ProblemService).list(
             ADMIN, ops.ProblemsQuery(limit=2, cursor=cursor)
         )
         names, cursor = names + [it.name for it in page.items], page.next_cursor

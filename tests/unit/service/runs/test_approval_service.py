@@ -7,6 +7,7 @@ from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.operations.runs import RefuseBody, RunRef, RunRejection
 from croncord.protocol.ports import AuditFilter
 from croncord.service.auth.rbac import Caller
+from croncord.service.runs.approvals import ApprovalService
 from tests.support.backend.services import ADMIN, OPERATOR, VIEWER
 
 EVE = Caller("user:eve", "operator", "")
@@ -30,7 +31,7 @@ PROGRAM = Caller("token:ci", "operator", "", scopes=("read",))
 )
 async def test_it_takes_another_one_with_the_role(backend, approver, caller, refused):
     await backend.job(approver=approver)
-    approvals = backend.services.approvals
+    approvals = backend.services.get(ApprovalService)
     run = await backend.services.jobs.run(OPERATOR, "backup")
     assert approvals.may_approve(caller, run.id) == (refused is None)
     if refused:
@@ -47,7 +48,7 @@ async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(backe
     run = await backend.services.jobs.run(OPERATOR, "backup")
     told = await backend.services.runs.get(OPERATOR, run.id)
     assert "is waiting for an admin of the job other than user:bob, until" in told.waits_for
-    refused = await backend.services.approvals.reject(
+    refused = await backend.services.get(ApprovalService).reject(
         ADMIN, RunRejection(run=run.id, body=RefuseBody(note="not today"))
     )
     assert (refused.state, refused.reason, refused.detail) == (

@@ -7,6 +7,7 @@ from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict
 from croncord.operations import failures as ops
 from croncord.service import Caller
+from croncord.service.runs.failure_actions import FailureActions
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 
@@ -255,7 +256,7 @@ async def test_a_rerun_that_finds_nothing_leaves_its_failure_open(backend, field
     rerun = await finds_nothing(backend, "fetch")
     assert (await failures(backend), kinds(backend, "fetch")) == ([first], ["failure", "warning"])
     again = ops.FailureRerun(body=ops.FailureRerunBody(run=first))
-    report = await backend.services.failure_actions.rerun(ADMIN, again)
+    report = await backend.services.get(FailureActions).rerun(ADMIN, again)
     assert f"croncord run rerun {rerun.id}" in report.results[0].error
     await repeat(backend, "rerun", rerun.id)
     await backend.end("fetch")

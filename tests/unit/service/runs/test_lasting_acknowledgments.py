@@ -4,6 +4,7 @@ import pytest
 
 from croncord.errors import Invalid
 from croncord.operations import failures as ops
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.failures import recording
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -33,7 +34,7 @@ def change(note=""):
 
 
 async def acknowledge(backend, note=""):
-    await backend.services.failure_actions.acknowledge(ADMIN, change(note))
+    await backend.services.get(FailureActions).acknowledge(ADMIN, change(note))
 
 
 @pytest.mark.parametrize("field", ["error", "excerpt"])
@@ -89,4 +90,4 @@ async def test_a_repeat_is_owed_to_its_workflow_run_until_it_is_acknowledged_its
 
 async def test_only_an_acknowledgment_takes_a_note(backend):
     with pytest.raises(Invalid, match="note"):
-        await backend.services.failure_actions.unacknowledge(ADMIN, change("why"))
+        await backend.services.get(FailureActions).unacknowledge(ADMIN, change("why"))

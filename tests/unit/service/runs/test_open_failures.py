@@ -14,8 +14,10 @@ from croncord.operations import failures as ops
 from croncord.operations.jobs import TagsQuery
 from croncord.operations.runs import RunKill, RunRead
 from croncord.scheduler.file_watches import watches_of
+from croncord.service.jobs.tags import TagService
 from croncord.service.runs import reruns, workflow_records
 from croncord.service.runs.context import RunContextService
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.failures import recording
@@ -52,14 +54,14 @@ async def ran(backend, state, name="load", **fields):
 
 async def rerun(backend, **selection):
     change = ops.FailureRerun(body=ops.FailureRerunBody(**selection))
-    report = await backend.services.failure_actions.rerun(ADMIN, change)
+    report = await backend.services.get(FailureActions).rerun(ADMIN, change)
     await backend.schedule()
     return [it.error for it in report.results]
 
 
 async def acknowledge(backend, **selection):
     change = ops.FailureChange(body=ops.FailureSelection(**selection))
-    await backend.services.failure_actions.acknowledge(ADMIN, change)
+    await backend.services.get(FailureActions).acknowledge(ADMIN, change)
     await backend.schedule()
 
 
@@ -106,7 +108,9 @@ async def test_other_work_keeps_the_failure_and_its_deadline(backend, other_work
     assert (
         await RunContextService(backend.services).get(ADMIN, RunRead(run=today))
     ).is_failure_open
-    assert (await backend.services.tags.list(ADMIN, TagsQuery())).items[0].state == "failed"
+    assert (await backend.services.get(TagService).list(ADMIN, TagsQuery())).items[
+        0
+    ].state == "failed"
     await backend.clock.advance(3700)
     await backend.raise_alarms()
     assert kinds(backend) == ["failure", "too_long"]

@@ -4,6 +4,7 @@ import pytest
 
 from croncord.domain.runs.record import Messages
 from croncord.operations import failures as ops
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.workflows.upstream_runs import upstream_ids
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -52,7 +53,7 @@ async def test_later_steps_run_again_with_all_items(backend, how):
     b = await begin(backend)
     if how == "failure rerun":
         change = ops.FailureRerun(body=ops.FailureRerunBody(run=b.id))
-        await backend.services.failure_actions.rerun(ADMIN, change)
+        await backend.services.get(FailureActions).rerun(ADMIN, change)
     else:
         await getattr(backend.services.reruns, how)(ADMIN, b.id)
     await backend.wait(1)

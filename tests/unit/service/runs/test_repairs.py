@@ -10,6 +10,7 @@ from croncord.features.backfills.operations import BackfillQuery
 from croncord.features.backfills.tasks import BackfillRecorder
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.state_client import has_caller_left
 from croncord.web.pages.attention import attention
 from tests.support.backend.planner import planner_backend
@@ -31,14 +32,14 @@ async def backend():
 
 async def rerun_all(backend, job="load"):
     change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
-    report = await backend.services.failure_actions.rerun(ADMIN, change)
+    report = await backend.services.get(FailureActions).rerun(ADMIN, change)
     await backend.wait(1)
     return [it.error for it in report.results]
 
 
 async def acknowledge(backend, job="load"):
     change = ops.FailureChange(body=ops.FailureSelection(job=job))
-    await backend.services.failure_actions.acknowledge(ADMIN, change)
+    await backend.services.get(FailureActions).acknowledge(ADMIN, change)
 
 
 async def run_again(backend, run_id):

@@ -13,6 +13,8 @@ from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.operations.failures import FailureRerun, FailureRerunBody
 from croncord.operations.runs import RunRef, RunRejection, RunsQuery
 from croncord.service import Caller
+from croncord.service.runs.approvals import ApprovalService
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.runs.input_files import InputFile
 from croncord.state.apply import apply
 from croncord.state.cluster.nodes import RemoveNode
@@ -195,7 +197,7 @@ async def test_a_workflow_whose_first_run_was_rejected_is_incomplete(backend):
     await diamond(backend)
     await backend.services.jobs.patch(ADMIN, "start", {"approver": "operator"})
     run = await backend.start("start")
-    await backend.services.approvals.reject(OPERATOR, RunRejection(run=run))
+    await backend.services.get(ApprovalService).reject(OPERATOR, RunRejection(run=run))
     assert await backend.outcome(run) == ("incomplete", "0 of 4 steps succeeded")
 
 
@@ -348,7 +350,7 @@ async def test_a_workflow_is_running_while_a_superseded_run_is_still_active(back
     assert (await backend.outcome(run))[0] == "incomplete"
     (failure,) = backend.state.failures.values()
     change = FailureRerun(body=FailureRerunBody(run=failure.run.id))
-    await backend.services.failure_actions.rerun(ADMIN, change)
+    await backend.services.get(FailureActions).rerun(ADMIN, change)
     await backend.wait(1)
     await backend.end_all()
     assert (await backend.outcome(run))[0] == "succeeded"
@@ -547,8 +549,8 @@ async def test_the_user_who_started_a_workflow_cannot_approve_its_step(backend):
     (deploy,) = backend.runs("deploy")
     assert [it.kind for it in backend.notifications("deploy")] == ["approval"]
     with pytest.raises(Forbidden):
-        await backend.services.approvals.approve(ADMIN, RunRef(run=deploy.id))
-    await backend.services.approvals.approve(OPERATOR, RunRef(run=deploy.id))
+        await backend.services.get(ApprovalService).approve(ADMIN, RunRef(run=deploy.id))
+    await backend.services.get(ApprovalService).approve(OPERATOR, RunRef(run=deploy.id))
     await backend.schedule()
     await backend.end("deploy")
     assert (await backend.outcome(run))[0] == "succeeded"

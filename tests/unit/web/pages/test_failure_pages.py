@@ -15,6 +15,7 @@ from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service import Caller
 from croncord.service.problems.summary import failing_jobs
+from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
@@ -71,12 +72,12 @@ async def groups(backend, caller=ADMIN, **query):
 async def rerun(backend, caller=ADMIN):
     (group,) = await groups(backend)
     change = ops.FailureRerun(body=ops.FailureRerunBody(group=group.id))
-    return (await backend.services.failure_actions.rerun(caller, change)).results
+    return (await backend.services.get(FailureActions).rerun(caller, change)).results
 
 
 async def acknowledge(backend, job, caller=ADMIN):
     change = ops.FailureChange(body=ops.FailureSelection(job=job))
-    return await backend.services.failure_actions.acknowledge(caller, change)
+    return await backend.services.get(FailureActions).acknowledge(caller, change)
 
 
 async def test_jobs_with_the_same_error_share_a_row(page_client):
@@ -164,7 +165,7 @@ async def test_grants_limit_what_a_user_counts_and_changes(backend):
     change = ops.FailureChange(body=ops.FailureSelection(group=group.id))
     for results in (
         await rerun(backend, bob),
-        (await backend.services.failure_actions.acknowledge(bob, change)).results,
+        (await backend.services.get(FailureActions).acknowledge(bob, change)).results,
     ):
         assert [(it.job, bool(it.error)) for it in results] == [("mine", False), ("seen", True)]
     with pytest.raises(NotFound):

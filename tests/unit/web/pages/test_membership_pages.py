@@ -4,6 +4,7 @@ import re
 import pytest
 
 from croncord.operations.nodes import NodeRemoval
+from croncord.service.cluster.membership import MembershipService
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.web.pages.add_node import voting_text
 from tests.support.backend.services import ADMIN
@@ -77,7 +78,7 @@ async def test_removal_revokes_the_token_and_shows_the_received_secrets(page_cli
 async def test_only_admins_see_join_tokens_and_received_secrets(page_client, backend):
     token_id = await join(backend, "w1", reusable=True)
     await send_secret(backend, "w1", "DB_PASSWORD")
-    await backend.services.membership.remove(ADMIN, NodeRemoval(name="w1", force=True))
+    await backend.services.get(MembershipService).remove(ADMIN, NodeRemoval(name="w1", force=True))
     await page_client.sign_in("operator")
     for path in ("/nodes", "/cluster", "/audit"):
         page = await page_client.text(path)

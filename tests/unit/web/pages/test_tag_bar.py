@@ -8,6 +8,7 @@ import pytest
 from croncord.domain.auth.credentials import Grant
 from croncord.operations.jobs import TagsQuery
 from croncord.service import Caller
+from croncord.service.jobs.tags import TagService
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 
@@ -25,7 +26,7 @@ async def page_client(backend):
 
 
 async def tags(backend, caller=ADMIN):
-    found = await backend.services.tags.list(caller, TagsQuery())
+    found = await backend.services.get(TagService).list(caller, TagsQuery())
     return {it.name: (it.jobs, it.state, it.jobs_in_state) for it in found.items}
 
 

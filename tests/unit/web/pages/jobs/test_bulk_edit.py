@@ -11,6 +11,7 @@ from croncord.domain.notifications.model import Channel
 from croncord.errors import OutcomeUnknown
 from croncord.operations import bulk_edit as ops
 from croncord.service import Caller
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.state.notifications.channels import PutChannel
 from tests.support.backend.leaderless_replica import NO_LEADER, Cut
 from tests.support.backend.services import ADMIN, Backend
@@ -216,7 +217,7 @@ async def test_limited_user_edits_only_own_jobs_and_keeps_hidden_dependencies(ba
         body = ops.BulkEditBody(
             jobs=targets, changes=ops.BulkChanges(timeout_seconds=5), dry_run=dry_run
         )
-        report = await backend.services.bulk_edit.edit(caller, ops.BulkEdit(body=body))
+        report = await backend.services.get(BulkEditService).edit(caller, ops.BulkEdit(body=body))
         mine, readable, hidden = report.items
         assert (mine.error, mine.warnings) == (None, [])
         assert readable.error

@@ -3,6 +3,7 @@ import pytest
 from croncord.domain.model import Container
 from croncord.operations.bulk_edit import BulkChanges, BulkEdit, BulkEditBody, BulkTarget
 from croncord.operations.jobs import JobFields
+from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.web.pages.jobs.form import NEW_SCRIPT
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
@@ -66,7 +67,7 @@ async def test_bulk_edit_sets_the_image_only_of_container_jobs(page_client, back
     await backend.job("plain")
     jobs = (BulkTarget(job="report"), BulkTarget(job="plain"))
     body = BulkEditBody(jobs=jobs, changes=BulkChanges(image="tools:2"))
-    await backend.services.bulk_edit.edit(ADMIN, BulkEdit(body=body))
+    await backend.services.get(BulkEditService).edit(ADMIN, BulkEdit(body=body))
     assert (spec(backend).container.image, spec(backend, "plain").container.image) == (
         "tools:2",
         "",
