@@ -56,7 +56,7 @@ def judge_run(
     if kind is None:  # it was skipped or killed
         if status(run).alert == "none":
             return AlertDecision((), watch)
-        if alerts_once(gates_of(run), run.reason):
+        if alerts_once(gates_of(run), run.reason):  # such as a lock that skips every scheduled run
             if scope in watch.skipping or not _is_persistent(run, job, others, at):
                 return AlertDecision((), watch)
             watch = msgspec.structs.replace(watch, skipping=(*watch.skipping, scope))
@@ -86,21 +86,27 @@ def without_run(watch: Watch, run_id: str) -> Watch:
 def with_alert(
     watch: Watch, scope: str, kind: JobKind, *, due: datetime | None, wanted: Sequence[JobKind]
 ) -> Watch:
-    """Open an alert. An alert that was sent is not replaced by one that is not, or by `too_long`.
+    """Open an alert. With `due`, a step, rerun or backfill for an older due time does not end it."""
+    trouble, trouble_due = watch.trouble, watch.trouble_due
+    if _replaces_alert(kind, trouble.get(scope), wanted):
+        trouble = trouble | {scope: kind}
+    if due is not None:
+        trouble_due = trouble_due | {scope: max(due, trouble_due.get(scope, due))}
+    return msgspec.structs.replace(watch, trouble=trouble, trouble_due=trouble_due)
 
-    With `due`, a step, rerun or backfill for an older due time does not end it.
+
+def _replaces_alert(kind: JobKind, known: str | None, wanted: Sequence[JobKind]) -> bool:
+    """Whether a new alert takes the place of the open one. A scope has only one.
+
+    An alert that was sent outranks one that was not, because it needs its recovery. Otherwise the
+    new one wins, unless it is `too_long`.
     """
-    dues = {} if due is None else {scope: max(due, watch.trouble_due.get(scope, due))}
-    known = watch.trouble.get(scope)
-    if known in wanted:
-        is_kept = kind == "too_long" or kind not in wanted
-    else:
-        is_kept = known is not None and kind == "too_long" and kind not in wanted
-    return msgspec.structs.replace(
-        watch,
-        trouble=watch.trouble if is_kept else watch.trouble | {scope: kind},
-        trouble_due=watch.trouble_due | dues,
-    )
+    if known is None:
+        return True
+    is_sent, was_sent = kind in wanted, known in wanted
+    if is_sent != was_sent:
+        return is_sent
+    return kind != "too_long"
 
 
 def without_removed_nodes(watch: Watch, nodes: Container[str], wanted: Sequence[JobKind]) -> Watch:
@@ -128,13 +134,16 @@ def is_outdated(run: Run, others: Iterable[Run]) -> bool:
         return any(
             is_for_earlier_date(run, it.business_date) for it in others if not it.is_date_given
         )
-    return may_be_for_the_past(run) and any(
-        other.nominal_time > run.nominal_time
-        and other.finished_at is not None
-        and other.nominal_time <= other.finished_at <= run.decided_at
-        and status(other).alert != "stopped"
-        for other in others
-    )
+    return may_be_for_the_past(run) and any(_has_overtaken(it, run) for it in others)
+
+
+def _has_overtaken(other: Run, run: Run) -> bool:
+    """Whether a run for a later time had ended first, as Tuesday's has before a rerun of Monday's."""
+    if other.nominal_time <= run.nominal_time or other.finished_at is None:
+        return False
+    if status(other).alert == "stopped":  # a pause, a calendar or a date has skipped it
+        return False
+    return other.nominal_time <= other.finished_at <= run.decided_at
 
 
 def alerts_once(gates: Gates, reason: str | None) -> bool:
