@@ -112,27 +112,31 @@ def note_missed_time(state: ClusterState, key: str, due: datetime) -> None:
 
 
 def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
-    """Queue a notification for each of the job's channels.
-
-    Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
-    """
+    """Queue a notification for each of the job's channels."""
+    why = ":must_end_by" if notice.must_end_by else ""
+    key = f"{notice.kind}:{notice.run_id}:{notice.attempt}{why}"
     for channel in route_event(state, job, notice):
-        why = ":must_end_by" if notice.must_end_by else ""
-        key = f"{notice.kind}:{notice.run_id}:{notice.attempt}{why}"
-        if notice.kind == "missed":
-            shared = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
-            known = state.deliveries.get(shared)
-            if known is not None and known.tries == 0:
-                grown = msgspec.structs.replace(
-                    known.notice, more=known.notice.more + 1 + notice.more
-                )
-                state.deliveries[shared] = msgspec.structs.replace(known, notice=grown)
-                continue
-            if known is None and shared not in state.delivered:
-                post(state, shared, channel, notice, at)
-                continue
+        if notice.kind == "missed" and _post_shared(state, job, channel, notice, at):
+            continue
         timed = _with_start(state, channel, notice)
         post(state, run_id(job.id, at, key, channel), channel, timed, at)
+
+
+def _post_shared(state: ClusterState, job: Job, channel: str, missed: Notice, at: datetime) -> bool:
+    """Let the missed runs of one minute share a delivery. Return false after its first attempt.
+
+    From feature level 4 on, `notify_result` merges the runs that it reports by their cause instead.
+    """
+    key = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
+    known = state.deliveries.get(key)
+    if known is not None and known.tries == 0:
+        grown = msgspec.structs.replace(known.notice, more=known.notice.more + 1 + missed.more)
+        state.deliveries[key] = msgspec.structs.replace(known, notice=grown)
+        return True
+    if known is None and key not in state.delivered:
+        post(state, key, channel, missed, at)
+        return True
+    return False
 
 
 def _with_start(state: ClusterState, channel: str, notice: Notice) -> Notice:
