@@ -301,8 +301,8 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
 def _unlisted_items(state: ClusterState, run: Run, keys: Collection[str]) -> Iterator[OpenFailure]:
     """Yield the failures of the items that a complete group lacks, such as a deleted customer.
 
-    A continued or overlapping group says nothing: it may have done the item before that failed in
-    another group.
+    Only failures from before the group's creation count. An overlapping group, like a continued
+    one, may have done the item before that failed in another group.
     """
     items = state.failures.of_job(run.job_id, _ITEMS)
     tolerated = {it.work.item for it in items if it.group == run.group}
