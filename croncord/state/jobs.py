@@ -15,6 +15,7 @@ from croncord.domain.model import (
     Job,
     JobRights,
     JobSpec,
+    MovedTimes,
     ScheduleState,
     timing,
 )
@@ -152,55 +153,82 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
                 return Outcome(job, steps=turn_off_upstream(state, job, self))
             forget_job(state, self.job_id)
         old = state.jobs.get(self.job_id)
-        retimed, spec = self.is_retiming(old), _following_own_rename(state, self.spec, old)
-        if old is not None and self.keeps_paused:
+        had_pause_end = self._remove_pause_end(state)
+        if old is None:
+            return self._save(state, self._new_job(), old=None, held_runs=())
+        spec = _following_own_rename(state, self.spec, old)
+        if self.keeps_paused:
             spec = msgspec.structs.replace(spec, paused=old.spec.paused)
-        had_end = self._remove_pause_end(state)
-        if old is not None and not had_end and self._changes_nothing(state, old, spec):
+        if not had_pause_end and self._changes_nothing(state, old, spec):
             return Outcome(old, is_unchanged=True)
-        moved = self.move.moved if self.move else None
-        was_held = runs_to_update(state, old, spec)  # the same change may resume the job
-        job = Job(
+        held_runs = runs_to_update(state, old, spec)  # the same change may resume the job
+        return self._save(state, self._next_version(old, spec), old, held_runs)
+
+    def _new_job(self) -> Job:
+        return Job(
             id=self.job_id,
-            version=old.version + 1 if old else 1,
-            spec=with_shared_text(spec),
-            created_at=old.created_at if old else self.at,
+            version=1,
+            spec=with_shared_text(self.spec),
+            created_at=self.at,
             updated_at=self.at,
             updated_by=self.by,
-            anchor=self.at if old is None or retimed else old.anchor,
-            next_due=self.next_due if old is None or retimed else old.next_due,
-            decided_until=old.decided_until if old else None,
-            failures=old.failures if old else 0,
-            paused_at=old.paused_at if old else None,
-            paused_by=old.paused_by if old else "",
-            set_back=old.set_back if old else None,
-            rights=_rights(old, self),
-            schedule_state=ScheduleState(
-                moved=moved if old is None or retimed else old.moved,
-                last_ended_at=old.last_ended_at if old and after_end_delay(self.spec) else None,
-            ),
+            anchor=self.at,
+            next_due=self.next_due,
+            rights=_rights(None, self),
+            schedule_state=ScheduleState(moved=self._moved_times()),
         )
-        if job.spec.paused != (old is not None and old.spec.paused):
+
+    def _next_version(self, old: Job, spec: JobSpec) -> Job:
+        """Return the edited job. A new schedule starts its times afresh; a new script does not."""
+        job = msgspec.structs.replace(
+            old,
+            version=old.version + 1,
+            spec=with_shared_text(spec),
+            updated_at=self.at,
+            updated_by=self.by,
+            rights=_rights(old, self),
+        )
+        if self.is_retiming(old):
+            job = msgspec.structs.replace(job, anchor=self.at, next_due=self.next_due)
+            job = job.with_moved(self._moved_times())
+        if not after_end_delay(self.spec):
+            job = job.with_last_end(None)
+        return job
+
+    def _moved_times(self) -> MovedTimes | None:
+        return self.move.moved if self.move else None
+
+    def _save(
+        self, state: ClusterState, job: Job, old: Job | None, held_runs: Iterable[str]
+    ) -> Outcome[Job]:
+        """Store a new or edited job, and update its alerts, its runs and the jobs around it."""
+        was_paused = old is not None and old.spec.paused
+        if job.spec.paused != was_paused:
             job = set_paused(state, job, self, paused=job.spec.paused, by=self.by)
         state.put_job(job)
         state.put_version(job)
         track_edit(state, old, job.spec, self, self.override)
         job = update_next_due(state, job, self.at)
         reset_alerts(state, job, old, self.at)
-        if old is not None and old.spec.target != job.spec.target:
-            close_for_former_nodes(state, state.failures.of_job(job.id))
-        if old is not None and old.trusted_tags != job.trusted_tags:
-            unassign_refused(state, state.runs_of_job(job.id))
-        if old is not None and old.name != job.name:
-            track_name(state, old, job)
-            rename_in_downstream(state, old.name, job.name, self)
+        if old is not None:
+            self._follow_edit(state, old, job)
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             suspend_downstream(state, job, downstream.difference(self.keeps_downstream))
-        rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
+        rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, job.spec)
         end_mute_by_edit(state, job, old, self.at)
-        rows += update_held_runs(state, job, was_held, self)
+        rows += update_held_runs(state, job, held_runs, self)
         return Outcome(job, rows=tuple(rows), steps=turn_off_upstream(state, job, self))
+
+    def _follow_edit(self, state: ClusterState, old: Job, job: Job) -> None:
+        """Update what depends on the job's nodes, its tags or its name."""
+        if old.spec.target != job.spec.target:
+            close_for_former_nodes(state, state.failures.of_job(job.id))
+        if old.trusted_tags != job.trusted_tags:
+            unassign_refused(state, state.runs_of_job(job.id))
+        if old.name != job.name:
+            track_name(state, old, job)
+            rename_in_downstream(state, old.name, job.name, self)
 
     def _remove_pause_end(self, state: ClusterState) -> bool:
         """Let `paused: true` outlast a timed pause. `write_records` does this for a source."""
@@ -380,21 +408,33 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
         return refuse("invalid", unknown[1], unknown[0])
     if error := secret_reference_error(state, spec):
         return refuse("invalid", error, "secrets")
-    former = old.name if old is not None and state.has(Rule.RENAME_UPSTREAM_JOBS) else ""
-    if found := circle(state, command.job_id, spec, former):
-        return refuse(
-            "invalid",
-            f"would create a dependency cycle: {' after '.join(found)}",
-            "wait_for" if found[1] in spec.awaited_jobs else "after",
-            before=f"jobs would wait for each other: {' after '.join(found)}",
-        )
-    is_renamed = old is not None and old.name != spec.name
-    if (
-        old is not None
-        and is_renamed
-        and not state.has(Rule.RENAME_UPSTREAM_JOBS)
-        and (jobs := downstream_clause(state, old))
-    ):
+    if old is None:
+        return _refuse_cycle(state, command.job_id, spec)
+    if state.has(Rule.RENAME_UPSTREAM_JOBS):
+        return _refuse_cycle(state, command.job_id, spec, former_name=old.name)
+    cycle = _refuse_cycle(state, command.job_id, spec)
+    return cycle or _refuse_rename_below_level_4(state, old, spec)
+
+
+def _refuse_cycle(
+    state: ClusterState, job_id: str, spec: JobSpec, former_name: str = ""
+) -> Outcome[Never] | None:
+    found = circle(state, job_id, spec, former_name)
+    if not found:
+        return None
+    return refuse(
+        "invalid",
+        f"would create a dependency cycle: {' after '.join(found)}",
+        "wait_for" if found[1] in spec.awaited_jobs else "after",
+        before=f"jobs would wait for each other: {' after '.join(found)}",
+    )
+
+
+def _refuse_rename_below_level_4(
+    state: ClusterState, old: Job, spec: JobSpec
+) -> Outcome[Never] | None:
+    """`extract` cannot be renamed while `load` depends on it."""
+    if old.name != spec.name and (jobs := downstream_clause(state, old)):
         return refuse("conflict", f"{jobs}; change them before its name")
     return None
 
