@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Final
 
-from croncord.domain.deleted_job import DeletedJob, LinkedJob
+from croncord.domain.deleted_job import DeletedJob, LinkedJob, RunSummary
 from croncord.domain.model import Job
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
@@ -63,27 +63,45 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
     state.restore_recent(job, summary)
     if summary.watch is not None:
         restart_watch(state, job.id, summary.watch, at)
+    _restore_failures(state, job.id, summary, at)
+    _count_runs_since_deletion(state, summary, at)
+    _reopen_reconnected_runs(state, job.id, summary)
+    state.waits.mark(job.id)
+    reopen_incidents(state, job, at)
+
+
+def _restore_failures(state: ClusterState, job_id: str, summary: RunSummary, at: datetime) -> None:
+    """Open the job's failures again, except those that were settled while it was deleted.
+
+    A node may have left the cluster since, or have reported a time for which it was silent.
+    """
     for failure in summary.failures:
         recording.store(state, failure)
     recording.close_for_former_nodes(state, summary.failures)
-    since = [
-        it for it in (*summary.ended_since, *state.active_runs(job.id)) if not it.is_unreported
-    ]
-    for target in sorted({it.work.node for it in summary.failures if it.silence}):
-        reported = {it.nominal_time for it in since if it.target == target}
-        recording.settle_silence(state, job.id, target, reported, at)
+    runs = (*summary.ended_since, *state.active_runs(job_id))
+    reported = [it for it in runs if not it.is_unreported]
+    silent_nodes = {it.work.node for it in summary.failures if it.silence}
+    for node in sorted(silent_nodes):
+        times = {it.nominal_time for it in reported if it.target == node}
+        recording.settle_silence(state, job_id, node, times, at)
+
+
+def _count_runs_since_deletion(state: ClusterState, summary: RunSummary, at: datetime) -> None:
+    """Count the runs that ended while the job was deleted: one that failed opens a failure now."""
     for run in summary.ended_since:
         if run.id not in state.open_runs:
             recording.withdraw_loss(state, run.id)
             recording.record_run(state, run, at)
             start_delay(state, run, at)
+
+
+def _reopen_reconnected_runs(state: ClusterState, job_id: str, summary: RunSummary) -> None:
+    """Take back the loss of each run that is active again, because its node has returned."""
     ended = {run.id for run in (*summary.recent, *summary.ended_since)}
-    for run in state.runs_of_job(job.id):
-        if run.id in ended or run.reconnected is not None:  # it was lost, and its node has returned
+    for run in state.runs_of_job(job_id):
+        if run.id in ended or run.reconnected is not None:
             state.reopen_run(run)
             recording.withdraw_loss(state, run.id)
-    state.waits.mark(job.id)
-    reopen_incidents(state, job, at)
 
 
 def forget_job(state: ClusterState, job_id: str) -> None:
