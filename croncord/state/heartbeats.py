@@ -221,25 +221,18 @@ class _Tracker:
             row = self._record(run, result)
         elif before is not None and before.state is RunState.TIMED_OUT:
             run = self._new(ping, ping.at)
-            row = replace(
-                self._record(run, result),
-                started_at=min(before.started_at or ping.at, ping.at),
-                business_date=before.business_date,
-                detail="this result was reported after the run had timed out",
-                fire_dependents=result is RunState.SUCCEEDED,  # the timeout ran the handlers
-            )
-        elif ping.rid and before and before.state is result and _is_recent(before, ping.at):
+            row = _as_late_result(self._record(run, result), before, ping.at)
+        elif before is not None and _is_duplicate(ping, result, before):
             return None
-        else:
-            # The ping URL's `begun_at` is the only record of a start reported below feature level
-            # 4.
-            begun_at = None if ping.rid or self._runs.active else self._address.begun_at
-            run = self._new(ping, min(begun_at or ping.at, ping.at))
-            row = replace(self._record(run, result), started_at=begun_at and run.started_at)
+        else:  # a result without a start
+            started_at = self._start_below_level_4(ping)
+            run = self._new(ping, started_at or ping.at)
+            row = replace(self._record(run, result), started_at=started_at)
         excerpt = _excerpt(run.messages + ping.text)
         row = replace(row, reason=reason, exit_code=ping.exit_code, excerpt=excerpt)
         self._finish(run, row)
         if self._job.spec.heartbeat and result is RunState.FAILED:
+            # The failure is the record for the times up to now, so they get no missed run too.
             watch = self._state.watches.get(self._job.id, Watch())
             store_watch(self._state, self._job.id, watch, replace(watch, recorded_until=ping.at))
         return row
@@ -259,6 +252,12 @@ class _Tracker:
                 self._time_out(run, "the external job reported its start, but no result")
             elif run is not before:
                 self._update(run)
+
+    def _start_below_level_4(self, ping: RecordPing) -> datetime | None:
+        """Return a start that was reported before the upgrade: only the ping URL remembers it."""
+        if ping.rid or self._runs.active or self._address.begun_at is None:
+            return None
+        return min(self._address.begun_at, ping.at)
 
     def _new(self, ping: RecordPing, at: datetime) -> ActiveRun:
         key = f"elsewhere:{self._address.id}:{self._runs.count}"
@@ -330,6 +329,22 @@ class _Tracker:
             reported = replace(watch, deadlines=watch.deadlines | {run.id: True})
             store_watch(self._state, self._job.id, watch, reported)
         self.rows += end_run(self._state, row, self._command)
+
+
+def _as_late_result(row: Run, timed_out: EndedRun, at: datetime) -> Run:
+    """Return the record of a result that follows its run's timeout, with that run's start and date."""
+    return replace(
+        row,
+        started_at=min(timed_out.started_at or at, at),
+        business_date=timed_out.business_date,
+        detail="this result was reported after the run had timed out",
+        fire_dependents=row.state is RunState.SUCCEEDED,  # the timeout ran the handlers
+    )
+
+
+def _is_duplicate(ping: RecordPing, result: RunState, before: EndedRun) -> bool:
+    """Whether a client has sent the same result for the same `rid` again, as `curl --retry` can."""
+    return bool(ping.rid) and before.state is result and _is_recent(before, ping.at)
 
 
 def _is_recent(run: EndedRun, at: datetime) -> bool:
