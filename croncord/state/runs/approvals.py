@@ -8,7 +8,7 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import Approval, Run
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_approved, is_own_request
@@ -34,45 +34,47 @@ class DecideApproval(Command[Run], frozen=True, kw_only=True, tag="DecideApprova
                 "the run is not waiting for approval",
                 before="the run waits for no approval",
             )
-        was_refused = run.reason is Reason.REFUSED
-        if run.approval.by if self.is_approved else was_refused:
+        is_repeated = bool(run.approval.by) if self.is_approved else run.reason is Reason.REFUSED
+        if is_repeated:
             return Outcome(run)
+        if refusal := self._check(state, run, run.approval):
+            return refusal
+        runs = state.in_order(_runs_of_request(state, run))
+        if self.is_approved:
+            self._approve(state, runs, run.approval)
+            return Outcome(state.open_runs.get(run.id, run))
+        rows = self._reject(state, runs)
+        ended = (row for row in rows if row.id == run.id)
+        return Outcome(next(ended, state.open_runs.get(run.id, run)), rows=tuple(rows))
+
+    def _check(self, state: ClusterState, run: Run, approval: Approval) -> Outcome[Never] | None:
+        """Reject a decision that comes too late, and an approval by the run's own requester."""
         if not run.awaits_approval:
-            how = "approved" if run.approval.by else "refused" if was_refused else str(run.state)
-            return refuse(
-                "conflict",
-                f"the run was already {'rejected' if how == 'refused' else how}",
-                before=f"the run was {how} already",
-            )
-        if self.at >= run.approval.until:
+            return _refuse_decided(run, approval)
+        if self.at >= approval.until:
             return refuse(
                 "conflict",
                 "the approval request has expired; start the run again",
                 before="the run has waited too long: start it again",
             )
         is_own = state.has(Rule.APPROVAL_PER_REQUEST) and is_own_request(state, run, self.by)
-        if self.is_approved and (is_own or self.by == run.approval.asked_by):
-            return _refuse_own(self.by, run.approval.asked_by)
-        together = [
-            each
-            for each in state.runs_of_job(run.job_id)
-            if each.awaits_approval
-            and (each.flow_id, each.decided_at, each.by) == (run.flow_id, run.decided_at, run.by)
-            and (not state.has(Rule.APPROVAL_PER_REQUEST) or _inputs(each) == _inputs(run))
-        ]
+        if self.is_approved and (is_own or self.by == approval.asked_by):
+            return _refuse_own(self.by, approval.asked_by)
+        return None
+
+    def _approve(self, state: ClusterState, runs: Iterable[Run], asked: Approval) -> None:
+        """Make the runs due now. One that was delayed until 22:00 still waits for that time."""
+        approval = msgspec.structs.replace(asked, by=self.by, at=self.at)
+        for run in runs:
+            due_at = max(self.at, run.due_at) if run.is_later else self.at
+            state.put_run(as_approved(state, msgspec.structs.replace(run, due_at=due_at), approval))
+
+    def _reject(self, state: ClusterState, runs: Iterable[Run]) -> list[Run]:
         rows: list[Run] = []
-        for each in state.in_order(together):
-            if self.is_approved:
-                approval = msgspec.structs.replace(run.approval, by=self.by, at=self.at)
-                due_at = max(self.at, each.due_at) if each.is_later else self.at
-                state.put_run(
-                    as_approved(state, msgspec.structs.replace(each, due_at=due_at), approval)
-                )
-            else:
-                row = not_launched(each, RunState.SKIPPED, Reason.REFUSED, self, self.note)
-                rows += end_run(state, row, self)
-        ended = (row for row in rows if row.id == run.id)
-        return Outcome(next(ended, state.open_runs.get(run.id, run)), rows=tuple(rows))
+        for run in runs:
+            row = not_launched(run, RunState.SKIPPED, Reason.REFUSED, self, self.note)
+            rows += end_run(state, row, self)
+        return rows
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "run.approve" if self.is_approved else "run.refuse"
@@ -82,6 +84,31 @@ class DecideApproval(Command[Run], frozen=True, kw_only=True, tag="DecideApprova
 
     def affected_run_ids(self) -> Iterable[str]:
         return [self.run_id]
+
+
+def _runs_of_request(state: ClusterState, run: Run) -> list[Run]:
+    """Return the waiting runs that one decision covers, such as those of a job on all its nodes."""
+    request = (run.flow_id, run.decided_at, run.by)
+    runs = [
+        it
+        for it in state.runs_of_job(run.job_id)
+        if it.awaits_approval and (it.flow_id, it.decided_at, it.by) == request
+    ]
+    if not state.has(Rule.APPROVAL_PER_REQUEST):
+        return runs
+    return [it for it in runs if _inputs(it) == _inputs(run)]
+
+
+def _refuse_decided(run: Run, approval: Approval) -> Outcome[Never]:
+    if approval.by:
+        word = old_word = "approved"
+    elif run.reason is Reason.REFUSED:
+        word, old_word = "rejected", "refused"
+    else:
+        word = old_word = str(run.state)
+    return refuse(
+        "conflict", f"the run was already {word}", before=f"the run was {old_word} already"
+    )
 
 
 def _refuse_own(approver: str, requester: str) -> Outcome[Never]:
