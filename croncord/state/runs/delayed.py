@@ -53,14 +53,8 @@ class BeginLaterRuns(
 def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) -> list[Run]:
     """Return the run records, active or finished, that a delayed run becomes."""
     must_ask = state.has(Rule.APPROVAL_PER_REQUEST) and needs_approval(job, run)
-    is_approved = run.approval is not None and not must_ask
-    approved = state.job_version(job.id, run.job_version) if is_approved else None
-    defined = approved or job  # an approved run keeps the definition that was approved
-    fresh = _as_of_now(defined, run)
-    if defined.version != run.job_version and not (run.wait and run.wait.end):
-        fresh = with_wait(state, defined, msgspec.structs.replace(fresh, wait=None))
-    if run.inherited.request is None:  # it was requested below feature level 4
-        fresh = as_requested(state, fresh, run.by)
+    defined = job if must_ask else _approved_version(state, job, run)
+    fresh = _as_of_now(state, defined, run)
     if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
         return [not_launched(fresh, RunState.SKIPPED, reason, command)]
     if state.has(Rule.PERMISSION_WHEN_DUE):
@@ -81,13 +75,26 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
     return [_ended_now(each, command) for each in fan_out(state, defined, fresh)]
 
 
-def _as_of_now(job: Job, run: Run) -> Run:
+def _approved_version(state: ClusterState, job: Job, run: Run) -> Job:
+    """Return the definition that was approved for the run, or else the current one."""
+    if run.approval is None:
+        return job
+    return state.job_version(job.id, run.job_version) or job
+
+
+def _as_of_now(state: ClusterState, job: Job, run: Run) -> Run:
     """Return the run with this job definition and the originally requested values."""
-    return msgspec.structs.replace(
+    fresh = msgspec.structs.replace(
         with_version(run, job),
         is_later=False,
         environment=job.spec.default_parameter_values() | run.environment,
     )
+    has_wait_ended = run.wait is not None and run.wait.end is not None
+    if job.version != run.job_version and not has_wait_ended:  # an edit may have changed `wait_for`
+        fresh = with_wait(state, job, msgspec.structs.replace(fresh, wait=None))
+    if run.inherited.request is None:  # it was requested below feature level 4
+        fresh = as_requested(state, fresh, run.by)
+    return fresh
 
 
 def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
