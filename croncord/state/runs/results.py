@@ -91,45 +91,53 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
         rows: list[Run] = []
         finished = []
         for result in self.results:
-            run = state.open_runs.get(result.run_id) or state.lost.get(result.run_id)
-            if run is not None and _is_late_result(run, result):
-                run = as_last_attempt(run)
-            if run is None or run.node != self.node or run.attempt != result.attempt:
+            run = self._reported_run(state, result)
+            if run is None or result.state not in _REPORTED_STATES:
                 continue
-            is_reported = result.state in _REPORTED_STATES
-            state_after = move(run.state, _END_EVENTS[result.state]) if is_reported else None
+            state_after = move(run.state, _END_EVENTS[result.state])
             if state_after is None:
                 continue
             if state.has(Rule.NODES_SKIP_RUNS) and _is_declined(run, result):
-                run = msgspec.structs.replace(run.unassigned(), claimed_at=None)
-                row = not_launched(run, RunState.SKIPPED, Reason.PAUSED, self, result.detail)
-                rows += end_run(state, row, self)
-                finished.append(run.id)
-                continue
-            by = self.by or f"node:{self.node}"
-            if (
-                run.state is RunState.LOST
-                and state.has(Rule.LOST_RUNS_RECONNECT)
-                and by.startswith("node:")
-            ):
-                run = as_reconnected(state, run, self.at)
-            # A user who closes a lost run does not confirm its kill.
-            is_from_node = by.startswith("node:") or not state.has(Rule.NODES_CONFIRM_KILLS)
-            kill = _kill_after(run, result) if is_from_node else run.kill
-            ended = _with_result(run, result, state_after, by, kill)
-            ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
-            if ended.had_no_work and _follows_failure(state, ended, self.at):
-                ended = as_nothing_after_failure(ended)
-            ended = with_wait_warning(state, ended)
-            if state.has(Rule.ATTEMPT_DETAILS):
-                ended = msgspec.structs.replace(ended, error=_error(ended, result))
-            if is_from_node and is_owed_retry(state, ended):
-                reopen(state, run, self.at)
-            rows += skip_overlapped(state, ended, self)
-            clock_is_sane = abs(result.finished_at - self.at) < _DAY
-            rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)
+                rows += self._skip_declined(state, run, result)
+            else:
+                rows += self._finish(state, run, result, state_after)
             finished.append(run.id)
         return Outcome(tuple(finished), rows=tuple(rows))
+
+    def _reported_run(self, state: ClusterState, result: RunResult) -> Run | None:
+        """Return the active or lost run of a result, unless it has another node or attempt now."""
+        run = state.open_runs.get(result.run_id) or state.lost.get(result.run_id)
+        if run is None:
+            return None
+        if _is_late_result(run, result):
+            run = as_last_attempt(run)
+        return run if (run.node, run.attempt) == (self.node, result.attempt) else None
+
+    def _skip_declined(self, state: ClusterState, run: Run, result: RunResult) -> list[Run]:
+        unclaimed = msgspec.structs.replace(run.unassigned(), claimed_at=None)
+        row = not_launched(unclaimed, RunState.SKIPPED, Reason.PAUSED, self, result.detail)
+        return end_run(state, row, self)
+
+    def _finish(
+        self, state: ClusterState, run: Run, result: RunResult, state_after: RunState
+    ) -> list[Run]:
+        """End the attempt, and then retry or end its run. Return the records that became final."""
+        by = self.by or f"node:{self.node}"
+        is_from_node = by.startswith("node:")  # otherwise a user resolves a lost run
+        if is_from_node and run.state is RunState.LOST and state.has(Rule.LOST_RUNS_RECONNECT):
+            run = as_reconnected(state, run, self.at)
+        # A user cannot confirm a kill. Below feature level 4, any result did.
+        is_trusted = is_from_node or not state.has(Rule.NODES_CONFIRM_KILLS)
+        kill = _kill_after(run, result) if is_trusted else run.kill
+        ended = _judged(state, _with_result(run, result, state_after, by, kill), self.at)
+        if state.has(Rule.ATTEMPT_DETAILS):
+            ended = msgspec.structs.replace(ended, error=_error(ended, result))
+        if is_trusted and is_owed_retry(state, ended):
+            reopen(state, run, self.at)
+        rows = skip_overlapped(state, ended, self)
+        # The retry delay counts from the node's time, unless that is off by a day or more.
+        is_plausible = abs(result.finished_at - self.at) < _DAY
+        return rows + _end(state, ended, result.finished_at if is_plausible else self.at, self)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
         if not self.is_requested:
@@ -148,6 +156,15 @@ def _is_declined(run: Run, result: RunResult) -> bool:
     """Whether the node has withdrawn its claim, because the job's entry was released on its host."""
     is_withdrawn = (result.state, result.reason) == (RunState.KILLED, Reason.PAUSED)
     return is_withdrawn and run.is_open and run.kill is None and result.started_at is None
+
+
+def _judged(state: ClusterState, ended: Run, at: datetime) -> Run:
+    """Apply the job's rules to a node's result: exit code 3 may mean a warning, for example."""
+    ended = with_meaning(ended, _exit_codes(state, ended))
+    ended = with_checked_items(state, ended)
+    if ended.had_no_work and _follows_failure(state, ended, at):
+        ended = as_nothing_after_failure(ended)
+    return with_wait_warning(state, ended)
 
 
 def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:
