@@ -83,60 +83,57 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         decided: list[str] = []
         for batch in self.jobs:
             job = state.jobs.get(batch.job_id)
-            if job is None or job.version != batch.job_version or job.next_due != batch.due:
+            if job is None or not _is_current(state, job, batch) or not _is_well_formed(batch):
                 continue
-            is_current = batch.calendar_revision == calendar_revision(state, job.spec)
-            if not is_current or not _is_well_formed(batch):
-                continue
-            newest = max((made.nominal_time for made in batch.decisions), default=batch.due)
-            state.put_job(
-                msgspec.structs.replace(
-                    job,
-                    next_due=batch.next_due,
-                    decided_until=max(newest, job.decided_until or newest),
-                )
-            )
-            firsts: dict[datetime, str] = {}
-            for decision in sorted(
-                # Active runs first, as in `store_runs`.
-                self._undelegated(state, job, batch.decisions, firsts, rows),
-                key=lambda made: (
-                    state.has(Rule.ACTIVE_RUNS_FIRST) and made.state is not RunState.PENDING
-                ),
-            ):
-                first = firsts.setdefault(decision.nominal_time, decision.run_id)
-                if state.has_row(job.id, decision.run_id):
-                    continue
-                row = _decided_row(state, job, decision, self)
-                row = as_first_step(state, job, row, decision.environment)
-                if first != row.id and state.has(
-                    Rule.WORKFLOW_IDS
-                ):  # same scheduled time, another node
-                    row = msgspec.structs.replace(row, flow=first)
-                if not row.is_open:
-                    ended = end_run(state, row, self)
-                    rows += ended
-                    if decision.earlier:
-                        add_to_backlog(state, job, ended, decision.earlier)
-                    continue
-                row = with_wait(state, job, row)
-                runs = fan_out(state, job, row) if job.spec.has_groups else [row]
-                rows += store_runs(state, runs, self)
-                note_secrets(state, row)
-                # A pause may have been committed between the leader's decision and this command.
-                if reason := stopping_pause(
-                    GATES[Source.SCHEDULE], job, is_cluster_paused=state.paused
-                ):
-                    rows += skip_pending(state, runs, reason, self)
+            _advance_schedule(state, job, batch)
+            rows += self._create_runs(state, job, batch.decisions)
             decided.append(job.id)
         return Outcome(tuple(decided), rows=tuple(rows))
+
+    def _create_runs(
+        self, state: ClusterState, job: Job, decisions: Sequence[Decision]
+    ) -> list[Run]:
+        """Create the runs of one job's decisions. Return the records that became final."""
+        rows: list[Run] = []
+        first_ids: dict[datetime, str] = {}
+        """By scheduled time, its first run. The runs on other nodes join that workflow run."""
+        decisions = self._undelegated(state, job, decisions, first_ids, rows)
+        if state.has(Rule.ACTIVE_RUNS_FIRST):  # as in `store_runs`
+            decisions = sorted(decisions, key=lambda it: it.state is not RunState.PENDING)
+        for decision in decisions:
+            first_id = first_ids.setdefault(decision.nominal_time, decision.run_id)
+            if state.has_row(job.id, decision.run_id):
+                continue
+            row = _decided_row(state, job, decision, self)
+            row = as_first_step(state, job, row, decision.environment)
+            if first_id != row.id and state.has(Rule.WORKFLOW_IDS):
+                row = msgspec.structs.replace(row, flow=first_id)
+            if row.is_open:
+                rows += self._store_pending(state, job, row)
+            else:
+                ended = end_run(state, row, self)
+                rows += ended
+                if decision.earlier:
+                    add_to_backlog(state, job, ended, decision.earlier)
+        return rows
+
+    def _store_pending(self, state: ClusterState, job: Job, run: Run) -> list[Run]:
+        """Store a run that is to start, or its group. Return the records that became final."""
+        run = with_wait(state, job, run)
+        runs = fan_out(state, job, run) if job.spec.has_groups else [run]
+        rows = store_runs(state, runs, self)
+        note_secrets(state, run)
+        # A pause may have been committed between the leader's decision and this command.
+        if reason := stopping_pause(GATES[Source.SCHEDULE], job, is_cluster_paused=state.paused):
+            rows += skip_pending(state, runs, reason, self)
+        return rows
 
     def _undelegated(
         self,
         state: ClusterState,
         job: Job,
         decisions: Sequence[Decision],
-        firsts: dict[datetime, str],
+        first_ids: dict[datetime, str],
         rows: list[Run],
     ) -> Sequence[Decision]:
         """Record delegated times as unreported, whatever was decided. Return the other decisions."""
@@ -152,7 +149,7 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
                 continue
             head = owners[min(owners)].terms.target
             if job.spec.target.every_node:
-                firsts[time] = tick_run_id(job, time, head)
+                first_ids[time] = tick_run_id(job, time, head)
             for name in sorted(owners):
                 decision = made.get(name) or msgspec.structs.replace(first, target="")
                 undecided = msgspec.structs.replace(
@@ -228,6 +225,19 @@ class DecideCatchUps(LeaderCommand[None], frozen=True, kw_only=True, tag="Decide
         return (it.decision.run_id for it in self.jobs if it.decision)
 
 
+def _is_current(state: ClusterState, job: Job, batch: JobDecisions) -> bool:
+    """Whether the job, its next time and its business days are still as the leader saw them."""
+    if job.version != batch.job_version or job.next_due != batch.due:
+        return False
+    return batch.calendar_revision == calendar_revision(state, job.spec)
+
+
+def _advance_schedule(state: ClusterState, job: Job, batch: JobDecisions) -> None:
+    newest = max((it.nominal_time for it in batch.decisions), default=batch.due)
+    until = max(newest, job.decided_until or newest)
+    state.put_job(msgspec.structs.replace(job, next_due=batch.next_due, decided_until=until))
+
+
 def _is_well_formed(batch: JobDecisions) -> bool:
     ahead = batch.next_due is None or batch.next_due > batch.due
     return ahead and all(
@@ -241,21 +251,48 @@ def _is_well_formed(batch: JobDecisions) -> bool:
 def _decided_row(
     state: ClusterState, job: Job, decision: Decision, command: DecideTicks | DecideCatchUps
 ) -> Run:
-    pending = decision.state is RunState.PENDING
-    reason, detail, locks = decision.reason, decision.detail, job.spec.locks
-    assigned = pending and decision.node is not None and is_accepted(state, decision.node, job)
-    if assigned and (blocker := state.lock_blocker(decision.run_id, locks)):
-        # The lock was taken after the leader decided, so the run must wait.
-        assigned, reason, detail = False, Reason.LOCK_HELD, blocker
-    if assigned and not state.has_room(decision.node or "", decision.run_id):
-        assigned, reason = False, Reason.NO_CAPACITY
-    if assigned and (other := blocking_run(state, job, decision.run_id, decision.target)):
-        assigned = False
+    """Return the record for a decision: skipped or missed, queued, or assigned to its node."""
+    run = _new_row(job, decision, command)
+    if decision.state is not RunState.PENDING:
+        return msgspec.structs.replace(
+            run, finished_at=command.at, ended_by=command.by, ended_term=command.term
+        )
+    if decision.node is None:
+        return run
+    if queued := _kept_in_queue(state, job, run, decision.node):
+        return queued
+    state.fence += 1
+    return msgspec.structs.replace(
+        run,
+        node=decision.node,
+        replicas=decision.replicas,
+        fence=state.fence,
+        assigned_at=command.at,
+        assigned_by=command.by,
+        assigned_term=command.term,
+    )
+
+
+def _kept_in_queue(state: ClusterState, job: Job, run: Run, node: str) -> Run | None:
+    """Return the run as queued if it cannot start on the node that the leader chose; else None.
+
+    The state may have changed since the leader decided: another run took the lock, for example.
+    """
+    if not is_accepted(state, node, job):
+        return run
+    if blocker := state.lock_blocker(run.id, run.locks):
+        return msgspec.structs.replace(run, reason=Reason.LOCK_HELD, detail=blocker)
+    if not state.has_room(node, run.id):
+        return msgspec.structs.replace(run, reason=Reason.NO_CAPACITY)
+    if other := blocking_run(state, job, run.id, run.target):
         detail = reworded(
             state.level, f"run {other} was still active", before=f"run {other} was in hand"
         )
-    if assigned:
-        state.fence += 1
+        return msgspec.structs.replace(run, detail=detail)
+    return None
+
+
+def _new_row(job: Job, decision: Decision, command: DecideTicks | DecideCatchUps) -> Run:
     return Run(
         id=decision.run_id,
         job_id=job.id,
@@ -268,26 +305,17 @@ def _decided_row(
         due_at=decision.due_at,
         trigger=decision.trigger,
         state=decision.state,
-        reason=reason,
+        reason=decision.reason,
         is_deferred=decision.is_deferred,
         environment=job.spec.default_parameter_values() | decision.environment,
-        locks=locks,
+        locks=job.spec.locks,
         target=decision.target,
         shard_index=decision.shard_index,
         shard_count=decision.shard_count,
-        node=decision.node if assigned else None,
-        replicas=decision.replicas if assigned else (),
-        fence=state.fence if assigned else 0,
         decided_at=command.at,
         decided_by=command.by,
         decided_term=command.term,
-        assigned_at=command.at if assigned else None,
-        assigned_by=command.by if assigned else "",
-        assigned_term=command.term if assigned else 0,
-        finished_at=None if pending else command.at,
-        ended_by="" if pending else command.by,
-        ended_term=0 if pending else command.term,
-        detail=detail,
+        detail=decision.detail,
     )
 
 
