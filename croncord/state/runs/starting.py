@@ -9,6 +9,7 @@ import msgspec
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import expected_nodes, job_exclusions, may_run
 from croncord.domain.model import Job, JobSpec, script_sha256
+from croncord.domain.node_model import Node
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Handover, Run, run_id
@@ -200,31 +201,46 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
         return [run]
     nodes = expected_nodes(job, state)
     if not nodes:
-        end = skipped if state.has(Rule.MISSED_RUN_ALERTS) and run.awaits_approval else missed
-        detail = job_exclusions(job, state.nodes.values(), state.secrets) or run.detail
-        return [end(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)]
+        return [_without_nodes(state, job, run)]
     if job.spec.has_groups:  # a node that is down may be back at its turn
         return members_of(run, nodes=[node.name for node in nodes])
     rows = []
     for index, node in enumerate(nodes):
-        key = f"every_node:{run.id}"
         row = msgspec.structs.replace(
-            run,
-            id=run_id(job.id, run.nominal_time, key, node.name) if index else run.id,
-            flow=run.flow_id if index and state.has(Rule.WORKFLOW_IDS) else run.flow,
-            target=node.name,
-            shard_index=index,
-            shard_count=len(nodes),
+            run, target=node.name, shard_index=index, shard_count=len(nodes)
         )
-        if not node.up and not row.awaits_approval:
-            row = missed(row, Reason.NODE_DOWN)
-            if state.has(Rule.NODE_OUTAGES):
-                row = msgspec.structs.replace(row, detail=f"{node.name} is down")
-        elif not may_run(job, node, state.secrets) and not row.awaits_approval:
-            detail = job_exclusions(job, [node], state.secrets)
-            row = missed(msgspec.structs.replace(row, detail=detail), Reason.NO_TARGET)
-        rows.append(row)
+        if index > 0:
+            row = msgspec.structs.replace(
+                row,
+                id=run_id(job.id, run.nominal_time, f"every_node:{run.id}", node.name),
+                flow=run.flow_id if state.has(Rule.WORKFLOW_IDS) else run.flow,
+            )
+        rows.append(_missed_if_unavailable(state, job, row, node))
     return rows
+
+
+def _without_nodes(state: ClusterState, job: Job, run: Run) -> Run:
+    """Return the only record of an every-node job that no node can run."""
+    detail = job_exclusions(job, state.nodes.values(), state.secrets) or run.detail
+    run = msgspec.structs.replace(run, detail=detail)
+    if run.awaits_approval and state.has(Rule.MISSED_RUN_ALERTS):
+        # A missed run would start the failure handlers, although the request has no approval.
+        return skipped(run, Reason.NO_TARGET)
+    return missed(run, Reason.NO_TARGET)
+
+
+def _missed_if_unavailable(state: ClusterState, job: Job, run: Run, node: Node) -> Run:
+    """Return one node's run, as missed if that node is down or lacks a capability."""
+    if run.awaits_approval:  # it cannot start yet, so it does not need its node yet
+        return run
+    if not node.up:
+        if state.has(Rule.NODE_OUTAGES):
+            run = msgspec.structs.replace(run, detail=f"{node.name} is down")
+        return missed(run, Reason.NODE_DOWN)
+    if not may_run(job, node, state.secrets):
+        detail = job_exclusions(job, [node], state.secrets)
+        return missed(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)
+    return run
 
 
 def missed(run: Run, reason: Reason) -> Run:
