@@ -45,22 +45,38 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
     """Store the final record of a member, and count it."""
     groups = GROUPS.of(state)
     retract_loss(state, run.id)
-    before, had_place = group_of(state, run), run.id in state.open_runs and run.turn is not None
+    before = group_of(state, run)
+    had_place = run.id in state.open_runs and run.turn is not None
     state.close_run(run)
     if is_correction and (run.group not in groups or before.generation != run.inherited.generation):
-        return Ending()
+        return Ending()  # a late result for a group that was forgotten or continued since
     state.group_index.mark(run)  # a late result can stop the rollout too
     store_handover(state, run.group, run.shard_index, member_handover(run))
     group = _with_evidence(state, _with_result(before, run), run)
     if had_place and group.pause_seconds:
         group = _with_pause(group, run, at)
     if group.tally.total < group.size:
-        cause = "" if group.stop_cause or group.has_ended else _stop_cause(group, run)
-        groups[run.group] = replace(group, stop_cause=cause) if cause else group
-        return Ending(notified=_stop_notice(group, run, cause) if cause else None)
+        return _store_progress(state, group, run)
+    return _end_group(state, group, run)
+
+
+def _store_progress(state: ClusterState, group: Group, run: Run) -> Ending:
+    """Store a group that still lacks results. If this member stops its rollout, alert at once."""
+    groups = GROUPS.of(state)
+    is_stoppable = not group.stop_cause and not group.has_ended
+    if is_stoppable and (cause := _stop_cause(group, run)):
+        groups[run.group] = replace(group, stop_cause=cause)
+        return Ending(notified=_stop_notice(group, run, cause))
+    groups[run.group] = group
+    return Ending()
+
+
+def _end_group(state: ClusterState, group: Group, run: Run) -> Ending:
+    """Give a group its result, because `run` was the last member without one."""
+    groups = GROUPS.of(state)
     groups.pop(run.group, None)
     handovers = stored_handovers(state, run.group, group.size)
-    if group.lost:
+    if group.lost:  # keep the group, because a returning node can still change its result
         _forget_settled(state)
         groups[run.group] = replace(group, has_ended=True)
     else:
@@ -71,10 +87,10 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
         state.add_group_result(result)
     was_notified = (group.stop_cause or group.has_ended) and group.tally.verdict == "failure"
     return Ending(
-        result,
-        None if was_notified else result,
-        group.has_ended,
-        group.tally.verdict == "tolerated",
+        result=result,
+        notified=None if was_notified else result,
+        is_correction=group.has_ended,
+        is_tolerated=group.tally.verdict == "tolerated",
     )
 
 
