@@ -61,7 +61,12 @@ class GroupIndex:
 
     def _classify(self, run: Run, members: Members) -> None:
         self.mark(run)
-        home = self.running if members.with_turn else self.queued if members.ready else None
+        if members.with_turn:
+            home = self.running
+        elif members.ready:
+            home = self.queued
+        else:
+            home = None
         for index in (self.running, self.queued):
             groups = index.setdefault(run.job_id, {})
             if index is home:

@@ -65,8 +65,9 @@ class _Indexes:
         self.waits.add(run)
         for index, key in self._places(run):
             index.setdefault(key, {})[run.id] = run
-        for name, places in map(parse_lock, run.locks) if run.node is not None else ():
-            self.held.setdefault(name, {})[run.id] = places
+        if run.node is not None:
+            for name, places in map(parse_lock, run.locks):
+                self.held.setdefault(name, {})[run.id] = places
         if run.approval is not None and run.awaits_approval:
             self.approvals.add((run.approval.until, run.id))
         if run.report_by is not None:
@@ -90,12 +91,9 @@ class _Indexes:
     def _places(self, run: Run) -> Iterator[tuple[_Groups[Any], object]]:
         yield self.versions[run.job_id], run.job_version
         yield self.by_flow, run.flow_id
-        for target in ("", run.target) if run.target else ("",):
-            yield self.by_job, (run.job_id, target)
-            if run.node is not None:
-                yield self.active, (run.job_id, target)
-                if not run.group:
-                    yield self.ungrouped, (run.job_id, target)
+        yield from self._places_by_target(run, "")
+        if run.target:
+            yield from self._places_by_target(run, run.target)
         if run.node is not None:
             yield self.by_node, run.node
             if run.state is RunState.PENDING:
@@ -103,6 +101,14 @@ class _Indexes:
         elif run.target and run.is_queued:
             yield self.queued_for, run.target
         yield from self._places_by_kind(run)
+
+    def _places_by_target(self, run: Run, target: str) -> Iterator[tuple[_Groups[Any], object]]:
+        key = (run.job_id, target)
+        yield self.by_job, key
+        if run.node is not None:
+            yield self.active, key
+            if not run.group:
+                yield self.ungrouped, key
 
     def _places_by_kind(self, run: Run) -> Iterator[tuple[_Groups[Any], object]]:
         if run.is_later:

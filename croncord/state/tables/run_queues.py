@@ -214,8 +214,9 @@ class RunQueues:
     def lines_beside(self, run: Run) -> Iterator[Line]:
         """Yield the lines whose turn a run can affect."""
         scopes = self._lines.get(run.job_id, {})
-        for scope in ("", run.target) if run.target else ("",):
-            yield from scopes.get(scope, {}).values()
+        yield from scopes.get("", {}).values()
+        if run.target:
+            yield from scopes.get(run.target, {}).values()
 
     def refresh(self, state: Tables, due_until: datetime, grouping: Grouping) -> None:
         """Group the runs that are due by that time. The result depends only on the arguments."""

@@ -132,19 +132,35 @@ class WaitIndex:
             self.touched.add((job_id, None))
 
     def _places(self, run: Run, wait: Wait) -> Iterator[tuple[dict[Any, Any], tuple[object, ...]]]:
-        if run.node is None and not run.inherited.is_backfill and not run.backfill:
+        """Yield each index that lists the run, with the keys that lead to its entry."""
+        if _counts_toward_limit(run):
             yield self.unstarted, (run.job_id, run.flow_id)
-        is_unclaimed = run.state is RunState.PENDING and not run.attempts
-        if wait.node and is_unclaimed and wait.end in (None, "met"):
+        if wait.node and _is_unclaimed(run) and wait.end in (None, "met"):
             yield self.pinned, _pinned_keys(run, wait)
-        if run.is_waiting and wait.since is None:
-            yield self.new, ()
-        elif run.is_waiting and wait.needs_file_checks:
-            yield self.for_files, (run.required_node, (run.job_id, run.job_version), wait.files)
-        if run.is_waiting or (is_unclaimed and wait.is_rechecked and wait.end == "met"):
+        if run.is_waiting:
+            if wait.since is None:
+                yield self.new, ()
+            elif wait.needs_file_checks:
+                yield self.for_files, (run.required_node, (run.job_id, run.job_version), wait.files)
+        if run.is_waiting or _may_wait_again(run, wait):
             for it in wait.conditions:
                 if it.day is not None:
                     yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.evidence))
+
+
+def _counts_toward_limit(run: Run) -> bool:
+    """Whether the run counts toward `WAITING_MAX`: it has no node, and is not part of a backfill."""
+    return run.node is None and not run.inherited.is_backfill and not run.backfill
+
+
+def _is_unclaimed(run: Run) -> bool:
+    """Whether no node has claimed its first attempt."""
+    return run.state is RunState.PENDING and not run.attempts
+
+
+def _may_wait_again(run: Run, wait: Wait) -> bool:
+    """If `extract` runs again before a node has claimed `load`, then `load` waits for it again."""
+    return wait.end == "met" and wait.is_rechecked and _is_unclaimed(run)
 
 
 def _pinned_keys(run: Run, wait: Wait) -> tuple[str, tuple[object, ...]]:
