@@ -90,6 +90,12 @@ class _Conclusive:
                 self.remove(rival)
             self._put(scope, entry)
 
+    def withdraw(self, run_id: str) -> None:
+        """Remove a run's entries, if any: a lost run may turn out to have been killed."""
+        if run_id in self.run_ids:
+            for scope in [key for key, it in self.entries.items() if it.id == run_id]:
+                self.remove(scope)
+
     def remove(self, scope: str) -> None:
         entry = self.entries.pop(scope)
         self.failed.pop(scope, None)
@@ -139,21 +145,20 @@ class ResultBuilder:
         meaning = status(run).job
         if meaning in ("success", "failure"):
             self._conclusive.offer(scope, entry, cleared_scopes(job.spec, run.target))
-            for key in {"", scope} & self._dropped.keys():
-                if self._dropped[key].nominal_time <= run.nominal_time:
-                    del self._dropped[key]
-        elif run.id in self._conclusive.run_ids:  # a lost run turned out to be killed
-            for key in [key for key, it in self._conclusive.entries.items() if it.id == run.id]:
-                self._conclusive.remove(key)
+            self._forget_dropped(scope, until=run.nominal_time)
+        else:
+            self._conclusive.withdraw(run.id)
         if meaning == "dropped":
             self._dropped[scope] = entry
-        is_new_success = meaning == "success" and self._conclusive.entries.get(scope) is entry
-        is_new_exemption = meaning == "exempt" and self._latest.entries.get(slot) == entry
-        # The newer entries may be unreported, and turn out to be skips.
-        is_late_success = meaning == "success" and run.late_report and run.shard_count == 1
-        is_news = is_new_success or is_new_exemption
-        if is_late_success or (is_news and self._is_complete(entry, job, tables)):
-            self._succeeded_at = _last_success(run, self._succeeded_at)
+        elif meaning == "success":
+            is_newest = self._conclusive.entries.get(scope) is entry
+            if _is_late_report(run) or (is_newest and self._is_complete(entry, job, tables)):
+                self._succeeded_at = _last_success(run, self._succeeded_at)
+        elif meaning == "exempt":
+            # If n1 has succeeded and the worker w1 then leaves, the job has succeeded everywhere.
+            is_newest = self._latest.entries.get(slot) == entry
+            if is_newest and self._is_complete(entry, job, tables):
+                self._succeeded_at = _last_success(run, self._succeeded_at)
 
     def ran_without_errors(self, nodes: int, job: Job, tables: EligibilityTables) -> bool:
         """Whether that many nodes have finished the newest due time, and no script went wrong."""
@@ -166,6 +171,12 @@ class ResultBuilder:
             self._latest = _Latest({slot: entry})
         elif due == entry.nominal_time:
             self._latest.offer(slot, entry)
+
+    def _forget_dropped(self, scope: str, until: datetime) -> None:
+        """Once the run for 10:00 has a result, the one that was skipped at 9:00 no longer counts."""
+        for key in {"", scope} & self._dropped.keys():
+            if self._dropped[key].nominal_time <= until:
+                del self._dropped[key]
 
     def _forget_former_nodes(self, job: Job, tables: EligibilityTables) -> None:
         for scope in [*self._conclusive.entries]:
@@ -206,6 +217,14 @@ def replaced_by(result: JobResult, run: Run) -> JobResult | None:
         succeeded_at = _last_success(run, succeeded_at)
     latest = {f"{entry.flow} {run.slot}": entry}
     return JobResult(latest=latest, conclusive={"": entry}, succeeded_at=succeeded_at)
+
+
+def _is_late_report(run: Run) -> bool:
+    """Whether the job's only node has reported the run in a backlog.
+
+    Its success counts despite newer entries: those may be unreported, and turn out to be skips.
+    """
+    return bool(run.late_report) and run.shard_count == 1
 
 
 def _last_success(run: Run, known: datetime | None) -> datetime:
