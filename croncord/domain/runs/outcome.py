@@ -178,19 +178,22 @@ class WorkflowOutcome(NamedTuple):
         return "; ".join((text, *self._remarks()))
 
     def _remarks(self) -> Iterator[str]:
-        if omitted := [step.job for step in self.steps if step.idle_cause]:
-            causes = {step.idle_cause.job_id for step in self.steps if step.idle_cause}
-            names = join_names(step.job for step in self.steps if step.job_id in causes)
-            text = f"{join_names(omitted)} did not run because {names or 'an earlier step'}"
-            is_doubtful = any(
-                it.idle_cause and it.result == "not_run" and not it.is_owed for it in self.steps
-            )
-            yield f"{text} had nothing to do{' after a failure' if is_doubtful else ''}"
+        if omitted := [step for step in self.steps if step.idle_cause]:
+            yield self._why_omitted(omitted)
         if owed := [step.job for step in self.steps if step.is_owed]:
             yield f"the failure of {join_names(owed)} is still open"
         if outdated := [step.job for step in self.steps if step.is_outdated]:
             verb = "is" if len(outdated) == 1 else "are"
             yield f"warning: {join_names(outdated)} {verb} outdated, because an earlier step has newer results"
+
+    def _why_omitted(self, omitted: Sequence[StepOutcome]) -> str:
+        """Return, for example, "load did not run because extract had nothing to do"."""
+        cause_ids = {step.idle_cause.job_id for step in omitted if step.idle_cause}
+        causes = join_names(step.job for step in self.steps if step.job_id in cause_ids)
+        names = join_names(step.job for step in omitted)
+        text = f"{names} did not run because {causes or 'an earlier step'} had nothing to do"
+        may_lack_work = any(step.result == "not_run" and not step.is_owed for step in omitted)
+        return f"{text} after a failure" if may_lack_work else text
 
     def text_for(self, visible: Iterable[StepOutcome]) -> str:
         """Return the text for a user who may see only these steps."""
@@ -209,14 +212,9 @@ def workflow_outcome(
     by_job: dict[str, list[Run]] = {}
     for run in current_runs(runs):
         by_job.setdefault(run.job_id, []).append(run)
-    ids = {job.name: job.id for job in jobs.values()}
-    graph = {
-        job.id: [ids[entry.job] for entry in job.spec.after if entry.job in ids]
-        for job in jobs.values()
-    }
     steps: list[StepOutcome] = []
     by_name: dict[str, StepOutcome] = {}
-    for job_id in TopologicalSorter({**dict.fromkeys(by_job, ()), **graph}).static_order():
+    for job_id in _in_dependency_order(by_job, jobs):
         job = jobs.get(job_id)
         if job_id in by_job:
             step = _step_with_runs(job, _group(by_job[job_id]), by_name)
@@ -230,12 +228,29 @@ def workflow_outcome(
             by_name[job.name] = step
         steps.append(step)
     hidden = _hidden_failures(runs, owed) if owed else {}
-    # A repair without steps takes the input, so a rerun then finds nothing and gets no warning.
-    broken = {it.job_id for it in runs if status(it).broke == "retried"}
-    broken -= {it.job_id for it in runs if it.did_work}
+    broken = _broken_jobs(runs)
     return WorkflowOutcome(
         tuple(_with_missing_work(it, hidden.get(it.job_id), broken) for it in steps)
     )
+
+
+def _in_dependency_order(with_runs: Iterable[str], jobs: Mapping[str, Job]) -> Iterable[str]:
+    """Return the IDs of the jobs, and of any others that have runs, each after its upstream jobs."""
+    ids = {job.name: job.id for job in jobs.values()}
+    graph = {
+        job.id: [ids[entry.job] for entry in job.spec.after if entry.job in ids]
+        for job in jobs.values()
+    }
+    return TopologicalSorter({**dict.fromkeys(with_runs, ()), **graph}).static_order()
+
+
+def _broken_jobs(runs: Collection[Run]) -> set[str]:
+    """Return the IDs of the jobs whose script went wrong, and that did no work in any of the runs.
+
+    A repair without later steps takes the input, so a rerun then finds nothing and gets no warning.
+    """
+    broken = {it.job_id for it in runs if status(it).broke == "retried"}
+    return broken - {it.job_id for it in runs if it.did_work}
 
 
 def _had_all_inputs(job: Job, earlier: Mapping[str, StepOutcome], runs: Collection[Run]) -> bool:
@@ -269,24 +284,49 @@ def _with_missing_work(
 
 def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
     """Add why a step was omitted or is outdated. Neither applies to a failure handler."""
-    guarding = {name for name, wanted in conditions(job).items() if wanted == {"failure"}}
-    upstream = [earlier[it] for it in conditions(job) if it in earlier and it not in guarding]
-    if step.result == "not_needed" and not (guarding and job.spec.after_mode == "all"):
-        causes = filter(None, (it if it.result == "nothing" else it.idle_cause for it in upstream))
-        return step._replace(idle_cause=min(causes, key=_cause_order, default=None))
-    if step.group is None or step.result not in ("success", "nothing"):
-        return step
-    runs = step.group.runs
+    wanted = conditions(job)
+    guarded = {name for name, on in wanted.items() if on == {"failure"}}
+    upstream = [earlier[name] for name in wanted if name in earlier and name not in guarded]
+    if step.result == "not_needed":
+        is_handler = bool(guarded) and job.spec.after_mode == "all"
+        return step if is_handler else step._replace(idle_cause=_idle_cause(upstream))
+    if step.group is not None and step.result in ("success", "nothing"):
+        return _with_later_reruns(step, step.group.runs, upstream)
+    return step
+
+
+def _idle_cause(upstream: Iterable[StepOutcome]) -> StepOutcome | None:
+    """Return the step, directly upstream or further, that had nothing to do."""
+    causes = []
+    for step in upstream:
+        if step.result == "nothing":
+            causes.append(step)
+        elif step.idle_cause:
+            causes.append(step.idle_cause)
+    return min(causes, key=_cause_order, default=None)
+
+
+def _with_later_reruns(
+    step: StepOutcome, runs: Sequence[Run], upstream: Sequence[StepOutcome]
+) -> StepOutcome:
+    """Add what has happened upstream since a successful step got its inputs."""
     for it in upstream:
-        # A rerun upstream took new input, failed, and then found nothing: this step never got it.
-        if it.group and it.group.run.variant == "nothing_after_failure":
-            read = max(run.inherited.generation for run in runs)
-            if it.group.run.inherited.generation > read:
-                return step._replace(idle_cause=it)
+        if it.group and _has_lost_input(it.group.run, runs):
+            return step._replace(idle_cause=it)
     if newer := [it.job for it in upstream if it.group and _has_newer_work(it.group.runs, runs)]:
         text = f"outdated: {join_names(newer)} has newer results. Rerun this step."
         return step._replace(text=text, is_outdated=True)
     return step
+
+
+def _has_lost_input(upstream: Run, runs: Sequence[Run]) -> bool:
+    """Whether a later upstream rerun may have taken input that never reached the step.
+
+    A rerun of `extract` takes a new file and fails. Its retry finds nothing, so `load` never gets it.
+    """
+    if upstream.variant != "nothing_after_failure":
+        return False
+    return upstream.inherited.generation > max(run.inherited.generation for run in runs)
 
 
 def _cause_order(step: StepOutcome) -> tuple[int, bool]:
@@ -299,13 +339,10 @@ def _has_newer_work(upstream: Sequence[Run], runs: Sequence[Run]) -> bool:
     late = [it for it in upstream if it.did_work and (it.rerun_of or it.reconnected)]
     if not late:
         return False
-    groups = {it.id: it.group or it.id for it in upstream}
-    # By upstream run or group: when the step last got its results, which a rerun reads again.
-    read: dict[str, Run] = {}
-    for run in runs:
-        read |= {groups[it]: run for it in run.joined or (run.upstream,) if it in groups}
+    readers = _last_readers(upstream, runs)
     for result in late:
-        if (reader := read.get(result.group or result.id)) is None:
+        reader = readers.get(result.group or result.id)
+        if reader is None:
             continue
         if result.inherited.generation > reader.inherited.generation:
             return True
@@ -314,29 +351,49 @@ def _has_newer_work(upstream: Sequence[Run], runs: Sequence[Run]) -> bool:
     return False
 
 
+def _last_readers(upstream: Sequence[Run], runs: Sequence[Run]) -> dict[str, Run]:
+    """Return, by the ID of an upstream run or group, the step's last run that got its results."""
+    keys = {it.id: it.group or it.id for it in upstream}
+    readers: dict[str, Run] = {}
+    for run in runs:
+        for source in run.joined or (run.upstream,):
+            if source in keys:
+                readers[keys[source]] = run
+    return readers
+
+
 def _step_with_runs(
     job: Job | None, group: GroupOutcome, earlier: Mapping[str, StepOutcome]
 ) -> StepOutcome:
     run = group.run
     result = _result_of(group)
     if result in ("success", "nothing") and not group.succeeded:
-        return StepOutcome(
-            run.job_id,
-            run.job,
-            "not_run",
-            group,
-            f"some {'items' if run.item else 'nodes'} have no run record",
-        )
+        text = f"some {'items' if run.item else 'nodes'} have no run record"
+        return StepOutcome(run.job_id, run.job, "not_run", group, text)
+    if job is None:
+        return StepOutcome(run.job_id, run.job, result, group, "")
     text = ""
-    if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
+    if run.reason is Reason.DEPENDENCY_FAILED:
         text = _unmet(job, earlier)
-        upstream = {earlier[name].passed_on for name in conditions(job) if name in earlier}
-        if upstream & _IDLE and upstream <= {"success", *WITHOUT_WORK} and _has_idle_step(earlier):
-            result = "not_needed"  # it was skipped for a lost run that had nothing to do
-    elif job is not None and result == "not_needed":
-        results = {name: earlier[name].result for name in conditions(job) if name in earlier}
-        text = _unmet(job, earlier) or _why_idle(results)
-    return StepOutcome(run.job_id, job.name if job else run.job, result, group, text)
+        if _failure_was_idle(job, earlier):
+            result = "not_needed"
+    elif result == "not_needed":
+        text = _unmet(job, earlier) or _why_idle(_upstream_results(job, earlier))
+    return StepOutcome(run.job_id, job.name, result, group, text)
+
+
+def _failure_was_idle(job: Job, earlier: Mapping[str, StepOutcome]) -> bool:
+    """Whether the failure for which a step was skipped has turned out to be a run without work.
+
+    `extract` is lost, so `load` is skipped. Then its node reports that it had nothing to do.
+    """
+    upstream = {earlier[name].passed_on for name in conditions(job) if name in earlier}
+    has_no_failure = upstream <= {"success", *WITHOUT_WORK}
+    return has_no_failure and bool(upstream & _IDLE) and _has_idle_step(earlier)
+
+
+def _upstream_results(job: Job, earlier: Mapping[str, StepOutcome]) -> dict[str, StepResult]:
+    return {name: earlier[name].result for name in conditions(job) if name in earlier}
 
 
 def _result_of(group: GroupOutcome) -> StepResult:
@@ -359,33 +416,53 @@ def _has_idle_step(steps: Mapping[str, StepOutcome]) -> bool:
 
 
 def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
-    def step(result: StepResult, text: str) -> StepOutcome:
-        return StepOutcome(job.id, job.name, result, None, text)
-
-    wanted = conditions(job)
-    results = {name: earlier[name].result for name in wanted if name in earlier}
-    active = [name for name, result in results.items() if result == "open"]
-    unmet = _unmet(job, earlier)
-    if job.spec.after_mode == "all":
-        unneeded = [name for name in results if earlier[name].passed_on == "not_needed"]
-        unneeded = [it for it in unneeded if not _starts(wanted[it], earlier[it])]
-        if active and _has_idle_step(earlier):
-            unneeded = [name for name in unneeded if "always" not in wanted[name]]
-        if unmet or unneeded:
-            has_failed = "failure" in results.values()
-            text = unmet or _did_not_run(results, "not_needed")
-            return step("not_run" if has_failed else "not_needed", text)
-        if absent := [name for name in wanted if results.get(name, "not_run") in _ABSENT]:
-            return step("not_run", f"{join_names(absent)} did not run")
-    if active:
-        return step("open", f"waiting for {join_names(active)}")
+    """Return whether a step still waits, was not needed, or is missing."""
+    if job.spec.after_mode == "all" and (blocked := _blocked_join(job, earlier)):
+        return blocked
+    wanted, results = conditions(job), _upstream_results(job, earlier)
+    if active := [name for name, result in results.items() if result == "open"]:
+        return _without_run(job, "open", f"waiting for {join_names(active)}")
     if any(_starts(wanted[name], earlier[name]) for name in results):
-        return step("not_run", "no run record")
+        return _without_run(job, "not_run", "no run record")
     if text := _did_not_run(results, *_ABSENT):
         # A failure handler is not missing: the step that it guards did not fail.
         is_handler = all(wanted[name] == {"failure"} for name in results)
-        return step("not_needed" if is_handler else "not_run", text)
-    return step("not_needed", unmet or _did_not_run(results, "not_needed"))
+        return _without_run(job, "not_needed" if is_handler else "not_run", text)
+    text = _unmet(job, earlier) or _did_not_run(results, "not_needed")
+    return _without_run(job, "not_needed", text)
+
+
+def _blocked_join(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome | None:
+    """Return the outcome of a join if one upstream step rules it out, whatever the others do."""
+    results = _upstream_results(job, earlier)
+    unmet = _unmet(job, earlier)
+    if unmet or _follows_unneeded_step(job, earlier):
+        has_failed = "failure" in results.values()
+        text = unmet or _did_not_run(results, "not_needed")
+        return _without_run(job, "not_run" if has_failed else "not_needed", text)
+    if absent := [name for name in conditions(job) if results.get(name, "not_run") in _ABSENT]:
+        return _without_run(job, "not_run", f"{join_names(absent)} did not run")
+    return None
+
+
+def _follows_unneeded_step(job: Job, earlier: Mapping[str, StepOutcome]) -> bool:
+    """Whether an upstream step was not needed, and that keeps the join from starting.
+
+    For an `always` condition, that is undecided while another upstream step is active: if that one
+    does work, the join has to clean up after it.
+    """
+    wanted, results = conditions(job), _upstream_results(job, earlier)
+    may_clean_up = "open" in results.values() and _has_idle_step(earlier)
+    for name in results:
+        if earlier[name].passed_on != "not_needed" or _starts(wanted[name], earlier[name]):
+            continue
+        if not (may_clean_up and "always" in wanted[name]):
+            return True
+    return False
+
+
+def _without_run(job: Job, result: StepResult, text: str) -> StepOutcome:
+    return StepOutcome(job.id, job.name, result, None, text)
 
 
 _ABSENT: Final = ("skipped", "not_run")

@@ -50,14 +50,7 @@ def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
 
     A repetition of the step continues the workflow run as if those had not happened.
     """
-    by_id, todo = {run.id: run for run in runs}, [step]
-    sources: dict[str, dict[str, Run]] = {}
-    while todo:
-        run = todo.pop()
-        for it in filter(None, (by_id.pop(key, None) for key in run.joined or (run.upstream,))):
-            todo.append(it)
-            if it.did_work:
-                sources.setdefault(it.job_id, {})[it.slot] = it
+    sources = _sources_of(step, runs)
     productive = {it.id for it in _productive(runs)}
     found = {
         run.id
@@ -66,9 +59,25 @@ def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
         and run.id not in productive
         and any(repeats(run, it) for it in sources.get(run.job_id, {}).values())
     }
-    return found | _downstream_of(
-        found, (it for it in runs if it.was_passed_over or _had_no_input(it))
-    )
+    omitted = (it for it in runs if it.was_passed_over or _had_no_input(it))
+    return found | _downstream_of(found, omitted)
+
+
+def _sources_of(step: Run, runs: Iterable[Run]) -> dict[str, dict[str, Run]]:
+    """Return, by job ID and slot, the runs that did work and led to a step, directly or not."""
+    unvisited = {run.id: run for run in runs}
+    sources: dict[str, dict[str, Run]] = {}
+    todo = [step]
+    while todo:
+        run = todo.pop()
+        for run_id in run.joined or (run.upstream,):
+            upstream = unvisited.pop(run_id, None)
+            if upstream is None:
+                continue
+            todo.append(upstream)
+            if upstream.did_work:
+                sources.setdefault(upstream.job_id, {})[upstream.slot] = upstream
+    return sources
 
 
 def repeats(run: Run, earlier: Run) -> bool:
