@@ -371,7 +371,9 @@ def _restart_alerts(state: ClusterState, at: datetime) -> None:
     late = {job_id: it.since for job_id, it in state.watches.items() if it.is_late}
     reset_alerts_after_restore(state, at)
     NEW_ALERTS.of(state).clear()
-    for job_id, since in late.items() if state.has(Rule.PROBLEM_REPORTS) else ():
+    if not state.has(Rule.PROBLEM_REPORTS):
+        return
+    for job_id, since in late.items():
         job = state.jobs.get(job_id)
         if job and since:
             state.watches[job_id] = msgspec.structs.replace(

@@ -112,20 +112,31 @@ def parse_pairs(text: str) -> dict[str, str]:
     Ambiguous keys and values must be quoted. A single pair may contain unquoted commas.
     """
     found: dict[str, str] = {}
-    for entry in [text] if text.count("=") == 1 else _entries(text):
-        parts = entry.split()
-        are_several = '"' not in entry and all("=" in part.strip("=") for part in parts)
-        for pair in parts if are_several else [entry]:
-            match = _PAIR.fullmatch(pair)
-            # An unclosed quote is an ordinary character.
-            key, equals, value = (match[1], "=", match[2]) if match else pair.partition("=")
-            name = bare(key.strip())
-            if not equals or not name:
-                raise ValueError(f"{pair[:64]!r} is not in KEY=VALUE format")
-            if name in found:
-                raise ValueError(f"{name[:64]!r} is specified twice")
-            found[name] = bare(value.strip())
+    for pair in _split_pairs(text):
+        match = _PAIR.fullmatch(pair)
+        # An unclosed quote is an ordinary character.
+        key, equals, value = (match[1], "=", match[2]) if match else pair.partition("=")
+        name = bare(key.strip())
+        if not equals or not name:
+            raise ValueError(f"{pair[:64]!r} is not in KEY=VALUE format")
+        if name in found:
+            raise ValueError(f"{name[:64]!r} is specified twice")
+        found[name] = bare(value.strip())
     return found
+
+
+def _split_pairs(text: str) -> list[str]:
+    """Return the text of each pair. `a=1, b=2` has two, but `a=1, 2` is one."""
+    if text.count("=") == 1:
+        return _split_at_spaces(text)
+    return [pair for entry in _entries(text) for pair in _split_at_spaces(entry)]
+
+
+def _split_at_spaces(entry: str) -> list[str]:
+    """Split `a=1 b=2`, but not `a=x y` or an entry with double quotes."""
+    words = entry.split()
+    are_pairs = '"' not in entry and all("=" in word.strip("=") for word in words)
+    return words if are_pairs else [entry]
 
 
 def pairs_text(pairs: Mapping[str, str]) -> str:

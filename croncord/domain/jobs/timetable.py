@@ -267,10 +267,12 @@ class Timetable:
 
         If several schedules are due at once, the later one in the job's list wins.
         """
+        parameters = [it for it in self.job.spec.parameters if it.by_schedule]
+        if not parameters:
+            return {}
         values: dict[str, str] = {}
         is_alone = len(self.job.spec.schedule) == 1
-        parameters = [it for it in self.job.spec.parameters if it.by_schedule]
-        for text in self.job.spec.schedule if parameters else ():
+        for text in self.job.spec.schedule:
             own = {it.name: it.by_schedule[text] for it in parameters if text in it.by_schedule}
             if own and (is_alone or self._compile([text]).next(tick - _MILLISECOND) == tick):
                 values |= own
