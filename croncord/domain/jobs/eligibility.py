@@ -76,18 +76,24 @@ def exclusions(
 ) -> str:
     """Name the matching nodes that do not accept the job, and why; empty if there are none."""
     matching = [node for node in nodes if matches(target, node)]
-    refusing = [node for node in matching if not accepts(node, tags, NO_CAPABILITIES)]
+    clauses = _refusals(matching, tags)
+    if missing := missing_settings(target, tags, required, matching):
+        clauses.append(missing)
+        if not any(accepts(node, tags, required) for node in matching):
+            clauses.append("add what is missing to a node's configuration and restart that node")
+    return "; ".join(clauses)
+
+
+def _refusals(nodes: Iterable[Node], tags: Collection[str]) -> list[str]:
+    """Name the nodes that are reserved for other tags, and those that run no jobs at all."""
+    refusing = [node for node in nodes if not accepts(node, tags, NO_CAPABILITIES)]
     clauses = []
     if reserved := [node for node in refusing if node.runs_jobs]:
         wanted = join_names({tag for node in reserved for tag in node.only_for})
         clauses.append(f"{_names_are(reserved)} reserved for jobs tagged {wanted}")
     if idle := [node for node in refusing if not node.runs_jobs]:
         clauses.append(f"{_names_are(idle)} configured to run no jobs")
-    if missing := missing_settings(target, tags, required, matching):
-        clauses.append(missing)
-        if not any(accepts(node, tags, required) for node in matching):
-            clauses.append("add what is missing to a node's configuration and restart that node")
-    return "; ".join(clauses)
+    return clauses
 
 
 def job_exclusions(job: Job, nodes: Iterable[Node], secrets: Mapping[str, Secret]) -> str:
