@@ -48,8 +48,8 @@ class Refusal(msgspec.Struct, frozen=True):
     """The reason that a command was rejected."""
 
     code: str
-    """not_found, conflict, version, stale_term, behind, busy, invalid, forbidden, malformed, managed,
-    handover."""
+    """The first argument of `refuse`, such as `not_found`, `conflict` or `version`. `error_of` in
+    `croncord.service.state_client` chooses the exception by it."""
     message: str
     field: str = ""
 
@@ -102,7 +102,8 @@ class ClusterState(OpenRuns):
         self.fence = 0
         """Fencing token, incremented with every assignment."""
         self.audit_head: ChainHead | None = None
-        """Advanced by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
+        """Advanced by `croncord.state.audit.chained`. Not in `digest`: differing audit text must
+        not stop a node."""
         self.jobs = Table(Job)
         self.definitions_stamp = object()
         """For readers on this node: replaced when a job is added, removed, edited or suspended."""
