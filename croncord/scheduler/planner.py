@@ -1,7 +1,7 @@
 """The planner: computes commands from the state, the time and node reports. Pure.
 
 `croncord.scheduler.dispatcher` reads the clock, proposes the commands and sleeps. Ticks are decided
-in `croncord.scheduler.ticks` and queued runs in `croncord.scheduler.pending_runs`. This module
+in `croncord.scheduler.ticks` and queued runs in `croncord.scheduler.pending`. This module
 marks nodes up and down, and adds assignments and claims to commands that are about to be committed.
 """
 
@@ -26,7 +26,7 @@ from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import HostCatchUps, Lateness
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.pause_ends import due_ends
-from croncord.scheduler.pending_runs import PendingRuns
+from croncord.scheduler.pending.pending_runs import PendingRuns
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.rescheduling import reschedule

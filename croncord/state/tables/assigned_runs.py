@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The planner's notes on the runs that have a node, so that it reads each once and not in every plan.
 
-Never read while a command is applied. `croncord.scheduler.pending_runs.review_assigned` fills them.
+Never read while a command is applied. `croncord.scheduler.pending.assigned_review` fills them.
 """
 
 from datetime import UTC, datetime

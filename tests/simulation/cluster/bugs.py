@@ -16,7 +16,8 @@ from croncord.errors import CronCordError
 from croncord.node.agent import agent, result_queue, starter
 from croncord.node.agent.journal import Note
 from croncord.raft import applier
-from croncord.scheduler import deferral, due_ticks, pending_runs, ticks
+from croncord.scheduler import deferral, due_ticks, ticks
+from croncord.scheduler.pending import assigned_review, concurrency, pending_runs
 from croncord.state import apply, jobs
 from croncord.state.runs import retries, scheduling
 from croncord.state.runs.claims import ClaimRuns
@@ -337,7 +338,7 @@ def overlap_is_not_looked_at(patch: Patch) -> None:
     """A tick starts whatever still runs."""
     patch(ticks._JobTicks, "_turn", lambda *_arguments, **_named: ticks._Turn.START)
     patch(scheduling, "blocking_run", lambda *_arguments: "")
-    for place in (agent, pending_runs):  # what looks again when a silent node is back
+    for place in (agent, assigned_review, concurrency):  # they check again when a node is back
         patch(place, "running_beside", lambda *_arguments: "")
 
 

@@ -7,7 +7,8 @@ from msgspec import structs
 from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.node.agent import agent
-from croncord.scheduler import lock_queue, pending_runs, ticks
+from croncord.scheduler import lock_queue, ticks
+from croncord.scheduler.pending import concurrency
 from croncord.state.cluster import nodes
 from croncord.state.runs import endings, results, retries, scheduling
 from croncord.state.runs.manual import TriggerRun
@@ -100,7 +101,7 @@ def calendars_are_not_asked_after_an_outage(patch: Patch) -> None:
 @bug("backfill", "room")
 def backfills_know_no_limit(patch: Patch) -> None:
     """All of a backfill runs at once."""
-    patch(pending_runs.BackfillTurns, "has_turn", lambda *_arguments: True)
+    patch(concurrency.BackfillTurns, "has_turn", lambda *_arguments: True)
     patch(scheduling, "_has_turn", lambda *_arguments: True)
 
 

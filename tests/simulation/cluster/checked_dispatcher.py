@@ -9,7 +9,8 @@ from croncord.protocol.report_index import ReportIndex
 from croncord.scheduler import planner
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.holds import Holds
-from croncord.scheduler.pending_runs import PendingRuns, review_assigned
+from croncord.scheduler.pending.assigned_review import review_assigned
+from croncord.scheduler.pending.pending_runs import PendingRuns
 from croncord.state.tables.assigned_runs import AssignedRuns
 
 

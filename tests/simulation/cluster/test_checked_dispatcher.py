@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.scheduler.dispatcher import Dispatcher
-from croncord.scheduler.pending_runs import PendingRuns
+from croncord.scheduler.pending.pending_runs import PendingRuns
 from croncord.scheduler.planner import IdlePlan
 from croncord.state.tables.assigned_runs import AssignedRuns
 from croncord.state.tables.node_table import NodeTable

@@ -6,7 +6,8 @@ from croncord.domain.jobs import result
 from croncord.domain.notifications import alert_rules
 from croncord.domain.runs import outcome
 from croncord.domain.runs.lifecycle import Reason
-from croncord.scheduler import lock_queue, pending_runs, ticks
+from croncord.scheduler import lock_queue, ticks
+from croncord.scheduler.pending import assigned_review, concurrency, pending_runs
 from croncord.service.runs.request import RunRequest
 from croncord.service.runs.workflows import WorkflowService, run_record
 from croncord.state.state import ClusterState
@@ -38,7 +39,8 @@ def workflow_succeeds_with_steps_missing(patch) -> None:
 def backfill_steps_are_skipped_as_overlap(patch) -> None:
     """The steps that follow a backfill are skipped like scheduled runs."""
     queues = pending_runs.queues
-    patch(pending_runs, "queues", lambda run: queues(run) and not run.inherited.is_backfill)
+    for place in (assigned_review, concurrency, pending_runs):
+        patch(place, "queues", lambda run: queues(run) and not run.inherited.is_backfill)
     _without_alert(patch, lambda run: run.reason is Reason.OVERLAP and run.inherited.is_backfill)
 
 

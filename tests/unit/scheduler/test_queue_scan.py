@@ -14,7 +14,7 @@ from croncord.domain.runs.gates import queues
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.scheduler import planner
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.scheduler.pending_runs import PendingRuns
+from croncord.scheduler.pending.pending_runs import PendingRuns
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.apply import apply
 from croncord.state.calendars import PutCalendar
