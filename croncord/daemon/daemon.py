@@ -10,10 +10,9 @@ import contextlib
 import logging
 import os
 import signal
-import socket
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -24,7 +23,6 @@ from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
 from croncord.config.worker_token import current_worker_token, read_worker_token
-from croncord.daemon.audit_writer import AuditWriter
 from croncord.daemon.background import BackgroundTasks
 from croncord.daemon.bootstrap import (
     NodeRegistration,
@@ -47,9 +45,11 @@ from croncord.daemon.container.probes import Probes
 from croncord.daemon.daemon_log import configure_log
 from croncord.daemon.data_dir import DataDir, removal_message
 from croncord.daemon.disk_space import DiskSpace, explaining_file_errors
-from croncord.daemon.history_writer import HistoryWriter
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.log_tasks import LogMaintenance
+from croncord.daemon.member.http_server import serve_http
+from croncord.daemon.member.stores import MemberStores
+from croncord.daemon.member.tls import MemberTls
 from croncord.daemon.peer_list import join_listed_cluster, start_over_in_new_pod
 from croncord.daemon.recovery.advice import Advice
 from croncord.daemon.recovery.damage import (
@@ -59,13 +59,12 @@ from croncord.daemon.recovery.damage import (
     report_unreadable_secrets,
     wait_for_intact_members,
 )
-from croncord.daemon.renewal import Renewal, load_tls, node_tls, watch_certificate
+from croncord.daemon.renewal import Renewal
 from croncord.daemon.role_change import become_worker
 from croncord.daemon.sd_notify import ServiceManager
-from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.domain.auth.identity_provider import IdentityProvider
-from croncord.errors import ConfigError, CronCordError, DuplicateMember, NodeRemoved
+from croncord.errors import CronCordError, DuplicateMember, NodeRemoved
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
 from croncord.features.backups.automatic import AutomaticBackups
@@ -74,19 +73,11 @@ from croncord.features.discovery.host_process import why_left_to_host
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.secrets.checks import SecretChecks
 from croncord.features.sources.git_programs import ProgramCheck
-from croncord.features.web import ENDPOINTS, PAGE_MODULES, PROTOCOL_ROUTES
-from croncord.logs.age_clock import AgeClock
-from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.audit_sync import AuditSync
-from croncord.logs.history.run_history import RunHistoryStore
-from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
-from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.execution import build_execution
 from croncord.node.host.capability_checks import checks_for, watch_capabilities
 from croncord.node.host.daemon_process import OwnProcess, open_file_checks
-from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
 from croncord.node.host.instance import DuplicateMark, instance_id
 from croncord.node.pace import in_own_thread
@@ -107,27 +98,16 @@ from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.zone_keeper import ZoneKeeper
 from croncord.service import Services
-from croncord.service.cluster.admission import host_of
 from croncord.service.cluster.membership import MembershipService
 from croncord.service.cluster.shrinking import ShrinkService
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.adoptions.table import is_adopted_on
-from croncord.state.cluster.worker_orders import members_of
 from croncord.state.port import nothing_to_wait_for
 from croncord.storage.heap import keep_returning_free_memory
-from croncord.text.host_names import spelling
-from croncord.tls.node_certificate import NodeTls
-from croncord.web.api.metrics import MEASURES
-from croncord.web.app import create_app
-from croncord.web.listen import listen
-from croncord.web.pages import render_error, setup_pages
-from croncord.web.peer_routes import cluster_id_route, join_route, peer_routes
+from croncord.web.peer_routes import PeerRoutes, peer_routes
 from croncord.web.worker_routes import WorkerEndpoint
-
-if TYPE_CHECKING:
-    from croncord.daemon.auto_tls import AutoTls
 
 log = logging.getLogger(__name__)
 
@@ -239,8 +219,7 @@ class Daemon(BackgroundTasks):
         self._node_dir = DataDir(settings.data_dir)
         self._close_store: Callable[[], None] = lambda: None
         self._duplicate = DuplicateMark(settings.data_dir)
-        self._tls = self._find_certificate()
-        self._auto_tls: AutoTls | None = None
+        self._tls = MemberTls(settings, self._node_dir, self._clock)
         self._log_level = LogLevelControl(settings.log_level, self._clock)
         self._renewal = Renewal(
             data_dir=settings.data_dir,
@@ -267,7 +246,8 @@ class Daemon(BackgroundTasks):
         self._start_tls()
         await self._open_stores()
         await self._join_group()
-        self._start_background_tasks(self._start_log_maintenance())
+        self._start_background_tasks()
+        self._start_services()
         await self._start_http_server()
         self._in_background("loop-watch", self._replica.watch_event_loop())
         self.liveness.serving(self._services.cluster.status_summary)
@@ -291,71 +271,40 @@ class Daemon(BackgroundTasks):
         self._in_background(name, self._supervisor.run(name, start))
 
     def _start_tls(self) -> None:
-        """Load the certificate, now that the cluster has provided its CA."""
-        settings = self._settings
-        watch = watch_certificate(settings, received_ca_file=self._node_dir.authority_file)
-        if settings.tls_auto:
-            from croncord.daemon.auto_tls import AutoTls  # noqa: PLC0415  # only with TLS
-
-            self._auto_tls = AutoTls(settings, self._node_dir, self._vault, self._clock.now())
-            self._tls = load_tls(settings, self._auto_tls.files, self._clock)
-        else:
-            self._tls = self._find_certificate()
-        if self._tls is None and settings.tls_cert is not None:
-            raise ConfigError(
-                "tls_ca is not set, and the cluster did not provide a CA certificate",
-                hint="Specify the CA certificate with --tls-ca.",
-            )
-        self._renewal.track_certificate(self._tls, self._auto_tls)
-        if self._tls is not None:
+        watch = self._tls.load(self._vault, self._renewal)
+        if self._tls.certificate is not None:
             reloading = watch.run(self._renewal.reload_certificate, self._clock.machine)
             self._in_background("certificate-files", reloading)
-
-    def _find_certificate(self) -> NodeTls | None:
-        ca_file = self._node_dir.authority_file
-        return node_tls(self._settings, self._clock, received_ca_file=ca_file)
-
-    async def _open_stores(self) -> None:
-        data_dir, name = self._settings.data_dir, self._settings.name
-        if self._tls is not None:
             self._measures.append(self._renewal.metric_families)
             self._in_background("certificate", self._renewal.watch_expiry())
+
+    async def _open_stores(self) -> None:
         self._peers = HttpPeers(
             self._place.secret,
             clock=self._clock,
-            tls=self._tls,
+            tls=self._tls.certificate,
             cluster_id=lambda: self._replica.state.cluster_id,
         )
         self._on_stop(self._peers.stop)
-        self._logs = await LogStore.start(
-            data_dir / "logs",
-            node=name,
-            peers=self._peers,
-            address_of=self._address_of,
-            disk_bytes=self._settings.output_bytes,
+        self._stores = MemberStores(
+            self._settings,
+            self._peers,
+            self._clock,
+            in_background=self._in_background,
+            on_stop=self._on_stop,
         )
-        self._on_stop(self._logs.stop)
-        self._ledger = await RunHistoryStore.start(data_dir / "ledger")
-        self._on_stop(self._ledger.stop)
-        self._audit = await AuditLog.start(data_dir / "audit")
-        self._on_stop(self._audit.stop)
-        self._ages = AgeClock(self._clock, data_dir / "age")
-        self._in_background("audit-sweep", self._audit.sweep(self._ages))
+        await self._stores.open()
 
     async def _join_group(self) -> None:
         self._replica = make_replica(
             self._settings,
             self._place,
-            self._tls,
+            self._tls.certificate,
             on_failure=self._fail,
-            before_snapshot=self._flush,
+            before_snapshot=self._stores.flush,
             make_room=self._room.make_room,
         )
-        self._history = HistoryWriter(self._ledger, self._replica)
-        self._in_background("history", self._history.run())
-        self._replica.on_restored(self._audit.lacks_rows.set)
-        prints = self._settings.log_audit_entries
-        self._replica.subscribe(AuditWriter(self._audit, self._settings.name, prints=prints))
+        self._stores.follow(self._replica)
         await self._replica.start()
         self._node_dir.store_identity(identity_of(self._settings))
         self.liveness.watch(lambda: self._replica.is_working(STUCK_SECONDS))
@@ -371,43 +320,14 @@ class Daemon(BackgroundTasks):
             on_rejoin=partial(self._end, 0),
         ).start()
 
-    async def _flush(self) -> None:
-        """Flush run records and audit entries before a snapshot discards their commands."""
-        await self._history.flush()
-        await self._audit.flush()
-
-    def _start_log_maintenance(self) -> LogMaintenance:
-        outputs = LogMaintenance(
-            name=self._settings.name,
-            replica=self._replica,
-            store=self._logs,
-            ledger=self._ledger,
-            peers=self._peers,
-            clock=self._clock,
-            ages=self._ages,
-            address_of=self._address_of,
-            other_addresses=self._other_addresses,
-        )
-        self._on_stop(outputs.stop)
-        for name, work in outputs.start():
-            self._in_background(name, work)
+    def _start_background_tasks(self) -> None:
+        settings, clock, replica = self._settings, self._clock, self._replica
+        outputs = self._stores.maintain()
         self._measures += [
             outputs.metric_families,
-            self._replica.metric_families,
+            replica.metric_families,
             OwnProcess().metric_families,
         ]
-        audit_filler = AuditSync(
-            self._audit,
-            self._peers,
-            clock=self._ages,
-            addresses=self._other_addresses,
-            head=lambda: self._replica.state.audit_head,
-        )
-        self._in_background("audit-fill", audit_filler.run())
-        return outputs
-
-    def _start_background_tasks(self, outputs: LogMaintenance) -> None:
-        settings, clock, replica = self._settings, self._clock, self._replica
         clock_watch = ClockWatch(
             name=settings.name,
             replica=replica,
@@ -420,43 +340,44 @@ class Daemon(BackgroundTasks):
         self._workers = WorkerSessions(
             name=settings.name,
             replica=replica,
-            logs=self._logs,
+            logs=self._stores.logs,
             clock=clock,
-            ended_run=self._ledger.get,
+            ended_run=self._stores.ledger.get,
             leader_now=clock_watch.leader_now,
             vault=self._vault,
             cipher=OrderSecrets,
             cluster_secrets=(self._place.secret, *self._place.accepted),
         )
-        local = self._logs.local
-        stores = {
-            "run logs": lambda: local.failure,
-            "run history": lambda: self._ledger.failure,
-            "audit log": lambda: self._audit.failure,
-        }
-        disk_check = DiskCheck(
-            replica=replica,
-            clock=clock.machine,
-            stores=stores,
-            no_room=local.budget.recent_shortage,
-        )
-        instance = instance_id(settings.data_dir)
-        identity = MemberIdentity(
-            name=settings.name, instance=instance, replica=replica, clock=clock
-        )
+        self._secret_check = SecretCheck(replica, self._vault, clock)
+        self._start_backups()
+        self._start_agent(clock_watch, outputs)
+        self._start_scheduler()
+        self._start_status_reports()
+        self._on_stop(self._hand_over)
+        self._on_stop(lambda: self._execution.agent.drain(timeout_seconds=DRAIN_SECONDS))
+
+    def _start_backups(self) -> None:
+        settings, clock, replica = self._settings, self._clock, self._replica
         self._backups = AutomaticBackups(
             settings.backup_directory,
             replica=replica,
             clock=clock,
-            ages=self._ages,
+            ages=self._stores.ages,
             copy=lambda: self._services.get(BackupService).copy(),
             in_thread=in_own_thread,
             restore_steps=self._advice.for_backup,
         )
-        self._secret_check = SecretCheck(replica, self._vault, clock)
         if settings.backups:
             self._on_stop(self._finish_backups)
             self._supervise("backups", self._backups.run)
+
+    def _start_agent(self, clock_watch: ClockWatch, outputs: LogMaintenance) -> None:
+        settings, clock, replica = self._settings, self._clock, self._replica
+        disk_check = self._stores.disk_check()
+        instance = instance_id(settings.data_dir)
+        identity = MemberIdentity(
+            name=settings.name, instance=instance, replica=replica, clock=clock
+        )
         programs = ProgramCheck(replica)
         execution = build_execution(
             settings,
@@ -467,12 +388,12 @@ class Daemon(BackgroundTasks):
             release_cause=partial(why_left_to_host, settings, is_adopted=True),
             duplicate=self._duplicate,
             may_be_refused=identity.may_be_refused,
-            logs=self._logs,
+            logs=self._stores.logs,
             clock=clock.machine,
             offset=clock_watch.ahead_of_leader_ms,
             vault=self._vault,
             stores=self._secret_stores,
-            ended_run=self._ledger.get,
+            ended_run=self._stores.ledger.get,
             instance=instance,
             checks=lambda: (
                 *disk_check.look(),
@@ -483,7 +404,7 @@ class Daemon(BackgroundTasks):
                 *self._supervisor.checks(),
             ),
             counts=lambda: replica.status().counts,
-            certificate_end=lambda: self._tls.expires_at if self._tls else None,
+            certificate_end=self._tls.expires_at,
         )
         agent, probe, files = execution.agent, execution.probe, execution.files
         execution.journal.open()
@@ -501,6 +422,9 @@ class Daemon(BackgroundTasks):
         if checks := checks_for(settings, os.environ, self._secret_stores):
             self._in_background("capabilities", watch_capabilities(checks, probe, clock.machine))
         self._execution = execution
+
+    def _start_scheduler(self) -> None:
+        settings, clock, replica = self._settings, self._clock, self._replica
         zones = ZoneKeeper(name=settings.name, replica=replica, clock=clock)
         self._in_background("time-zones", zones.run())
         self._dispatcher = Dispatcher(
@@ -513,6 +437,9 @@ class Daemon(BackgroundTasks):
         self._in_background("dispatcher", self._dispatcher.run())
         self._in_background("level", self._keep_level())
         self._supervise("staged-parts", StagingCleaner(replica, clock).run)
+
+    def _start_status_reports(self) -> None:
+        settings, clock, replica = self._settings, self._clock, self._replica
         reporter = Reporter(
             name=settings.name,
             replica=replica,
@@ -520,7 +447,7 @@ class Daemon(BackgroundTasks):
             book=self._node_reports,
             peers=self._peers,
             measure=self._workers.added_to(self._measure),
-            is_caught_up=agent.is_caught_up,
+            is_caught_up=self._execution.agent.is_caught_up,
         )
         self._in_background("reporter", reporter.run())
         self._peer_check = PeerCheck(
@@ -532,35 +459,32 @@ class Daemon(BackgroundTasks):
             hint=replica.hint_address,
         )
         self._in_background("peer-check", self._peer_check.run())
-        self._on_stop(self._hand_over)
-        self._on_stop(lambda: agent.drain(timeout_seconds=DRAIN_SECONDS))
 
-    async def _start_http_server(self) -> None:
+    def _start_services(self) -> None:
         settings = self._settings
-        freezer = Freezer()
         self._services = Services(
             name=settings.name,
             replica=self._replica,
             clock=self._clock,
-            ledger=self._ledger,
-            logs=self._logs,
+            ledger=self._stores.ledger,
+            logs=self._stores.logs,
             peers=self._peers,
             node_reports=self._node_reports.indexed,
             admin_token_sha256=sha256(self._admin_token),
             check_syntax=check_syntax,
             invitations=Invitations(self._place.secret, partial(current_worker_token, settings)),
-            audit=self._audit,
+            audit=self._stores.audit,
             vault=self._vault,
             secret_stores=self._secret_stores,
             workers=self._workers,
-            authority=self._authority,
-            ca_with_key=lambda: self._auto_tls.ca_pem if self._auto_tls else "",
+            authority=self._tls.authority,
+            ca_with_key=self._tls.ca_with_key,
             abandoned=lambda: self._node_dir.record().lost,
-            freeze=freezer.freeze,
+            freeze=Freezer().freeze,
             provider=self._provider,
             peer_answers=self._peer_check.answers,
             policy=settings.security_policy,
-            ages=self._ages,
+            ages=self._stores.ages,
         )
         self._node_reports.on_progress(self._services.publish_progress)
         self._supervise("token-usage", self._services.access.token_usage.run)
@@ -569,6 +493,23 @@ class Daemon(BackgroundTasks):
                 self._supervise(name, task)
         self._in_background("cache", self._services.cache.keep_dropping_unused(self._clock))
         self._in_background("audit-events", self._services.audit_events.run())
+
+    async def _start_http_server(self) -> None:
+        settings = self._settings
+        stop = await serve_http(
+            settings,
+            self._services,
+            for_peers=self._peer_routes(),
+            tls=self._tls,
+            measures=self._measures,
+        )
+        self._on_stop(stop)
+        write_address_file(settings.data_dir, settings.local_url)
+        self._say(f"CronCord is running at {settings.http_url}")
+
+    def _peer_routes(self) -> PeerRoutes:
+        """Return the routes that other members and workers call."""
+        settings = self._settings
         shrinking = ShrinkService(
             self._services.state_client,
             settings.name,
@@ -578,55 +519,28 @@ class Daemon(BackgroundTasks):
         receiver = ReportReceiver(
             self._replica, self._node_reports, self._dispatcher.report_arrived
         )
-        app = create_app(
-            self._services,
-            ENDPOINTS,
-            tls=self._requires_tls,
-            allowed_hosts={
-                socket.gethostname(),
-                split_address(settings.http, "http")[0],
-                host_of("http", settings.http_url),  # a joining node is not in its own state yet
-                *map(spelling, settings.additional_hosts),
-            },
-            trusted_proxies=settings.proxy_networks,
-            public_url=settings.public_url,
-            peer_routes=peer_routes(
-                verifier=PeerVerifier(
-                    self._place.secret, settings.http_url, accepted=self._place.accepted
-                ),
-                clock=self._clock,
-                logs=self._logs,
-                receive_vitals=receiver.receive_legacy,
-                sync_table=receiver.receive,
-                hand_over=self._replica.transfer_leadership,
-                freeze=freezer.freeze,
-                ledger=self._ledger,
-                audit=self._audit,
-                verify_audit=self._services.get(AuditVerifier).verify_for_peer,
-                check_secret=self._services.get(SecretChecks).check_here,
-                read_hosts=self._services.get(Hosts).read_nearby,
-                shrink=shrinking.step,
-                sole_copies=self._sole_copies().describe,
-                wants_certificate=self._requires_tls,
-                status=partial(self._services.cluster.peer_status, settings.raft_address),
-                workers=WorkerEndpoint(self._workers),
-                check_cluster=self._services.cluster.check_peer_cluster,
+        return peer_routes(
+            verifier=PeerVerifier(
+                self._place.secret, settings.http_url, accepted=self._place.accepted
             ),
-            extra_routes=[*PROTOCOL_ROUTES, join_route(), cluster_id_route()],
-            error_page=render_error,
+            clock=self._clock,
+            logs=self._stores.logs,
+            receive_vitals=receiver.receive_legacy,
+            sync_table=receiver.receive,
+            hand_over=self._replica.transfer_leadership,
+            freeze=self._services.freeze,
+            ledger=self._stores.ledger,
+            audit=self._stores.audit,
+            verify_audit=self._services.get(AuditVerifier).verify_for_peer,
+            check_secret=self._services.get(SecretChecks).check_here,
+            read_hosts=self._services.get(Hosts).read_nearby,
+            shrink=shrinking.step,
+            sole_copies=self._stores.sole_copies().describe,
+            wants_certificate=self._tls.is_required,
+            status=partial(self._services.cluster.peer_status, settings.raft_address),
+            workers=WorkerEndpoint(self._workers),
+            check_cluster=self._services.cluster.check_peer_cluster,
         )
-        app[MEASURES] = self._measures
-        setup_pages(app, self._services, PAGE_MODULES)
-        self._on_stop(await listen(app, *split_address(settings.http, "http"), tls=self._tls))
-        write_address_file(settings.data_dir, settings.local_url)
-        self._say(f"CronCord is running at {settings.http_url}")
-
-    @property
-    def _requires_tls(self) -> bool:
-        return self._tls is not None and self._tls.required
-
-    def _authority(self) -> str:
-        return self._tls.authority if self._tls is not None and self._tls.required else ""
 
     async def _keep_level(self) -> None:
         await self._execution.mounts.wait(self._clock.machine)
@@ -685,16 +599,12 @@ class Daemon(BackgroundTasks):
             replica=self._replica,
             membership=self._services.get(MembershipService),
             keys=self._workers.keys,
-            only_here=self._sole_copies(),
+            only_here=self._stores.sole_copies(),
             agent=self._execution.agent,
             probe=self._execution.probe,
             node_dir=self._node_dir,
             clock=self._clock,
         )
-
-    def _sole_copies(self) -> SoleCopyCheck:
-        stores = self._logs, self._ledger, self._audit, self._peers
-        return SoleCopyCheck(self._replica, *stores, other_addresses=self._other_addresses)
 
     async def _finish_backups(self) -> None:
         if self._has_caught_up and self._services.cluster.is_stopping:
@@ -709,14 +619,6 @@ class Daemon(BackgroundTasks):
             keeps_backups=self._settings.backups,
             backup_at=self._backups.newest_at,
         )
-
-    def _other_addresses(self) -> dict[str, str]:
-        state, own = self._replica.state, self._settings.name
-        return {name: state.nodes[name].http for name in members_of(state) if name != own}
-
-    def _address_of(self, name: str) -> str | None:
-        node = self._replica.state.nodes.get(name)
-        return node.http or None if node else None
 
     async def _hand_over(self) -> None:
         try:
@@ -738,7 +640,7 @@ class Daemon(BackgroundTasks):
             self._end(0)
             return
         self.liveness.waiting_for_runs(seconds + shutdown.AFTER_WAIT_SECONDS)
-        uncopied = self._sole_copies().logs_among if self._other_addresses() else None
+        uncopied = self._stores.sole_copies().logs_among if self._stores.other_addresses() else None
         await asyncio.gather(
             self._hand_over(),  # now, because the runtime may kill the node during the wait
             shutdown.end_runs(

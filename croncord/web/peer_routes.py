@@ -84,6 +84,9 @@ _log = logging.getLogger(__name__)
 VerifyAudit = Callable[[Sequence[Anchor]], Awaitable[ChainReport]]
 
 
+PeerRoutes = list[web.RouteDef]
+
+
 def peer_routes(
     *,
     verifier: PeerVerifier | None,
@@ -104,7 +107,7 @@ def peer_routes(
     status: Callable[[], PeerStatus] = PeerStatus,
     workers: WorkerEndpoint | None = None,
     check_cluster: Callable[[str], None] = lambda _cluster_id: None,
-) -> list[web.RouteDef]:
+) -> PeerRoutes:
     """Return the internal routes.
 
     - `verifier` is None on a node without a cluster secret.

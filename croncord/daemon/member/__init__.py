@@ -1,0 +1,1 @@
+"""Parts of the member daemon, which `croncord.daemon.daemon` starts and stops."""
