@@ -154,6 +154,8 @@ class Rule(Enum):
     RETENTION_EXEMPTIONS = 6, "Every member retains a job's last runs and those of open failures"
     RESUMED_TIMERS = 6, "A missed-run timer continues when the clock returns from the past"
     RECURRING_MISSES = 6, "A job remembers whether a time that recurs was missed"
+    LINES_RUN_LIKE_CRON = 6, "The job of an adopted line gets cron's environment at each run"
+    TIMERS_START_SERVICES = 6, "The job of an adopted timer has systemd run its service"
 
     DELEGATED_VERSIONS = 7, "A reported run has a job version that was delegated to its node"
     ONE_RETURNED_TIME = 7, "A recalled node can leave only one catch-up to the leader"

@@ -32,6 +32,9 @@ NODE_LOCAL = (
 _LEVEL = r"(?:\b|_)(?:level|LEVEL|agreed)(?:\([\w., ]*\))?"
 _COMPARED = r" (?:[<>]=?|[=!]=|(?:not )?in) "
 BARE_COMPARISON = re.compile(rf"{_LEVEL}{_COMPARED}[(\[{{]?\d|\b\d+{_COMPARED}[\w.]*{_LEVEL}(?!\w)")
+NUMBER_CONSTANT = re.compile(
+    r"^ *(_?[A-Z][A-Z\d_]*)(?:: [\w\[\]]+)? = \d+(?: +#.*)?$", re.MULTILINE
+)
 
 
 def replicated() -> set[str]:
@@ -64,6 +67,33 @@ def test_no_feature_level_is_compared_with_a_number():
         if BARE_COMPARISON.search(line)
     ]
     assert found == [], "add a Rule in croncord/domain/feature_level.py, and use state.has(Rule.X)"
+
+
+def comparisons_with_constants(source: str) -> list[str]:
+    """Return the lines that compare a feature level with a name for a number, except `LEVEL`."""
+    constants = set(NUMBER_CONSTANT.findall(source)) - {"LEVEL"}
+
+    def as_number(name: re.Match[str]) -> str:
+        return "0" if name[1] in constants else name[0]
+
+    return [
+        line.strip()
+        for line in source.splitlines()
+        if re.search("level|LEVEL|agreed", line)
+        and BARE_COMPARISON.search(re.sub(r"\b(?:\w+\.)*(\w+)", as_number, line))
+    ]
+
+
+def test_no_feature_level_is_compared_with_a_constant():
+    source = "".join(path.read_text() for path in MODULES.values())
+    assert comparisons_with_constants(source) == [], "replace the constant with a Rule"
+
+
+def test_comparisons_with_a_constant_are_recognized():
+    constants = "_SINCE: Final = 6\nNEW_LEVEL = 6\nLEVEL: Final = 7\n"
+    hidden = ["machine.level >= _SINCE", "NEW_LEVEL > state.level", "level < other.NEW_LEVEL"]
+    assert comparisons_with_constants(constants + "\n".join(hidden)) == hidden
+    assert comparisons_with_constants(constants + "state.level > LEVEL") == []
 
 
 def test_comparisons_with_a_number_are_recognized():

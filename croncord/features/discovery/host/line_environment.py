@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Found, Machine
@@ -19,7 +20,6 @@ from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import field_digests, origin_of
 from croncord.features.imports.crontab.pam.settings import PamSettings, with_pam
 
-_RUN_LIKE_LEVEL: Final = 6
 _BUILT_IN_PATH: Final = re.compile(rb"\0((?:/[a-z/]*bin:)+/[a-z/]*bin)\0")
 _OWN: Final = Path("/proc/self")
 _NAMESPACES: Final = {"ns/mnt": "other mounts", "ns/net": "another network namespace"}
@@ -44,7 +44,7 @@ class LineEnvironment:
             return with_pam(spec, line, item.pam)
         found.differences += self._sandbox_differences(spec.user, line.command)
         spec = replace(spec, environment=self._variables(line))
-        if self._machine.level < _RUN_LIKE_LEVEL:
+        if not Rule.LINES_RUN_LIKE_CRON.applies_at(self._machine.level):
             found.differences += _lost_in_a_copy(item.pam)
             found.notes += item.pam.describe()
             return with_pam(spec, line, item.pam)

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Origin
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import CREDENTIAL_WARNING
@@ -26,9 +27,6 @@ from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
 from croncord.protocol.systemd_units import UnitState
 from croncord.text.credentials import has_credential
 
-_STARTS_SERVICES_SINCE: Final = 6
-"""Below this feature level the service is translated as for an import: a node may still return to
-release 0.5.0, and a member of that release would let an edited imported script run as root."""
 _CRON_FILE_BYTES: Final = 65536
 
 
@@ -70,7 +68,10 @@ class TimerJob:
         self._host, self._units = host, units
         self._timer = host.states.get(units.name, UnitState())
         self._service = host.states.get(self._timer["Unit"], UnitState())
-        self._starts_service = machine.level >= _STARTS_SERVICES_SINCE and not would_start_timer
+        # Below this feature level, the service is translated as for an import. A node may still
+        # return to release 0.5.0, whose members would let an edited imported script run as root.
+        may_start_service = Rule.TIMERS_START_SERVICES.applies_at(machine.level)
+        self._starts_service = may_start_service and not would_start_timer
         options = Options(
             timezone=machine.zone,
             node=machine.node,
