@@ -4,7 +4,6 @@ import os
 import pwd
 import re
 import shlex
-import subprocess
 import time
 from collections import defaultdict
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Final
 
 from croncord.cli.output import note
 from croncord.cli.own_service import own_service, unit_properties
+from croncord.config.systemctl import SystemctlError, run_systemctl
 from croncord.daemon.setup import drop_ins, service_unit
 from croncord.daemon.setup.ownership import owner_of, unit_user
 from croncord.errors import ConfigError, CronCordError, NotReady
@@ -228,10 +228,11 @@ def _wait_for(statuses: tuple[str, ...]) -> str:
 
 
 def _systemctl(*arguments: str) -> None:
-    command = ("systemctl", *arguments)
-    done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603
-    if done.returncode:
+    """Run a command without a timeout, and report its failure to the user."""
+    try:
+        run_systemctl(*arguments, seconds=None, may_ask_password=True)
+    except SystemctlError as error:
         raise CronCordError(
-            f"`{' '.join(command)}` failed: {done.stderr.strip()}",
+            f"`systemctl {' '.join(arguments)}` failed: {error.stderr}",
             hint="For details, run: systemctl status croncord",
-        )
+        ) from None

@@ -4,12 +4,12 @@ import asyncio
 import logging
 import os
 import re
-import subprocess
 import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from croncord.clock import Clock
+from croncord.config.systemctl import run_systemctl
 from croncord.node.shim.spawn import OOM_SCORE_STEP
 
 log = logging.getLogger(__name__)
@@ -42,29 +42,14 @@ RUNTIME_UNITS: Final = Path("/run/systemd/system")
 
 _MOUNT_UNITS: Final = ("remote-fs.target", "autofs.service", "nss-user-lookup.target")
 """What Debian's cron and cronie wait for."""
-_SYSTEMCTL_SECONDS: Final = 30
 _POLL_SECONDS: Final = 1.0
-
-
-def _systemctl(*arguments: str) -> str:
-    """Return the command's output. Raises OSError."""
-    command = ("systemctl", "--no-ask-password", *arguments)
-    try:
-        done = subprocess.run(  # noqa: S603
-            command, capture_output=True, errors="replace", check=False, timeout=_SYSTEMCTL_SECONDS
-        )
-    except subprocess.TimeoutExpired:
-        raise TimeoutError(f"`systemctl {arguments[0]}` timed out") from None
-    if done.returncode:
-        raise OSError(f"`systemctl {arguments[0]}` failed: {done.stderr.strip()}")
-    return done.stdout
 
 
 def _starting(*units: str) -> list[str]:
     """Return those of the units that systemd is about to start. Raises OSError."""
     if not RUNTIME_UNITS.exists():
         return []
-    jobs = map(str.split, _systemctl("list-jobs", "--full", "--no-legend", *units).splitlines())
+    jobs = map(str.split, run_systemctl("list-jobs", "--full", "--no-legend", *units).splitlines())
     return [job[1] for job in jobs if job[2:3] == ["start"]]
 
 
@@ -148,7 +133,7 @@ def update_unit(name: str) -> Path | None:
         drop_in.parent.chmod(0o755)
     drop_in.write_text(f"[Service]\n{HOST_LINES}", encoding="utf-8")
     drop_in.chmod(0o644)
-    _systemctl("daemon-reload")
+    run_systemctl("daemon-reload")
     if not _has_host_lines(name):
         raise OSError("another drop-in resets ExecStopPost=")
     return drop_in
@@ -159,4 +144,4 @@ def _has_host_lines(name: str) -> bool:
 
 
 def _property(unit: str, name: str) -> str:
-    return _systemctl("show", "--value", f"--property={name}", unit).strip()
+    return run_systemctl("show", "--value", f"--property={name}", unit).strip()

@@ -1,9 +1,9 @@
-"""Calls to systemctl."""
+"""Reads and changes the units of a host through systemctl."""
 
-import subprocess
 from collections.abc import Collection
 from typing import Final, Literal
 
+from croncord.config.systemctl import SystemctlError, run_systemctl
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.imports.systemd.host import BOOTED_MARKER
 from croncord.protocol.systemd_units import ENVIRONMENT, UnitState
@@ -25,22 +25,13 @@ def is_booted(machine: Machine) -> bool:
 
 
 def systemctl(*arguments: str) -> str:
-    """Return the output. Raises OSError."""
+    """Return the output. Raises OSError, with the reason that an entry then shows."""
     try:
-        done = subprocess.run(  # noqa: S603 - unit names follow `--`
-            ["systemctl", "--no-ask-password", *arguments],  # noqa: S607 - the PATH is fixed
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=_SECONDS,
-            check=False,
-            env=ENVIRONMENT,
-        )
-    except subprocess.TimeoutExpired:
+        return run_systemctl(*arguments, seconds=_SECONDS, environment=ENVIRONMENT)
+    except TimeoutError:
         raise OSError(f"systemctl {arguments[0]} did not finish within {_SECONDS} s") from None
-    if done.returncode:
-        raise OSError(f"systemctl {arguments[0]} failed: {done.stderr.strip()}")
-    return done.stdout
+    except SystemctlError as error:
+        raise OSError(f"systemctl {arguments[0]} failed: {error.stderr}") from None
 
 
 def show(units: Collection[str]) -> dict[str, UnitState]:

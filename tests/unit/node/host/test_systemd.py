@@ -24,7 +24,7 @@ def jobs(monkeypatch, tmp_path):
         return "".join(f"7 {it} {queued[it]} waiting\n" for it in arguments if it in queued)
 
     monkeypatch.setattr(systemd, "RUNTIME_UNITS", tmp_path)
-    monkeypatch.setattr(systemd, "_systemctl", systemctl)
+    monkeypatch.setattr(systemd, "run_systemctl", systemctl)
     return queued
 
 
