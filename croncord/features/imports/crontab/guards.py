@@ -57,11 +57,6 @@ class Guard(NamedTuple):
     """Whether the line exits with 0 even after an error in the guard."""
 
 
-def leading_guards(line: str, *, is_bash: bool = False) -> list[Guard]:
-    """Return the guards in their order. The second one in `A || B && WORK` may never be run."""
-    return [it for it in _gates(parse(line, is_bash=is_bash)) if isinstance(it, Guard)]
-
-
 def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool) -> str:
     """Rewrite the line. `has_flock`: the host has util-linux's flock, which accepts `-E`."""
     if _READS_STATUS.search(line):
