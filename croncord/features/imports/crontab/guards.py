@@ -122,22 +122,34 @@ def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterat
     work = next((i for i, it in enumerate(pipelines) if _is_work(it)), None)
     if work is None or any(it.then == "&" for it in pipelines[:work]):
         return
-    has_setup = may_have_failed = False
+    first_in_doubt = _first_after_unchecked_setup(pipelines, work)
     for index, it in enumerate(pipelines[:work]):
-        rest = pipelines[index:]
-        if false_codes(it) and not may_have_failed:
-            yield from _guard(rest, is_ignored=is_ignored)
-        has_setup |= it.commands[0].program in ("cd", ".", "source")
-        if it.then == "||" and rest[1].commands[0].program == "exit":
-            has_setup = False
-        may_have_failed |= has_setup and it.then != "&&"  # a guard would then be false by mistake
+        if index < first_in_doubt and false_codes(it):
+            yield from _guard(pipelines[index:], is_ignored=is_ignored)
     first, rest = pipelines[work], pipelines[work:]
     if first.is_negated or len(first.commands) > 1 or not _is_chain(rest, "&&"):
         return
     if not is_ignored and (position := _lock_position(first.commands[0])):
         yield position
-    elif len(rest) == 1 and not may_have_failed:
+    elif len(rest) == 1 and work < first_in_doubt:
         yield from _block_gates(first.commands[0], is_ignored=is_ignored)
+
+
+def _first_after_unchecked_setup(pipelines: Sequence[Pipeline], work: int) -> int:
+    """Return the index of the first pipeline that runs even if a `cd` or `source` has failed.
+
+    From there on, a guard may be false by mistake, as in `cd /srv; test -f input && load`. Only
+    the pipelines before the index `work` count as setup. Without such a failure, return the length.
+    """
+    has_setup = False
+    for index, it in enumerate(pipelines[:work]):
+        if it.commands[0].program in ("cd", ".", "source"):
+            has_setup = True
+        if it.then == "||" and pipelines[index + 1].commands[0].program == "exit":
+            has_setup = False
+        if has_setup and it.then != "&&":
+            return index + 1
+    return len(pipelines)
 
 
 def _block_gates(block: Command, *, is_ignored: bool) -> Iterator[Guard | int]:
