@@ -100,10 +100,10 @@ class ImportPage:
         self, request: web.Request, typed: Mapping[str, Any], error: CronCordError | None = None
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        for field_error in error.errors if isinstance(error, Invalid) else ():
-            errors.setdefault(field_error.field if field_error.field in _TEXTS else "", []).append(
-                field_error.message
-            )
+        if isinstance(error, Invalid):
+            for field_error in error.errors:
+                name = field_error.field if field_error.field in _TEXTS else ""
+                errors.setdefault(name, []).append(field_error.message)
         nodes = await self._frame.services.cluster.nodes(stale=True)
         context = {
             "typed": typed,

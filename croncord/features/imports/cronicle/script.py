@@ -101,10 +101,9 @@ def _take_environment(
         )
     if plugin.get("cwd"):
         fields["working_directory"] = str(plugin["cwd"])
-    own = plugin.get("env")
-    variables = {
-        str(name): _text(value) for name, value in (own if isinstance(own, dict) else {}).items()
-    }
+    variables = {}
+    if isinstance(own := plugin.get("env"), dict):
+        variables = {str(name): _text(value) for name, value in own.items()}
     for name, value in params.items():
         text, unknown = _expand_variables(_text(value), variables)
         if unknown:
@@ -119,7 +118,9 @@ def _take_environment(
 
 def _text(value: object) -> str:
     """Convert a JSON value to a string as JavaScript does."""
-    return str(value).lower() if isinstance(value, bool) else "" if value is None else str(value)
+    if value is None:
+        return ""
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _expand_variables(text: str, variables: Mapping[str, str]) -> tuple[str, str]:

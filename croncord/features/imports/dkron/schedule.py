@@ -165,9 +165,12 @@ def _numbers(column: str, low: int, high: int) -> tuple[frozenset[int], bool]:
         if match[1] in ("*", "?"):
             first, last = low, high
             is_star = is_star or step == 1
+        elif match[2]:
+            first, last = _number(match[1], high), _number(match[2], high)
+        elif match[3]:  # `5/15` starts at 5, and continues to the highest value
+            first, last = _number(match[1], high), high
         else:
-            first = _number(match[1], high)
-            last = _number(match[2], high) if match[2] else (high if match[3] else first)
+            first = last = _number(match[1], high)
         if step < 1 or not low <= first <= last <= high:
             raise Refused(f"{item!r} in the schedule is outside the range {low} to {high}")
         found.update(range(first, last + 1, step))

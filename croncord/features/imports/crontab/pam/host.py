@@ -79,9 +79,11 @@ class _Files:
 
     def with_drop_ins(self, topic: str, instead: str | None) -> list[str]:
         """Return the texts of /etc/security/TOPIC.conf and TOPIC.d, or of the file `instead`."""
+        if instead:
+            return [self.read(instead)]
         more = sorted(it.name for it in _path(f"/etc/security/{topic}.d").glob("[!.]*.conf"))
         names = [f"/etc/security/{topic}.conf", *(f"/etc/security/{topic}.d/{it}" for it in more)]
-        return [self.read(name) for name in ([instead] if instead else names)]
+        return [self.read(name) for name in names]
 
 
 def _path(name: str) -> Path:

@@ -52,12 +52,19 @@ def limits_of(user: UnixUser, texts: Iterable[str], *, exempts_root: bool) -> di
                 return {}
             case [kind, item, word, *_] if item in _ITEMS and kind in _BOUNDS:
                 value = _value(item, word)
-                for bound in _BOUNDS["-" if item in _LAST_LINE_WINS else kind]:
+                for bound in _bounds(kind, item):
                     if value is None or rank > ranks.get((item, bound), rank):
                         break
                     limits.setdefault(item, {})[bound] = value
                     ranks[item, bound] = _EVERYONE if item in _LAST_LINE_WINS else rank
     return limits
+
+
+def _bounds(kind: str, item: str) -> tuple[str, ...]:
+    """Return the bounds that a line sets. An item such as `priority` has one value for both."""
+    if item in _LAST_LINE_WINS:
+        return _BOUNDS["-"]
+    return _BOUNDS[kind]
 
 
 def _value(item: str, word: str) -> float | None:
@@ -83,4 +90,6 @@ def _rank(domain: str, user: UnixUser) -> int | None:
         covers = int(ids[1]) <= own <= int(ids[2] or own)
     else:
         covers = bool(ids[2]) and int(ids[2]) in (user.groups if is_group else {user.uid})
-    return (_GROUP if is_group else _USER) if covers else None
+    if not covers:
+        return None
+    return _GROUP if is_group else _USER
