@@ -2,11 +2,9 @@
 
 import argparse
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from copy import copy
 from typing import Any
-
-from msgspec.structs import replace
 
 from croncord.cli.calling import connected
 from croncord.cli.node_url import require_node_url
@@ -14,8 +12,6 @@ from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
-from croncord.domain.feature_level import Rule
-from croncord.domain.model import Origin
 from croncord.errors import CronCordError
 from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
@@ -26,12 +22,10 @@ from croncord.features.imports.cli_checks import (
 )
 from croncord.features.imports.cli_plan import ImportPlan, exit_code
 from croncord.features.imports.imported_jobs import ImportedJob, compare, read_found
-from croncord.features.imports.sources import Found, read_cronicle, read_dkron
+from croncord.features.imports.sources import Reader, read_cronicle, read_dkron
 from croncord.features.imports.systemd.cli import add_systemd
 from croncord.schedule import zone_info
 from croncord.text.files import name_of, read_bytes
-
-Reader = Callable[..., list[Found]]
 
 _URL_HINT = "The import reads only the exported file. It does not call the old scheduler."
 
@@ -129,10 +123,7 @@ async def _create(
 async def _compare(client: Transport, items: Sequence[ImportedJob]) -> None:
     """Record the planned change in each item."""
     level = await feature_level(client)
-    for item in items:
-        if item.spec and not Rule.JOB_ORIGINS.applies_at(level):
-            item.spec = replace(item.spec, origin=Origin())
-    compare(items, await current_jobs(client))
+    compare(items, await current_jobs(client), level)
 
 
 async def _check(client: Transport, args: argparse.Namespace, items: Sequence[ImportedJob]) -> None:

@@ -11,7 +11,7 @@ from croncord.client.http import Transport
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError
-from croncord.features.imports.cli_plan import Item
+from croncord.features.imports.imported_jobs import ImportedJob
 from croncord.features.imports.node_notes import KEEP_OLD_SCHEDULER, node_notes
 from croncord.operations import Json, ReadInput
 from croncord.operations import jobs as job_ops
@@ -44,7 +44,13 @@ async def source_node(client: Transport, named: str) -> str:
     return named or next((name for name in nodes if name == socket.gethostname()), "")
 
 
-async def check_nodes(client: Transport, items: Iterable[Item]) -> None:
+def note_not_compared(error: CronCordError) -> None:
+    """Explain why a dry run continues without the cluster."""
+    note(f"note: could not compare with the existing jobs: {error.message}")
+    note("note: the dry run did not check whether the nodes can run the jobs")
+
+
+async def check_nodes(client: Transport, items: Iterable[ImportedJob]) -> None:
     """Record in each item why the nodes cannot run its job. A failed check counts as a reason."""
     reports: dict[bytes, job_ops.Report] = {}
     failure = ""
@@ -88,7 +94,7 @@ def _probe(spec: JobSpec) -> Json:
     }
 
 
-def print_cannot_run(items: Iterable[Item]) -> bool:
+def print_cannot_run(items: Iterable[ImportedJob]) -> bool:
     """Print the jobs that the nodes cannot run, by cause; return whether there are any."""
     names: dict[tuple[str, ...], list[str]] = {}
     for item in items:

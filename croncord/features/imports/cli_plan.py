@@ -13,7 +13,6 @@ from croncord.client.http import Transport
 from croncord.domain.jobs.validation import composed
 from croncord.errors import Forbidden
 from croncord.features.imports.changes import Change, ChangeSet, Refusal, nothing_imported
-from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.sync import Stale
 from croncord.features.imports.imported_jobs import ImportedJob
 from croncord.jobfiles.lines import Lines
@@ -25,24 +24,22 @@ from croncord.operations.job_plans import (
     pause_warnings,
 )
 
-Item = ImportedJob | ImportedLine
-
 
 class ImportPlan:
     """Records in each item why it is not imported, both when planning and when applying."""
 
-    def __init__(self, client: Transport, items: Sequence[Item], changes: ChangeSet) -> None:
+    def __init__(self, client: Transport, items: Sequence[ImportedJob], changes: ChangeSet) -> None:
         self._client, self._items, self._changes = client, items, changes
         self._planned: list[PlannedChange] = []
         self._is_atomic = True
 
     @classmethod
     async def make(
-        cls, client: Transport, items: Sequence[Item], gone: Iterable[Stale] = ()
+        cls, client: Transport, items: Sequence[ImportedJob], gone: Iterable[Stale] = ()
     ) -> Self:
         saves = [change for item in items if (change := await _change(client, item))]
         deletions = [Change(job.name, None, job.version) for job in gone]
-        rejected = [it.wanted_name for it in items if isinstance(it, ImportedJob) and it.refusal]
+        rejected = [it.wanted_name for it in items if it.refusal]
         plan = cls(client, items, ChangeSet(saves + deletions, rejected))
         await plan._check()
         plan._record_refusals()
@@ -100,19 +97,15 @@ class ImportPlan:
                 item.refusal = refusal.message
 
 
-def exit_code(items: Iterable[Item]) -> int:
+def exit_code(items: Iterable[ImportedJob]) -> int:
     return 1 if any(item.refusal or item.cannot_run for item in items) else 0
 
 
-async def _change(client: Transport, item: Item) -> Change | None:
+async def _change(client: Transport, item: ImportedJob) -> Change | None:
     """Return the item's change. A kept script is fetched, because the item has only its digest."""
-    if isinstance(item, ImportedJob):
-        kind, version = item.change, item.version
-    else:
-        kind, version = (item.change.kind, item.change.version) if item.change else (None, None)
     spec = item.spec
-    if spec is None or kind not in {"create", "update"}:
+    if spec is None or item.change not in {"create", "update"}:
         return None
     if "script" in item.kept:
         spec = replace(spec, script=(await get_job(client, spec.name)).value.script)
-    return Change(spec.name, spec, version or 0)
+    return Change(spec.name, spec, item.version or 0)

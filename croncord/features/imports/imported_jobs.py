@@ -1,4 +1,14 @@
-"""Conversion of other schedulers' jobs, and comparison with the jobs in the cluster."""
+"""`ImportedJob`, which every import fills in, and the import of Cronicle and Dkron exports.
+
+The CLI and the API convert a source and compare it with the cluster's jobs in the same functions:
+
+- a crontab in `crontab.conversion.read_lines` and `crontab.sync.compare`
+- timers in `systemd.sync.plan_timers`
+- an export in `read_found` and `compare`
+
+The CLI then saves the jobs with `ImportPlan`, which also works with older nodes, and the API with
+`NodePlan`.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -8,10 +18,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job_without_patterns
-from croncord.domain.model import JobSpec, script_sha256
+from croncord.domain.model import JobSpec, Origin, script_sha256
 from croncord.errors import Invalid
 from croncord.features.imports.container_commands import CONTAINER_NOTE, container_notes
 from croncord.features.imports.crontab.origin import (
@@ -22,7 +33,7 @@ from croncord.features.imports.crontab.origin import (
     name_conflict,
 )
 from croncord.features.imports.source_job import Found
-from croncord.jobfiles.plan import ChangeKind, Difference, merged
+from croncord.jobfiles.plan import ChangeKind, Difference, JobChange, merged
 
 PAUSED_BY_IMPORT: Final = {"paused": digest_of(True)}
 """Marker in the origin of a job that was imported with --paused."""
@@ -30,10 +41,12 @@ PAUSED_BY_IMPORT: Final = {"paused": digest_of(True)}
 
 @dataclass
 class ImportedJob:
-    """A job of the source scheduler and the result of importing it."""
+    """An entry of the source, such as a timer or a crontab line, and the result of importing it."""
 
     label: str
-    remarks: Sequence[str]
+    """The entry's name in the source, such as `backup.timer` or `line 3`."""
+    remarks: Sequence[str] = ()
+    """Notes on differences from the source scheduler, and on likely mistakes."""
     spec: JobSpec | None = None
     """The equivalent CronCord job; None if it is rejected."""
     change: ChangeKind | None = None
@@ -57,11 +70,32 @@ class ImportedJob:
     """See `Found`."""
     wanted_name: str = ""
     """The name by which other jobs of the import depend on it, even if it is rejected."""
+    renamed_from: str = ""
+    """The former name that a job file gives."""
+    stale_name: str = ""
+    """Instead of `spec`: the name of an existing job whose crontab line no longer exists."""
+    where: str = ""
+    """The nodes that it can run on; set only by the API."""
+    done: bool = False
+    """Whether the change was made; set only by the API."""
+
+    @property
+    def name(self) -> str:
+        """The job's name; empty for none."""
+        return self.spec.name if self.spec else self.stale_name
+
+    @property
+    def is_change(self) -> bool:
+        return self.change in {"create", "update", "delete"}
 
     @property
     def waits(self) -> bool:
         """Whether the job is paused by --paused, not by the source scheduler."""
         return self.spec is not None and "paused" in self.spec.origin.imported
+
+    def record_change(self, change: JobChange) -> None:
+        self.change, self.version = change.kind, change.version
+        self.differences = change.differences
 
     def drop_container_note(self) -> None:
         self.remarks = [it for it in self.remarks if it != CONTAINER_NOTE]
@@ -114,16 +148,20 @@ def next_runs(spec: JobSpec, now: datetime, count: int) -> list[datetime]:
     return list(islice(Timetable.if_saved(spec, None, {}, now, spec.name).undecided(), count))
 
 
-def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]]) -> None:
+def compare(
+    items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]], level: int
+) -> None:
     """Record for each job whether the import creates it, updates it or leaves it unchanged.
 
     Settings that a user added and the source does not define, such as tags or a timeout, are
     preserved. A job of the same name with another origin is left alone. `current` holds jobs as the
-    API lists them.
+    API lists them, and `level` is the cluster feature level.
     """
     for item in items:
         if item.spec is None:
             continue
+        if not Rule.JOB_ORIGINS.applies_at(level):
+            item.spec = replace(item.spec, origin=Origin())
         job = current.get(item.spec.name)
         if job is None:
             item.change = "create"

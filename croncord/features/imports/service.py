@@ -1,25 +1,24 @@
 """Preview and import of jobs from crontab, systemd, Cronicle, Dkron and job files.
 
-Parsing and comparison are in `croncord.features.imports.sources`, which the CLI also uses.
+The CLI converts and compares with the same functions, which `imported_jobs.py` lists.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import islice
-from typing import Any, Final, Literal, NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 import msgspec
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed
-from croncord.domain.model import Job, JobSpec, Origin, join_names, script_sha256
+from croncord.domain.model import Job, join_names, script_sha256
 from croncord.domain.source_model import ManagedJob
 from croncord.errors import (
     ConfigError,
@@ -28,18 +27,13 @@ from croncord.errors import (
     VersionChanged,
 )
 from croncord.features.imports.changes import Change, ChangeSet, describe
-from croncord.features.imports.crontab import CRONS, Entry, cron_of
+from croncord.features.imports.crontab import CRONS, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
-from croncord.features.imports.crontab.origin import (
-    UNNAMED,
-    Crontab,
-    ImportOrigin,
-    as_0_1,
-    may_come_from,
-)
+from croncord.features.imports.crontab.origin import UNNAMED, Crontab, ImportOrigin, may_come_from
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
+from croncord.features.imports.crontab.sync import Stale
 from croncord.features.imports.crontab.sync import compare as compare_crontabs
-from croncord.features.imports.imported_jobs import compare, read_found
+from croncord.features.imports.imported_jobs import ImportedJob, compare, read_found
 from croncord.features.imports.node_notes import KEEP_OLD_SCHEDULER, node_notes
 from croncord.features.imports.node_plan import NodePlan
 from croncord.features.imports.operations import (
@@ -49,12 +43,12 @@ from croncord.features.imports.operations import (
     ImportWish,
     JobImport,
 )
-from croncord.features.imports.sources import read_cronicle, read_dkron
+from croncord.features.imports.sources import Reader, read_cronicle, read_dkron
 from croncord.features.imports.systemd import sync as timer_sync
-from croncord.features.imports.systemd.conversion import Options, Timer, convert
+from croncord.features.imports.systemd.conversion import Options, Timer
 from croncord.features.imports.systemd.listing import Listing
 from croncord.jobfiles.formats import TextKind, kind_of
-from croncord.jobfiles.plan import Difference, plan
+from croncord.jobfiles.plan import plan
 from croncord.jobfiles.reader import Definition, FileError, read_each
 from croncord.operations import Json
 from croncord.operations.job_plans import (
@@ -78,6 +72,7 @@ from croncord.service.jobs.views import spec_json
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.large_inputs import require_fits
 from croncord.service.lookup import seen_jobs
+from croncord.service.plans.service import Planned
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 from croncord.text.files import normalize_newlines
@@ -91,12 +86,6 @@ _NOTES: Final[Mapping[TextKind, str]] = {
     "crontab": NOT_CONSIDERED,
     "system-crontab": NOT_CONSIDERED,
     "systemd": "unit files do not show whether a timer is enabled, so all count as enabled",
-}
-_READ_AS: Final[Mapping[TextKind, str]] = {
-    "cronicle": "Cronicle events",
-    "dkron": "Dkron jobs",
-    "toml": "Job files",
-    "json": "Job files",
 }
 
 
@@ -149,46 +138,6 @@ class ExistingJobs(Mapping[str, Json]):
         """Return the jobs that may have been imported from that crontab, by name."""
         names = (name for name, job in self._jobs.items() if may_come_from(job.spec, source))
         return [self[name] for name in sorted(names)]
-
-
-@dataclass
-class _Item:
-    """An entry of the imported text and the job that it becomes."""
-
-    source: str
-    text: str = ""
-    spec: JobSpec | None = None
-    refusal: str = ""
-    notes: Sequence[str] = ()
-    kept: Sequence[str] = ()
-    old: Sequence[datetime] | None = None
-    change: Literal["create", "update", "unchanged", "delete"] | None = None
-    version: int | None = None
-    differences: Sequence[Difference] = ()
-    gone: str = ""
-    """The name of a job whose crontab line no longer exists."""
-    renamed_from: str = ""
-    wanted_name: str = ""
-    """See `ImportedJob`."""
-    cannot_run: Sequence[str] = ()
-    """Why the nodes cannot run the job."""
-    where: str = ""
-    next_steps: Sequence[str] = ()
-    """Notes that apply only if the job is imported."""
-    done: bool = False
-    next: list[datetime] = field(default_factory=list)
-
-    @property
-    def name(self) -> str:
-        """The job's name; empty for none."""
-        return self.spec.name if self.spec else self.gone
-
-    @property
-    def is_change(self) -> bool:
-        return self.change in {"create", "update", "delete"}
-
-    def is_chosen(self, chosen: Collection[str] | None) -> bool:
-        return self.spec is not None if chosen is None else self.name in chosen
 
 
 class ImportResult(NamedTuple):
@@ -270,7 +219,7 @@ class ImportService:
         )
 
     def _check_nodes(
-        self, caller: Caller, item: _Item, reports: Sequence[NodeReport], *, is_job_file: bool
+        self, caller: Caller, item: ImportedJob, reports: Sequence[NodeReport], *, is_job_file: bool
     ) -> None:
         if (spec := item.spec) is None:
             return
@@ -280,7 +229,7 @@ class ImportService:
         found = list(JobWarnings(state, caller, now, reports).about_nodes(spec, None))
         item.cannot_run = found if is_job_file else node_notes(spec.target, where.matching, found)
 
-    def _complete(self, item: _Item, request: ImportWish) -> None:
+    def _complete(self, item: ImportedJob, request: ImportWish) -> None:
         """Add the request's tags and labels to a new job, and restore a preserved script."""
         if item.spec is None or item.change == "unchanged":
             return
@@ -292,50 +241,54 @@ class ImportService:
             item.spec = replace(item.spec, script=job.spec.script if job else "")
 
     async def _plan_and_apply(
-        self, caller: Caller, items: Sequence[_Item], request: ImportWish, *, is_job_file: bool
+        self,
+        caller: Caller,
+        items: Sequence[ImportedJob],
+        request: ImportWish,
+        *,
+        is_job_file: bool,
     ) -> list[str]:
         """Record the result in each item, and return notes on the whole import."""
         # A rename is checked against all jobs of its file, including unchanged ones.
         entries = [it for it in items if it.is_change or (is_job_file and it.spec)]
-        chosen = [it for it in entries if it.is_chosen(request.jobs) or not it.is_change]
+        chosen = [it for it in entries if _is_chosen(it, request.jobs) or not it.is_change]
         rejected = [it.wanted_name for it in items if it.refusal]
         warnings: dict[str, list[str]] = {}
+        if len(chosen) < len(entries):
+            # This plan only finds the refusals and warnings of the jobs that were not chosen.
+            _, planned = await self._plan(caller, entries, rejected)
+            warnings = _warnings_by_job(planned)
         # The chosen jobs get a plan of their own, so that they cannot rely on the others.
-        for group in (entries, chosen) if len(chosen) < len(entries) else (chosen,):
-            changes = (
-                Change(it.name, it.spec, it.version or 0, it.renamed_from, not it.is_change)
-                for it in group
-            )
-            plan = NodePlan(self._services, caller, ChangeSet(changes, rejected))
-            planned = await plan.check()
-            warnings |= {composed(it.job): it.warnings for it in planned.plan.items}
-            for item in group:
-                item.refusal = plan.refused.get(item.name, "")
+        plan, planned = await self._plan(caller, chosen, rejected)
+        warnings |= _warnings_by_job(planned)
         if not request.dry_run:
-            with handling_repetition():  # a repeated import finds its jobs unchanged
-                await plan.apply(planned)
-            for item in chosen:
-                item.refusal = plan.refused.get(item.name, "")
-                item.done = item.is_change and not item.refusal
+            await _apply(plan, planned, chosen)
         for item in entries:
-            found = warnings.get(composed(item.name), [])
-            if item.is_change and not item.refusal:
-                item.notes = [
-                    *item.notes,
-                    *(found if is_job_file else filter(is_script_warning, found)),
-                ]
-            if kept := pause_warnings(found):
-                _keep_paused(item, kept)
+            _add_warnings(item, warnings.get(composed(item.name), []), is_job_file=is_job_file)
         return plan.notes
 
-    def _view(self, item: _Item, request: ImportWish) -> ImportedView:
+    async def _plan(
+        self, caller: Caller, items: Sequence[ImportedJob], rejected: Sequence[str]
+    ) -> tuple[NodePlan, Planned]:
+        """Plan the items' changes together, and record which ones the cluster refuses."""
+        changes = (
+            Change(it.name, it.spec, it.version or 0, it.renamed_from, not it.is_change)
+            for it in items
+        )
+        plan = NodePlan(self._services, caller, ChangeSet(changes, rejected))
+        planned = await plan.check()
+        for item in items:
+            item.refusal = plan.refused.get(item.name, "")
+        return plan, planned
+
+    def _view(self, item: ImportedJob, request: ImportWish) -> ImportedView:
         is_imported = not item.refusal and (request.dry_run or item.done or not item.is_change)
         spec = item.spec
         cannot_run = [] if item.refusal else list(item.cannot_run)
-        next_steps = cannot_run or (item.next_steps if is_imported else ())
+        next_steps = cannot_run or (_stop_notes(item) if is_imported else ())
         return ImportedView(
-            source=item.source,
-            text=item.text,
+            source=item.label,
+            text=item.text if isinstance(item, ImportedLine) else "",
             job=item.name or None,
             change=item.change,
             differences=[
@@ -345,21 +298,55 @@ class ImportService:
             kept=list(item.kept),
             when=explain_all(spec.schedule, on_boot=spec.target.on_boot) if spec else "",
             timezone=spec.timezone if spec else "",
-            next=[iso_utc(at) for at in item.next],
+            next=[iso_utc(at) for at in item.new],
             old_next=None if item.old is None else [iso_utc(at) for at in item.old],
             user=spec.user if spec else "",
             where=item.where,
             paused=spec.paused if spec else False,
-            notes=list(dict.fromkeys([*item.notes, *next_steps])),
+            notes=list(dict.fromkeys([*item.remarks, *next_steps])),
             cannot_run=cannot_run,
             refused=item.refusal,
             done=item.done,
         )
 
 
-def _keep_paused(item: _Item, warnings: Sequence[str]) -> None:
+def _is_chosen(item: ImportedJob, chosen: Collection[str] | None) -> bool:
+    """Without a selection, all jobs are saved, but none is deleted."""
+    if chosen is None:
+        return item.spec is not None
+    return item.name in chosen
+
+
+async def _apply(plan: NodePlan, planned: Planned, items: Sequence[ImportedJob]) -> None:
+    """Make the planned changes, and record the outcome in their items."""
+    with handling_repetition():  # a repeated import finds its jobs unchanged
+        await plan.apply(planned)
+    for item in items:
+        item.refusal = plan.refused.get(item.name, "")
+        item.done = item.is_change and not item.refusal
+
+
+def _warnings_by_job(planned: Planned) -> dict[str, list[str]]:
+    return {composed(it.job): it.warnings for it in planned.plan.items}
+
+
+def _add_warnings(item: ImportedJob, warnings: Sequence[str], *, is_job_file: bool) -> None:
+    """Add all of a plan's warnings for a job file, and otherwise those on scripts and pauses."""
+    if item.is_change and not item.refusal:
+        shown = warnings if is_job_file else filter(is_script_warning, warnings)
+        item.remarks = [*item.remarks, *shown]
+    if about_pause := pause_warnings(warnings):
+        _keep_paused(item, about_pause)
+
+
+def _stop_notes(item: ImportedJob) -> list[str]:
+    """Return how to stop the item's timer, if it has one that still runs."""
+    return [f"to avoid duplicate runs, run `{it}`" for it in timer_sync.stop_commands([item])]
+
+
+def _keep_paused(item: ImportedJob, warnings: Sequence[str]) -> None:
     """Correct an item that was expected to resume its job."""
-    item.notes = [*item.notes, *warnings]
+    item.remarks = [*item.remarks, *warnings]
     item.spec = item.spec and replace(item.spec, paused=True)
     if [it.field for it in item.differences] == ["paused"]:
         item.change, item.done = "unchanged", False
@@ -367,19 +354,21 @@ def _keep_paused(item: _Item, warnings: Sequence[str]) -> None:
 
 
 def _require_as_previewed(
-    items: Sequence[_Item], chosen: Collection[str], previewed: Mapping[str, int]
+    items: Sequence[ImportedJob], chosen: Collection[str], previewed: Mapping[str, int]
 ) -> None:
     """Raise VersionChanged, unless nothing is left to do, as when a form is sent twice."""
     versions = {it.name: it.version or 0 for it in items}
     changed = [name[:128] for name in chosen if versions.get(name) != previewed.get(name, 0)]
-    if changed and any(it.is_change and it.is_chosen(chosen) for it in items):
+    if changed and any(it.is_change and _is_chosen(it, chosen) for it in items):
         raise VersionChanged(
             f"nothing was imported, because {join_names(changed)} changed after the preview",
             hint="Preview the import again.",
         )
 
 
-def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, str, list[_Item]]:
+def read_text(
+    request: ImportWish, context: ImportContext
+) -> tuple[TextKind, str, list[ImportedJob]]:
     """Parse the text. Return its kind, a description and its entries. Raises Invalid."""
     text = normalize_newlines(request.text)
     if not text.strip():
@@ -389,19 +378,23 @@ def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, st
         if kind in {"crontab", "system-crontab"}:
             read_as, items = _crontab(request, text, context, system=kind == "system-crontab")
         elif kind == "systemd":
-            read_as, items = "Timer units of systemd", list(_timers(request, text, context))
+            read_as, items = "Timer units of systemd", _timers(request, text, context)
+        elif kind in {"toml", "json"}:
+            read_as, items = "Job files", list(_files(request, text, kind, context))
+        elif kind == "cronicle":
+            read_as, items = "Cronicle events", _export(request, text, read_cronicle, context)
         else:
-            read_as = _READ_AS[kind]
-            reader = _files if kind in {"toml", "json"} else _others
-            items = list(reader(request, text, kind, context))
+            read_as, items = "Dkron jobs", _export(request, text, read_dkron, context)
     except ConfigError as error:
         raise Invalid([FieldError("text", error.message)], hint=error.hint) from None
     for item in items:
-        if item.spec is not None:
+        if item.spec is None:
+            item.new = []
+        else:
             timetable = Timetable.if_saved(
                 item.spec, None, context.calendars, context.now, item.name
             )
-            item.next = list(islice(timetable.undecided(), _TIMES))
+            item.new = list(islice(timetable.undecided(), _TIMES))
     return kind, read_as, items
 
 
@@ -421,7 +414,7 @@ def _bounded(count: int, what: str) -> None:
 
 def _crontab(
     request: ImportWish, text: str, context: ImportContext, *, system: bool
-) -> tuple[str, list[_Item]]:
+) -> tuple[str, list[ImportedJob]]:
     text = text.rstrip("\n") + "\n"  # pasted text often lacks the final newline
     stripped = (line.strip() for line in text.split("\n"))
     _bounded(sum(bool(line) and line[0] != "#" for line in stripped), "lines")
@@ -442,80 +435,71 @@ def _crontab(
         is_bound=bool(request.node),
         paused=request.paused,
     )
-    if not Rule.JOB_ORIGINS.applies_at(context.level):
-        for line in lines:
-            if line.spec and isinstance(line.line, Entry):
-                line.spec = as_0_1(line.spec, crontab.path, line.line)
     candidates = context.jobs.of_crontab(home.name(crontab))
-    stale = compare_crontabs([crontab], lines, home, context.jobs, candidates=candidates)
-    items = [_line(line) for line in lines]
-    for job in stale:
-        notes = [job.doubt or "the job's line is no longer in the crontab"]
-        change: Literal["unchanged", "delete"] = "unchanged" if job.doubt else "delete"
-        items.append(_Item("", notes=notes, change=change, version=job.version, gone=job.name))
-    title = f"Crontab of {user}" if user else "System crontab" if system else "Crontab"
-    return f"{title}, parsed with the rules of {cron.name}", items
+    stale = compare_crontabs(
+        [crontab], lines, home, context.jobs, candidates=candidates, level=context.level
+    )
+    read_as = f"{_crontab_title(crontab)}, parsed with the rules of {cron.name}"
+    return read_as, [*lines, *map(_stale_item, stale)]
 
 
-def _line(line: ImportedLine) -> _Item:
-    item = _Item(f"line {line.number}", line.text, line.spec, line.refusal, line.remarks, line.kept)
-    if line.change is not None:
-        item.change, item.version = line.change.kind, line.change.version
-        item.differences = line.change.differences
-    return item
+def _crontab_title(crontab: Crontab) -> str:
+    if crontab.user:
+        return f"Crontab of {crontab.user}"
+    return "System crontab" if crontab.system else "Crontab"
 
 
-def _timers(request: ImportWish, text: str, context: ImportContext) -> Iterator[_Item]:
+def _stale_item(job: Stale) -> ImportedJob:
+    return ImportedJob(
+        label="",
+        remarks=[job.doubt or "the job's line is no longer in the crontab"],
+        change="unchanged" if job.doubt else "delete",
+        version=job.version,
+        stale_name=job.name,
+    )
+
+
+def _timers(request: ImportWish, text: str, context: ImportContext) -> list[ImportedJob]:
     listing = Listing(text)
     _bounded(len(listing.timers), "timers")
     options = Options(
         timezone=request.timezone, node=request.node, user=request.user, without=request.without
     )
     timers = [Timer(name, listing) for name in listing.timers]
-    found = (convert(it, options) for it in timers)
-    jobs = read_found(found, prefix=request.prefix, paused=request.paused, now=context.now, count=0)
-    source = timer_sync.source_of(ImportOrigin(request.node, request.prefix), request.user)
+    home = ImportOrigin(request.node, request.prefix)
+    source = timer_sync.source_of(home, request.user)
     known = timer_sync.by_timer(context.jobs.of_crontab(source), source)
-    suffix = request.user or request.node
-    timer_sync.compare(
-        jobs, context.jobs, known, source=source, suffix=suffix, paused=request.paused
+    items = timer_sync.plan_timers(
+        timers, options, home, context.jobs, known, paused=request.paused, now=context.now
     )
-    timer_sync.note_missed_times(jobs, known, timers, context.now)
-    for job in jobs:
-        stop = [f"to avoid duplicate runs, run `{it}`" for it in timer_sync.stop_commands([job])]
-        item = _Item(job.label, "", job.spec, job.refusal, job.remarks, job.kept, next_steps=stop)
-        item.change, item.version, item.differences = job.change, job.version, job.differences
-        yield item
+    for item in items:
+        item.wanted_name = ""  # unlike the CLI, update the downstream jobs of a rejected timer
+    return items
 
 
-def _others(
-    request: ImportWish, text: str, kind: TextKind, context: ImportContext
-) -> Iterator[_Item]:
-    """Yield the jobs of a Cronicle or Dkron export."""
-    reader: Callable[..., list[Any]] = read_cronicle if kind == "cronicle" else read_dkron
+def _export(
+    request: ImportWish, text: str, reader: Reader, context: ImportContext
+) -> list[ImportedJob]:
+    """Return the jobs of a Cronicle or Dkron export."""
     found = reader(
         text.encode(errors="replace"), name=request.file or "the input", timezone=request.timezone
     )
     _bounded(len(found), "jobs")
-    jobs = read_found(
+    items = read_found(
         found, prefix=request.prefix, paused=request.paused, now=context.now, count=_TIMES
     )
-    if not Rule.JOB_ORIGINS.applies_at(context.level):
-        for job in jobs:
-            job.spec = job.spec and replace(job.spec, origin=Origin())
-    compare(jobs, context.jobs)
-    for job in jobs:
-        item = _Item(job.label, "", job.spec, job.refusal, job.remarks, job.kept, old=job.old)
-        item.change, item.version, item.wanted_name = job.change, job.version, job.wanted_name
-        if job.spec and job.change == "update":
-            [change] = plan([job.spec], context.jobs.named(job.spec.name), prune=False)
-            item.differences = [it for it in change.differences if it.field not in job.kept]
-        yield item
+    compare(items, context.jobs, context.level)
+    # The comparison does not list the changed fields, because the CLI does not print them.
+    for item in items:
+        if item.spec and item.change == "update":
+            [change] = plan([item.spec], context.jobs.named(item.name), prune=False)
+            item.differences = [it for it in change.differences if it.field not in item.kept]
+    return items
 
 
 def _files(
     request: ImportWish, text: str, kind: TextKind, context: ImportContext
-) -> Iterator[_Item]:
+) -> Iterator[ImportedJob]:
     """Yield the jobs of a file as `job apply` reads it."""
     no_script_file = FileError(
         "cannot be read here; put the script in `script`, or use `croncord job apply`"
@@ -535,17 +519,17 @@ def _files(
         if isinstance(job, Definition):
             yield _defined(job, context.jobs, paused=request.paused)
         else:
-            yield _Item(
+            yield ImportedJob(
                 job[0].job or f"job {number}", refusal=describe(job), wanted_name=job[0].job
             )
 
 
-def _defined(job: Definition, existing: ExistingJobs, *, paused: bool) -> _Item:
+def _defined(job: Definition, existing: ExistingJobs, *, paused: bool) -> ImportedJob:
     spec = replace(job.spec, paused=job.spec.paused or paused)
     current = existing.named(spec.name)
     if not current and (former := existing.named(job.renamed_from)):
         current = {spec.name: former.popitem()[1]}
     [change] = plan([spec], current, prune=False)
-    item = _Item(spec.name, spec=change.spec, renamed_from=job.renamed_from)
-    item.change, item.version, item.differences = change.kind, change.version, change.differences
+    item = ImportedJob(spec.name, spec=change.spec, renamed_from=job.renamed_from)
+    item.record_change(change)
     return item

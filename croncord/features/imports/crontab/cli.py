@@ -5,7 +5,7 @@ import socket
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
@@ -15,12 +15,12 @@ from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
-from croncord.domain.feature_level import Rule
 from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
 from croncord.features.imports.cli_checks import (
     check_nodes,
     current_jobs,
     feature_level,
+    note_not_compared,
     print_cannot_run,
     source_node,
 )
@@ -36,11 +36,14 @@ from croncord.features.imports.crontab.host_files import (
     find_crontabs,
     machine_zone,
 )
-from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, as_0_1
+from croncord.features.imports.crontab.origin import Crontab, ImportOrigin
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.sync import Stale, compare
+from croncord.jobfiles.plan import JobChange
 from croncord.schedule import zone_info
 from croncord.text.files import STANDARD_INPUT
+
+_NOT_A_NODE: Final = "run on any node, because this host is not a node (see --node)"
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -129,50 +132,59 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
     stale: list[Stale] = []
     try:
         here = await source_node(client, args.node)
-        where = (
-            f"run on {here}"
-            if here
-            else "run on any node, because this host is not a node (see --node)"
-        )
         items = _read(found, zone, args, here)
-        stale = await _compare(client, found, items, _home(args, here))
+        level, current = await feature_level(client), await current_jobs(client)
+        home = _home(args, here)
+        stale = compare(found.crontabs, items, home, current, found.folders, level=level)
         await check_nodes(client, items)
-        plan = await ImportPlan.make(client, items, (job for job in stale if not job.doubt))
+        plan = await ImportPlan.make(client, items, _deletable(stale))
+        where = f"run on {here}" if here else _NOT_A_NODE
     except CronCordError as error:
         if not args.dry_run:
             raise
-        note(f"note: could not compare with the existing jobs: {error.message}")
-        note("note: the dry run did not check whether the nodes can run the jobs")
-        here, where = (
-            args.node or socket.gethostname(),
-            "run on their original host if it is a node",
-        )
-        items = _read(found, zone, args, here)
+        note_not_compared(error)
+        items = _read(found, zone, args, args.node or socket.gethostname())
+        where = "run on their original host if it is a node"
     if not args.json:
         report.print_parsed_lines(items, "run on any node" if args.any_node else where)
-        for item in items:
-            if item.change and item.change.kind == "update":
-                print_item(await with_script_diff(client, item.change), brief=True)
-    gone = [job for job in stale if not job.doubt]
-    removes = bool(gone) and not args.dry_run and (args.yes or _confirm_removal(gone))
-    status = exit_code(items) if args.dry_run else await plan.apply(deletes=removes)
+        await _print_updates(client, items)
+    if args.dry_run:
+        _print_result(items, stale, args, removed=False)
+        return exit_code(items)
+    return await _apply(plan, items, stale, args)
+
+
+async def _apply(
+    plan: ImportPlan,
+    items: Sequence[ImportedLine],
+    stale: Sequence[Stale],
+    args: argparse.Namespace,
+) -> int:
+    """Save the jobs, delete stale ones if the user agrees, and return the exit code."""
+    gone = _deletable(stale)
+    removes = bool(gone) and (args.yes or _confirm_removal(gone))
+    status = await plan.apply(deletes=removes)
     if removes and any(job.name in plan.refused for job in gone):
         messages = {name: it.message for name, it in plan.refused.items()}
         stale = [replace(job, refusal=messages.get(job.name, "")) for job in stale]
-        status = status if status == Forbidden.exit_code else Conflict.exit_code
+        if status != Forbidden.exit_code:
+            status = Conflict.exit_code
     _print_result(items, stale, args, removed=removes)
     return status
 
 
-async def _compare(
-    client: Transport, found: Found, items: Sequence[ImportedLine], home: ImportOrigin
-) -> list[Stale]:
-    """Record the planned change in each item, and return the jobs whose lines are gone."""
-    if not Rule.JOB_ORIGINS.applies_at(await feature_level(client)):
-        for item in items:
-            if item.spec and isinstance(item.line, Entry):
-                item.spec = as_0_1(item.spec, item.crontab.path, item.line)
-    return compare(found.crontabs, items, home, await current_jobs(client), found.folders)
+def _deletable(stale: Iterable[Stale]) -> list[Stale]:
+    return [job for job in stale if not job.doubt]
+
+
+async def _print_updates(client: Transport, items: Iterable[ImportedLine]) -> None:
+    """Print what changes in each existing job, as `job apply` does."""
+    for item in items:
+        if item.change == "update":
+            change = JobChange(
+                "update", item.name, item.spec, item.version, tuple(item.differences)
+            )
+            print_item(await with_script_diff(client, change), brief=True)
 
 
 def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[ImportedLine]:

@@ -1,13 +1,12 @@
 """Conversion of crontab lines to job definitions."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 from msgspec.structs import replace
 
 from croncord.domain.jobs.validation import read_job_without_patterns
-from croncord.domain.model import JobSpec
 from croncord.errors import Invalid
 from croncord.features.imports.container_commands import container_notes
 from croncord.features.imports.crontab import (
@@ -21,26 +20,17 @@ from croncord.features.imports.crontab import (
 )
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, origin_of
 from croncord.features.imports.crontab.pam.settings import PamSettings
-from croncord.jobfiles.plan import JobChange
+from croncord.features.imports.imported_jobs import ImportedJob
 
 
-@dataclass
-class ImportedLine:
-    """A crontab line and its import result. Settings and rejected lines have no job."""
+@dataclass(kw_only=True)
+class ImportedLine(ImportedJob):
+    """An entry of a crontab, with its parsed line. Settings and rejected lines have no job."""
 
     crontab: Crontab
     line: Line
     doubts: tuple[str, ...] = ()
     """Warnings from this host that suggest that the line was misread."""
-    spec: JobSpec | None = None
-    change: JobChange | None = None
-    """The planned change; set by the comparison with the existing jobs."""
-    kept: Sequence[str] = ()
-    """Job fields that were edited in the cluster and are preserved."""
-    refusal: str = ""
-    """The reason why it is not imported."""
-    cannot_run: Sequence[str] = ()
-    """Why the nodes cannot run the job."""
     pam: PamSettings = field(default_factory=PamSettings)
     """Added to `spec` by the comparison with the existing jobs."""
 
@@ -69,15 +59,14 @@ class ImportedLine:
         return (*found, f"cron does not run this line, because {self.pam.expiry}{paused}")
 
     @property
-    def remarks(self) -> tuple[str, ...]:
-        """Notes on differences from cron and on likely mistakes."""
-        notes = () if isinstance(self.line, Refusal) else self.line.notes
-        return (*notes, *self.warnings)
-
-    @property
     def is_setting(self) -> bool:
         """Whether it is a variable assignment for the following lines."""
         return isinstance(self.line, Assignment)
+
+    def update_remarks(self) -> None:
+        """Derive `remarks` from the line and its job. Call it after the job has changed."""
+        notes = () if isinstance(self.line, Refusal) else self.line.notes
+        self.remarks = (*notes, *self.warnings)
 
 
 def read_lines(
@@ -114,7 +103,7 @@ def read_lines(
         )
         by_line = {entry.line: job for entry, job in jobs}
         for line in lines:
-            item = ImportedLine(crontab, line)
+            item = ImportedLine(f"line {line.line}", crontab=crontab, line=line)
             if isinstance(line, Refusal):
                 item.refusal = line.reason
             elif isinstance(line, Entry):
@@ -129,6 +118,7 @@ def read_lines(
                         "an @reboot job needs a node: specify the node that the crontab comes from"
                     )
                     item.spec = None
+            item.update_remarks()
             found.append(item)
     return found
 

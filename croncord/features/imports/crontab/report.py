@@ -19,9 +19,8 @@ def print_parsed_lines(items: Sequence[ImportedLine], where: str) -> None:
         if item.crontab is not crontab:
             crontab = item.crontab
             echo(paint(fmt.printable(_heading(crontab, where)), "bold"))
-        colour = "red" if item.refusal else "yellow" if item.remarks else ""
         warning_text = f" ({'; '.join(item.warnings)})" if item.warnings else ""
-        echo(f"  {paint(fmt.printable(item.sentence + warning_text), colour)}")
+        echo(f"  {paint(fmt.printable(item.sentence + warning_text), _colour(item))}")
         if item.spec:
             echo(f"    job {fmt.cell(item.spec.name)}")
         if item.refusal and item.refusal not in item.sentence:
@@ -33,6 +32,12 @@ def print_parsed_lines(items: Sequence[ImportedLine], where: str) -> None:
         echo("As with cron, missed runs are skipped.")
         echo("Unlike cron, CronCord treats a non-zero exit code as a failed run.")
     echo()
+
+
+def _colour(item: ImportedLine) -> str:
+    if item.refusal:
+        return "red"
+    return "yellow" if item.remarks else ""
 
 
 def _print_pam_notes(items: Sequence[ImportedLine]) -> None:
@@ -85,13 +90,13 @@ def print_outcome(items: Sequence[ImportedLine]) -> None:
 
 def _done(item: ImportedLine) -> str:
     assert item.change is not None
-    return CHANGED.get(item.change.kind, item.change.kind)
+    return CHANGED.get(item.change, item.change)
 
 
 def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
     """Return a summary such as `3 jobs (1 created, 2 unchanged), 0 lines rejected.`."""
     imported = [item for item in items if item.spec and not item.refusal]
-    changes = [item.change.kind for item in imported if item.change]
+    changes = [item.change for item in imported if item.change]
     details = []
     if changes:
         kinds = CHANGED if done else TO_DO
@@ -108,7 +113,7 @@ def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
 def print_next_steps(items: Sequence[ImportedLine]) -> None:
     """Print how to disable the old cron, if the import created jobs."""
     jobs = [item for item in items if item.spec and not item.refusal]
-    created = [item for item in jobs if item.change and item.change.kind == "create"]
+    created = [item for item in jobs if item.change == "create"]
     new = [item for item in created if not item.pam.expiry]
     if not new:
         return
@@ -139,7 +144,7 @@ def as_json(item: ImportedLine) -> dict[str, Any]:
         "user": item.spec.user if item.spec else None,
         "nodes": list(item.spec.target.nodes) if item.spec else [],
         "kept": list(item.kept),
-        "change": item.change.kind if item.change else None,
+        "change": item.change,
         "cannot_run": list(item.cannot_run),
         "refused": item.refusal or None,
     }

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import JobSpec
 from croncord.features.imports.crontab import Assignment, Entry
 from croncord.features.imports.crontab.conversion import ImportedLine
@@ -16,6 +17,7 @@ from croncord.features.imports.crontab.origin import (
     ExistingJob,
     ImportOrigin,
     JobsOfCrontabs,
+    as_0_1,
     digest_of,
     free_name,
     import_refusal,
@@ -60,6 +62,21 @@ class Stale:
     """Why the cluster did not delete it."""
 
 
+class _AdoptedLines:
+    """The lines that `croncord discover adopt` has turned into comments with a job ID."""
+
+    def __init__(self, crontabs: Iterable[Crontab]) -> None:
+        marked = [it for crontab in crontabs for it in marked_lines(crontab.text)]
+        self.job_ids = {marker.job_id for _, marker in marked}
+        self._texts = {text.strip() for text, _ in marked}
+
+    def has_line_of(self, job: ExistingJob) -> bool:
+        """Match by text too, because the comment may have the job ID of another cluster."""
+        if job.job["id"] in self.job_ids:
+            return True
+        return job.entry is not None and job.entry.text.strip() in self._texts
+
+
 def compare(
     crontabs: Sequence[Crontab],
     items: Sequence[ImportedLine],
@@ -68,48 +85,59 @@ def compare(
     folders: Iterable[str] = (),
     *,
     candidates: Iterable[Mapping[str, Any]] | None = None,
+    level: int = LEVEL,
 ) -> list[Stale]:
     """Set each line's planned change, and return the jobs that no longer have a line.
 
     Crontabs that are missing from `folders` count as deleted. If a job keeps its script, the new
     definition has only the digest. `candidates` are the jobs in `current` that may come from the
-    crontabs; the default is all.
+    crontabs; the default is all. `level` is the cluster feature level.
     """
+    if not Rule.JOB_ORIGINS.applies_at(level):
+        _below_level_2(items)
     known = JobsOfCrontabs(current.values() if candidates is None else candidates, home)
     taken = set(current)
+    adopted = _AdoptedLines(crontabs)
     stale = []
-    marked = [it for crontab in crontabs for it in marked_lines(crontab.text)]
-    marked_jobs = {marker.job_id for _, marker in marked}
-    marked_texts = {text.strip() for text, _ in marked}
     for crontab in crontabs:
         lines = {item.number: item for item in items if item.crontab is crontab}
-        left = {job.name: job for job in known.of(crontab)}
-        # Another line with the same command must not change the job of an adopted one.
-        adopted = {marker.job_id for _, marker in marked_lines(crontab.text)}
-        jobs = [job for job in left.values() if job.job["id"] not in adopted]
-        entries = [
-            (item.line, item.spec.name)
-            for item in lines.values()
-            if isinstance(item.line, Entry) and item.spec
-        ]
-        for entry, job in pairs(entries, jobs):
-            del left[job.name]
-            _update(lines[entry.line], job)
+        unmatched = _update_matching_jobs(crontab, lines, known.of(crontab))
         for item in lines.values():
             if item.spec and item.change is None:
                 _create(item, crontab.user or home.machine or "other", current, taken)
-        stale += [
-            Stale(job.name, job.job["version"], _ADOPTED)
-            if job.job["id"] in marked_jobs
-            or (job.entry and job.entry.text.strip() in marked_texts)
-            else _stale(job, crontab, lines.values())
-            for job in left.values()
-        ]
-    lost = known.of_lost_files(folders, crontabs)
-    return stale + [
-        Stale(job["name"], job["version"], _ADOPTED if job["id"] in marked_jobs else _ALL_GONE)
-        for job in map(current.__getitem__, lost)
+            item.update_remarks()
+        stale += [_stale(job, crontab, lines.values(), adopted) for job in unmatched]
+    for name in known.of_lost_files(folders, crontabs):
+        job = current[name]
+        doubt = _ADOPTED if job["id"] in adopted.job_ids else _ALL_GONE
+        stale.append(Stale(job["name"], job["version"], doubt))
+    return stale
+
+
+def _below_level_2(items: Iterable[ImportedLine]) -> None:
+    """Record each job's origin in its description, because jobs have no field for it yet."""
+    for item in items:
+        if item.spec and isinstance(item.line, Entry):
+            item.spec = as_0_1(item.spec, item.crontab.path, item.line)
+
+
+def _update_matching_jobs(
+    crontab: Crontab, lines: Mapping[int, ImportedLine], known: Iterable[ExistingJob]
+) -> list[ExistingJob]:
+    """Plan the update of each job that still has a line, and return the other jobs."""
+    unmatched = {job.name: job for job in known}
+    # Another line with the same command must not change the job of an adopted one.
+    adopted_ids = _AdoptedLines([crontab]).job_ids
+    jobs = [job for job in unmatched.values() if job.job["id"] not in adopted_ids]
+    entries = [
+        (item.line, item.spec.name)
+        for item in lines.values()
+        if isinstance(item.line, Entry) and item.spec
     ]
+    for entry, job in pairs(entries, jobs):
+        del unmatched[job.name]
+        _update(lines[entry.line], job)
+    return list(unmatched.values())
 
 
 def _update(item: ImportedLine, known: ExistingJob) -> None:
@@ -119,7 +147,7 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     if _has_adoption_settings(now):
         _, item.kept = updated(item.spec, now)
         item.spec, item.pam, item.doubts = now, PamSettings(), (*item.doubts, _NOT_REVERTED)
-        item.change = planned_update(now, known.job, ["script"])
+        item.record_change(planned_update(now, known.job, ["script"]))
         return
     item.pam = item.pam.for_job(item.line, now)
     wanted = with_pam(item.spec, item.line, item.pam, now)
@@ -131,7 +159,7 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     item.spec = replace(spec, origin=now.origin) if adds_only_records(spec, now) else spec
     item.kept = [*kept, *kept_limits]
     item.pam = item.pam.after_edits(spec)
-    item.change = planned_update(item.spec, known.job, item.kept)
+    item.record_change(planned_update(item.spec, known.job, item.kept))
 
 
 def _has_adoption_settings(spec: JobSpec) -> bool:
@@ -161,10 +189,15 @@ def _create(item: ImportedLine, owner: str, current: Jobs, taken: set[str]) -> N
     taken.add(name)
     assert isinstance(item.line, Entry)
     item.spec = replace(with_pam(item.spec, item.line, item.pam), name=name)
-    [item.change] = plan([item.spec], {}, prune=False)
+    item.change = "create"
 
 
-def _stale(job: ExistingJob, crontab: Crontab, lines: Collection[ImportedLine]) -> Stale:
+def _stale(
+    job: ExistingJob, crontab: Crontab, lines: Collection[ImportedLine], adopted: _AdoptedLines
+) -> Stale:
+    """Describe a job that matches no line of its crontab, with any reason for keeping it."""
+    if adopted.has_line_of(job):
+        return Stale(job.name, job.job["version"], _ADOPTED)
     command = job.entry.command if job.entry else "\n"
     refused = [
         item.number

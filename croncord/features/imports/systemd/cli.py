@@ -17,6 +17,7 @@ from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
     check_nodes,
     current_jobs,
+    note_not_compared,
     print_cannot_run,
     source_node,
 )
@@ -24,17 +25,10 @@ from croncord.features.imports.cli_plan import ImportPlan, exit_code
 from croncord.features.imports.crontab.host_files import machine_zone
 from croncord.features.imports.crontab.origin import ImportOrigin
 from croncord.features.imports.crontab.sync import Jobs
-from croncord.features.imports.imported_jobs import ImportedJob, next_runs, read_found
-from croncord.features.imports.source_job import Found
-from croncord.features.imports.systemd.conversion import Options, convert
+from croncord.features.imports.imported_jobs import ImportedJob, next_runs
+from croncord.features.imports.systemd.conversion import Options
 from croncord.features.imports.systemd.host import Host, host_specifiers
-from croncord.features.imports.systemd.sync import (
-    by_timer,
-    compare,
-    note_missed_times,
-    source_of,
-    stop_commands,
-)
+from croncord.features.imports.systemd.sync import by_timer, plan_timers, source_of, stop_commands
 from croncord.schedule import zone_info
 from croncord.text.parsing import parse_list
 
@@ -99,8 +93,7 @@ async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
     except CronCordError as error:
         if not args.dry_run:
             raise
-        note(f"note: could not compare with the existing jobs: {error.message}")
-        note("note: the dry run did not check whether the nodes can run the jobs")
+        note_not_compared(error)
         items = _plan(args, zone, args.node or socket.gethostname(), {})
         status = exit_code(items)
     else:
@@ -123,9 +116,8 @@ async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
 
 
 def _plan(args: argparse.Namespace, zone: str, node: str, current: Jobs) -> list[ImportedJob]:
-    machine = node or socket.gethostname()
-    source = source_of(ImportOrigin(machine, args.prefix), args.user)
-    known = by_timer(current.values(), source)
+    home = ImportOrigin(node or socket.gethostname(), args.prefix)
+    known = by_timer(current.values(), source_of(home, args.user))
     timers = Host().all_timers(known) if args.all else list(Host().timers(args.units))
     options = Options(
         timezone=zone,
@@ -134,15 +126,8 @@ def _plan(args: argparse.Namespace, zone: str, node: str, current: Jobs) -> list
         without=parse_list(",".join(args.without)),
         specifiers=host_specifiers(args.user) if args.node in {"", socket.gethostname()} else {},
     )
-    found: dict[str, Found] = {}
-    for each in (convert(timer, options) for timer in timers):
-        if found.setdefault(each.label, each) != each:
-            message = f"two different timers are named {each.label}"
-            raise ConfigError(message, hint="Import them separately, one of them with --prefix.")
     now = SystemClock().now()
-    items = read_found(found.values(), prefix=args.prefix, paused=args.paused, now=now, count=0)
-    compare(items, current, known, source=source, suffix=args.user or machine, paused=args.paused)
-    note_missed_times(items, known, timers, now)
+    items = plan_timers(timers, options, home, current, known, paused=args.paused, now=now)
     for item in items:
         item.new = next_runs(item.spec, now, args.count) if item.spec else []
     return items

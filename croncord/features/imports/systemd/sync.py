@@ -12,6 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec, Origin
+from croncord.errors import ConfigError
 from croncord.features.imports.crontab.origin import (
     ExistingJob,
     ImportOrigin,
@@ -22,8 +23,14 @@ from croncord.features.imports.crontab.origin import (
     updated,
 )
 from croncord.features.imports.crontab.sync import Jobs, planned_update
-from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob, next_runs
-from croncord.features.imports.systemd.conversion import Timer
+from croncord.features.imports.imported_jobs import (
+    PAUSED_BY_IMPORT,
+    ImportedJob,
+    next_runs,
+    read_found,
+)
+from croncord.features.imports.source_job import Found
+from croncord.features.imports.systemd.conversion import Options, Timer, convert
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS, starts_service
 
 _STOPPED: Final = (
@@ -44,6 +51,33 @@ def by_timer(jobs: Iterable[Mapping[str, Any]], source: str) -> Jobs:
         for job in jobs
         if (job.get("origin") or {}).get("crontab") == source
     }
+
+
+def plan_timers(
+    timers: Sequence[Timer],
+    options: Options,
+    home: ImportOrigin,
+    current: Jobs,
+    known: Jobs,
+    *,
+    paused: bool,
+    now: datetime,
+) -> list[ImportedJob]:
+    """Convert the timers of a host to jobs, and record the planned change in each.
+
+    `known` is the result of `by_timer`. Raises ConfigError if two different timers share a name.
+    """
+    found: dict[str, Found] = {}
+    for timer in timers:
+        converted = convert(timer, options)
+        if found.setdefault(converted.label, converted) != converted:
+            message = f"two different timers are named {converted.label}"
+            raise ConfigError(message, hint="Import them separately, one of them with --prefix.")
+    items = read_found(found.values(), prefix=home.prefix, paused=paused, now=now, count=0)
+    source, suffix = source_of(home, options.user), options.user or home.machine
+    compare(items, current, known, source=source, suffix=suffix, paused=paused)
+    _note_missed_times(items, known, timers, now)
+    return items
 
 
 def compare(
@@ -108,11 +142,10 @@ def _update(
     item.spec = replace(
         spec, paused=paused if waited else now.paused, origin=replace(spec.origin, imported=digests)
     )
-    change = planned_update(item.spec, job, item.kept)
-    item.change, item.version, item.differences = change.kind, change.version, change.differences
+    item.record_change(planned_update(item.spec, job, item.kept))
 
 
-def note_missed_times(
+def _note_missed_times(
     items: Iterable[ImportedJob], known: Jobs, timers: Iterable[Timer], now: datetime
 ) -> None:
     """Add a note to each persistent timer that fell due while its job waited for this import."""
