@@ -103,12 +103,9 @@ def has_same_command(job: Job, wanted: JobSpec) -> bool:
 
 def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -> ExistingJob:
     """Make the job follow the entry, except where it was edited. Raises Conflict."""
-    if managed := MANAGED_JOBS.of(state).get(job.id):
-        raise Conflict(f"the source {managed.source} manages its job {job.name}")
-    now, imported = job.spec, job.spec.origin.imported
-    if now.has_groups or now.target.every_node:
-        raise Conflict(f"its job {job.name} now starts several runs for each scheduled time")
-    if not imported:  # nothing distinguishes its edits from the entry's changes
+    _require_adoptable(state, job)
+    now = job.spec
+    if not now.origin.imported:  # nothing distinguishes its edits from the entry's changes
         return ExistingJob(now, [], differing(now, wanted, _OF_ENTRY), [])
     held = _held_fields(now, wanted, entry)
     fields = [name for name in _FROM_HOST if name not in held]
@@ -117,23 +114,39 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -
     kept = differing(spec, wanted, (it for it in _FROM_HOST if is_edited(now, it)))
     not_taken = [it for it in differing(spec, wanted, held) if it not in kept]
     is_same = now.origin.line == wanted.origin.line and has_same_variables(now, entry)
-    if set(changed) <= {"description"} and is_same:  # it also names the options of an import
+    # A new description alone is no change, because it also names the options of an import.
+    if is_same and set(changed) <= {"description"}:
         return ExistingJob(now, [], kept, not_taken)
-    if _is_guarded(now, wanted) and not (is_same and set(changed) <= _HARMLESS):
+    is_harmless = is_same and set(changed) <= _HARMLESS
+    if _is_guarded(now, wanted) and not is_harmless:
         raise Conflict(
             f"the entry has changed, and a host may not change its job {job.name}, which has secrets "
             "or can run on other nodes; edit the job, or import the entry again on its host first"
         )
-    recorded = [it for it in fields if it in imported or it in wanted.origin.imported]
-    digests = imported | field_digests(wanted, recorded)
-    if "environment" not in held:
+    origin = _updated_origin(now.origin, wanted, entry, fields)
+    return ExistingJob(replace(spec, origin=origin), changed, kept, not_taken)
+
+
+def _require_adoptable(state: ClusterState, job: Job) -> None:
+    if managed := MANAGED_JOBS.of(state).get(job.id):
+        raise Conflict(f"the source {managed.source} manages its job {job.name}")
+    if job.spec.has_groups or job.spec.target.every_node:
+        raise Conflict(f"its job {job.name} now starts several runs for each scheduled time")
+
+
+def _updated_origin(old: Origin, wanted: JobSpec, entry: Entry, fields: list[str]) -> Origin:
+    """Return the origin of a job whose `fields` now follow the entry.
+
+    The other fields keep their digests, so that an edit of one is still recognized later.
+    """
+    recorded = [it for it in fields if it in old.imported or it in wanted.origin.imported]
+    digests = old.imported | field_digests(wanted, recorded)
+    if "environment" in fields:  # the records of what was copied from PAM follow the entry too
         digests = {name: it for name, it in digests.items() if not name.startswith("pam.")}
         digests = wanted.origin.imported | digests
-    place = now.origin.crontab if now.origin.crontab.startswith(entry.place) else None
-    origin = Origin(
-        crontab=place or wanted.origin.crontab, line=wanted.origin.line, imported=digests
-    )
-    return ExistingJob(replace(spec, origin=origin), changed, kept, not_taken)
+    # The old name of the same crontab is kept, because it may include the prefix of an import.
+    place = old.crontab if old.crontab.startswith(entry.place) else None
+    return Origin(crontab=place or wanted.origin.crontab, line=wanted.origin.line, imported=digests)
 
 
 def _followed(
