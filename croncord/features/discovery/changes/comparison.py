@@ -159,25 +159,22 @@ class HostChanges:
         if marked is None:
             changes = [_change("it was removed, disabled or replaced")]
         else:
-            if baseline.settings is None and not marked.source.halt:
-                baseline = replace(baseline, settings=_stored(_settings_of_job(job.spec, marked)))
+            baseline = _with_settings(baseline, job.spec, marked)
             changes = list(_edits(old, baseline, marked, job.spec))
         command = adopted_command(old, job) or (marked.command if marked else "")
         similar = self._similar(marked or old, command, job.id)
-        known = old.siblings if baseline.similar is None and not marked else baseline.similar
-        new = []
-        if known is not None and len(similar) > len(known):  # an edited line is not a new one
-            new = [it for it in similar if it.id not in known and it.marker is None]
+        known = baseline.similar
+        if known is None and not marked:
+            known = old.siblings  # the other lines that had the same command at the adoption
+        new = _new_lines(similar, known)
         gained = [it for it in new if it.is_active]
         changes += (
             Change(f"cron also runs a new, similar line ({adoption.node}:{it.id})", it.id)
             for it in gained
         )
-        if marked and not changes and not new:
+        if marked and not changes and not new:  # later lines are compared with these
             baseline = replace(baseline, similar=_ids(similar))
-        keys = {it.key for it in changes} | {it.id for it in new}
-        kept = tuple(it for it in baseline.kept if it in keys)
-        return Comparison(replace(baseline, kept=kept), changes, marked, gained)
+        return Comparison(_without_undone(baseline, changes, new), changes, marked, gained)
 
     def _similar(self, entry: Entry | AdoptedEntry, command: str, job_id: str) -> list[Entry]:
         """Return the user's lines in the file that have all of the operands, or only some."""
@@ -190,6 +187,29 @@ class HostChanges:
             for line, other in zip(lines, self._operands[place], strict=True)
             if (own <= other or other <= own) and own and other and line.marker != job_id
         ]
+
+
+def _with_settings(baseline: Baseline, spec: JobSpec, marked: Entry) -> Baseline:
+    """Fill in the settings from the job, if the adoption has stored none."""
+    if baseline.settings is not None or marked.source.halt:
+        return baseline
+    return replace(baseline, settings=_stored(_settings_of_job(spec, marked)))
+
+
+def _new_lines(similar: Sequence[Entry], known_ids: tuple[str, ...] | None) -> list[Entry]:
+    """Return the similar lines that were added, and that no job has adopted.
+
+    A line also gets a new ID when it is edited, so there must be more lines than before.
+    """
+    if known_ids is None or len(similar) <= len(known_ids):
+        return []
+    return [it for it in similar if it.id not in known_ids and it.marker is None]
+
+
+def _without_undone(baseline: Baseline, changes: list[Change], new: list[Entry]) -> Baseline:
+    """Forget the accepted changes that the host no longer has, so that a repetition is reported."""
+    keys = {it.key for it in changes} | {it.id for it in new}
+    return replace(baseline, kept=tuple(it for it in baseline.kept if it in keys))
 
 
 def _change(text: str, value: object = "") -> Change:
