@@ -144,11 +144,13 @@ def _remarks(
     for entry in row.entries:
         for text in texts_of(entry):
             ids[text].append(entry.id)
-    return [
-        (entry_id, text)
-        for text, own in ids.items()
-        for entry_id in ([row.id] if len(own) == len(row.entries) else own)
-    ]
+    remarks = []
+    for text, own in ids.items():
+        if len(own) == len(row.entries):
+            remarks.append((row.id, text))
+        else:
+            remarks += ((entry_id, text) for entry_id in own)
+    return remarks
 
 
 def _reasons(entry: ops.DiscoveredEntry) -> Iterable[str]:

@@ -63,8 +63,7 @@ def release_here(args: argparse.Namespace) -> int:
         )
     found, gaps = find_entries(machine)
     host = HostEntries(Inventory(entries=tuple(it.entry for it in found)))
-    for gap in gaps:
-        note(f"warning: this host may have more adopted entries: {fmt.printable(gap)}")
+    _warn_of_gaps(gaps)
     chosen = _chosen(args, [it.entry for it in found if it.entry.marker])
     retargeted = retargeted_jobs(machine)
     if args.keep_retargeted:
@@ -80,17 +79,32 @@ def release_here(args: argparse.Namespace) -> int:
         return 1
     else:
         statuses = _statuses(machine, items, _restore(machine, host, chosen))
-        if not _wait_for_cluster(machine, [it.marker for it in chosen if it.marker]):
-            note(_UNREPORTED)
-    failed = [it for it in statuses if it.status == "failed"]
+        _wait_for_cluster(machine, chosen)
+    _print_outcome(args, items, statuses)
+    # A gap matters only if the user has asked for all entries.
+    may_have_missed = gaps and not args.trailing and args.job is None
+    return 1 if _failures(statuses) or may_have_missed else 0
+
+
+def _warn_of_gaps(gaps: Sequence[str]) -> None:
+    for gap in gaps:
+        note(f"warning: this host may have more adopted entries: {fmt.printable(gap)}")
+
+
+def _failures(statuses: Sequence[MoveStatus]) -> list[MoveStatus]:
+    return [it for it in statuses if it.status == "failed"]
+
+
+def _print_outcome(
+    args: argparse.Namespace, items: Sequence[PlannedMove], statuses: list[MoveStatus]
+) -> None:
     if args.json:
         progress = MoveProgress(is_finished=True, items=statuses) if statuses else None
         print_json({"request": None, "items": items, "progress": progress})
     elif statuses:
+        failed = _failures(statuses)
         print_remarks((it.id, f"failed: {it.reason}") for it in failed)
         echo(f"Released {count_entries(len(statuses) - len(failed))}.")
-    may_have_missed = gaps and not args.trailing and args.job is None
-    return 1 if failed or may_have_missed else 0
 
 
 def _note_effects(machine: Machine) -> None:
@@ -161,17 +175,20 @@ def _has_node(machine: Machine) -> bool:
     )
 
 
-def _wait_for_cluster(machine: Machine, job_ids: Sequence[str]) -> bool:
-    """Return whether the cluster has learned of the releases, so that the node can be stopped."""
+def _wait_for_cluster(machine: Machine, released: Sequence[Entry]) -> None:
+    """Let a running node report the releases before it is stopped. Warn if it has not done so."""
+    job_ids = [it.marker for it in released if it.marker]
     receipts = Receipts(machine)
     with Progress("Release") as bar:
-        for _ in range(_REPORT_SECONDS if _has_node(machine) else 0):
-            is_reported = not any(map(receipts.is_unreported, job_ids))
-            bar.tell(1, "waiting for the cluster to pause the jobs")
-            time.sleep(1)  # also after the report, which the node has yet to commit
-            if is_reported:
-                break
-    return not any(map(receipts.is_unreported, job_ids))
+        if _has_node(machine):
+            for _ in range(_REPORT_SECONDS):
+                is_reported = not any(map(receipts.is_unreported, job_ids))
+                bar.tell(1, "waiting for the cluster to pause the jobs")
+                time.sleep(1)  # also after the report, which the node has yet to commit
+                if is_reported:
+                    break
+    if any(map(receipts.is_unreported, job_ids)):
+        note(_UNREPORTED)
 
 
 def _restore(machine: Machine, host: HostEntries, entries: Sequence[Entry]) -> dict[str, Result]:

@@ -5,7 +5,7 @@ import asyncio
 import shlex
 import sys
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -142,10 +142,8 @@ async def _move(
     if args.node:
         query = ops.DiscoveryQuery(node=args.node, refresh=True)
         warn_of_gaps((await client.call(ops.LIST_DISCOVERED, query)).value.nodes)
-    offered = ready = [it for it in preview.items if it.result == "ready" or it.is_unconfirmed]
-    if any(it.is_unconfirmed for it in offered):
-        args.accept = accepted_kinds(args, offered)
-        ready = [it for it in offered if it.kinds <= args.accept]
+    offered = [it for it in preview.items if it.result == "ready" or it.is_unconfirmed]
+    ready = _accepted(args, offered)
     if args.dry_run or not ready:
         note("Nothing was changed.")
         return _finish(args, preview, None)
@@ -157,24 +155,44 @@ async def _move(
         note(f"If the {_MOVES[args.verb]} has started, it {_CONTINUES}")
         raise
     if not args.json:
-        names = {it.id: it.job or it.id for it in ready}
-        print_remarks(
-            (names[it.id], f"{it.result}: {it.reason}")
-            for it in started.items
-            if it.reason and it.id in names
-        )
+        _print_reasons(ready, started)
     results = {it.id: it for it in (*preview.items, *started.items)}
     moves = replace(started, items=list(results.values()))
-    progress = None
-    if started.request and not args.no_wait:
-        try:
-            progress = await _follow(client, started.request, _MOVES[args.verb])
-        except (asyncio.CancelledError, CronCordError):
-            note(f"The {_MOVES[args.verb]} {_CONTINUES}")
-            raise
+    progress = await _wait_for_request(client, args, started.request)
     if not args.json:
         _print_outcome(args, moves, progress)
     return _finish(args, moves, progress)
+
+
+def _accepted(args: argparse.Namespace, offered: list[ops.PlannedMove]) -> list[ops.PlannedMove]:
+    """Return the entries whose differences the user accepts. Add the answers to `args.accept`."""
+    if not any(it.is_unconfirmed for it in offered):
+        return offered
+    args.accept = accepted_kinds(args, offered)
+    return [it for it in offered if it.kinds <= args.accept]
+
+
+def _print_reasons(ready: Sequence[ops.PlannedMove], started: ops.PlannedMoves) -> None:
+    """Print the reasons that the request gave for entries that were ready in the preview."""
+    names = {it.id: it.job or it.id for it in ready}
+    print_remarks(
+        (names[it.id], f"{it.result}: {it.reason}")
+        for it in started.items
+        if it.reason and it.id in names
+    )
+
+
+async def _wait_for_request(
+    client: Transport, args: argparse.Namespace, request: str | None
+) -> ops.MoveProgress | None:
+    """Return the last progress; None if nothing was started, or with `--no-wait`."""
+    if not request or args.no_wait:
+        return None
+    try:
+        return await _follow(client, request, _MOVES[args.verb])
+    except (asyncio.CancelledError, CronCordError):
+        note(f"The {_MOVES[args.verb]} {_CONTINUES}")
+        raise
 
 
 async def _follow(client: Transport, request: str, move: str) -> ops.MoveProgress:
@@ -220,40 +238,48 @@ def _superseded(moves: ops.PlannedMoves, progress: ops.MoveProgress) -> list[str
 def _print_outcome(
     args: argparse.Namespace, moves: ops.PlannedMoves, progress: ops.MoveProgress | None
 ) -> None:
-    refused = sum(it.result == "refused" for it in moves.items)
-    rest = (
-        f" {count_entries(refused)} {'was' if refused == 1 else 'were'} refused." if refused else ""
-    )
+    refusals = _refusal_sentence(moves)
     if progress is None:
         started = sum(it.result == "started" for it in moves.items)
-        echo(f"Started the {_MOVES[args.verb]} of {count_entries(started)}.{rest}")
+        echo(f"Started the {_MOVES[args.verb]} of {count_entries(started)}.{refusals}")
         return
     waiting = [it for it in progress.items if it.status in _MOVING]
-    print_remarks(
-        [
-            *(
-                (it.job or it.id, f"failed: {it.reason}")
-                for it in progress.items
-                if it.status == "failed"
-            ),
-            *(
-                (it.job or it.id, f"not finished: {it.reason or 'the node has not replied'}")
-                for it in waiting
-            ),
-            *((it, "a later request has moved the entry") for it in _superseded(moves, progress)),
-        ]
-    )
     done = [it for it in progress.items if it.status in ("adopted", "released")]
-    echo(f"{_DONE[args.verb]} {count_objects(args, len(done))}.{rest}")
+    print_remarks(_why_not_done(moves, progress))
+    echo(f"{_DONE[args.verb]} {count_objects(args, len(done))}.{refusals}")
     sys.stdout.flush()
     if waiting:
         note(f"The {_MOVES[args.verb]} of {count_entries(len(waiting))} {_CONTINUES}")
     elif done and args.verb == "adopt":
-        ids = fmt.printable(done[0].id) if len(done) == 1 else "ID..."
-        note(f"To undo this: croncord discover release {ids}")
-        if args.node and len(done) > 1:
-            whole = f"croncord discover release --node {shlex.quote(args.node)}"
-            note(f"To release all adopted entries of the node: {fmt.printable(whole)}")
+        _note_how_to_release(done, args.node)
+
+
+def _refusal_sentence(moves: ops.PlannedMoves) -> str:
+    """Return a sentence to append, such as ` 2 entries were refused.`; empty for none."""
+    refused = sum(it.result == "refused" for it in moves.items)
+    if not refused:
+        return ""
+    return f" {count_entries(refused)} {'was' if refused == 1 else 'were'} refused."
+
+
+def _why_not_done(moves: ops.PlannedMoves, progress: ops.MoveProgress) -> Iterator[tuple[str, str]]:
+    """Yield the name and the reason for each failed, unfinished and superseded entry."""
+    for it in progress.items:
+        if it.status == "failed":
+            yield it.job or it.id, f"failed: {it.reason}"
+    for it in progress.items:
+        if it.status in _MOVING:
+            yield it.job or it.id, f"not finished: {it.reason or 'the node has not replied'}"
+    for entry_id in _superseded(moves, progress):
+        yield entry_id, "a later request has moved the entry"
+
+
+def _note_how_to_release(adopted: Sequence[ops.MoveStatus], node: str | None) -> None:
+    ids = fmt.printable(adopted[0].id) if len(adopted) == 1 else "ID..."
+    note(f"To undo this: croncord discover release {ids}")
+    if node and len(adopted) > 1:
+        whole = f"croncord discover release --node {shlex.quote(node)}"
+        note(f"To release all adopted entries of the node: {fmt.printable(whole)}")
 
 
 def _finish(
