@@ -328,7 +328,9 @@ async def _doubles(host: NodeEntries) -> dict[str, Difference]:
         if not (adoption and adoption.is_owned and job) or job.spec.paused or entry.is_active:
             continue
         compared = host.host.changes.compare(adoption, job)
-        for line in compared.replacing if compared else ():
+        if compared is None:
+            continue
+        for line in compared.replacing:
             text = (
                 f"the job {job.name} runs a similar line, and both would run; to replace that, "
                 f"use `croncord discover update {shlex.quote(job.name)}` instead"

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.node_model import Node
@@ -74,7 +74,7 @@ class NodeEntries:
             )
         return DiscoveredNode(
             node=self.node,
-            status="off" if reply.is_off else "partial" if reply.gaps else "ok",
+            status=_status(reply),
             problems=list(reply.gaps),
             read_only=reply.read_only,
             read_at=iso_or_none(self.reading.at),
@@ -87,9 +87,6 @@ class NodeEntries:
     def entry_view(self, owned: Owned, now: datetime) -> DiscoveredEntry:
         entry, adoption, job = owned
         state, reason = self._state(owned)
-        next_run = next((it for it in entry.next_runs if it > now), None)
-        if job is not None and not entry.is_active:
-            next_run = None if job.spec.paused else job.next_due
         is_owned = entry.marker is not None or (adoption is not None and adoption.is_owned)
         is_usable = entry.is_active and not entry.obstacle and not self.inventory.read_only
         result = "failed" if is_owned and job and job.failures else entry.last_result
@@ -103,7 +100,7 @@ class NodeEntries:
             schedule=entry.schedule,
             timezone=entry.timezone,
             command=entry.command,
-            next_run=iso_or_none(next_run),
+            next_run=iso_or_none(_next_run(owned, now)),
             state=state,
             reason=reason,
             job=job.name if job else None,
@@ -158,6 +155,20 @@ class NodeEntries:
             return found or alert_text(adoption, job, compared, self._level)
         is_known = self.is_complete and self._is_current(adoption)
         return found or (adoption.alert if adoption.has_conflict and not is_known else "")
+
+
+def _status(inventory: Inventory) -> Literal["off", "partial", "ok"]:
+    if inventory.is_off:
+        return "off"
+    return "partial" if inventory.gaps else "ok"
+
+
+def _next_run(owned: Owned, now: datetime) -> datetime | None:
+    """Return the job's next run if it has replaced the entry, or else that of cron or systemd."""
+    entry, _, job = owned
+    if job is not None and not entry.is_active:
+        return None if job.spec.paused else job.next_due
+    return next((it for it in entry.next_runs if it > now), None)
 
 
 class Fleet:

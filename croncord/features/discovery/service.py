@@ -293,7 +293,9 @@ def _whole_host(host: NodeEntries, action: Literal["adopt", "release"]) -> list[
 def _require_members(state: ClusterState, nodes: Iterable[str]) -> None:
     """Raise NotFound for a node that has left the cluster with adopted entries."""
     missing = set(nodes) - state.nodes.keys()
-    for adoption in ADOPTIONS.of(state).values() if missing else ():
+    if not missing:
+        return
+    for adoption in ADOPTIONS.of(state).values():
         if adoption.node in missing:
             raise NotFound(
                 f"the node {adoption.node} is no longer in the cluster",

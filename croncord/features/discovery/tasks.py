@@ -249,10 +249,11 @@ class Handovers:
                 nodes = {
                     name: nodes.get(name) or NodeHandover(services, name) for name in nearby | busy
                 }
-                async for name in paced(nearby - busy if services.state_client.leader() else ()):
-                    if nodes[name].is_due(by_node[name]):
-                        keys = [it.key for it in by_node[name]]
-                        nodes[name].task = group.create_task(nodes[name].run(keys))
+                if services.state_client.leader():
+                    async for name in paced(nearby - busy):
+                        if nodes[name].is_due(by_node[name]):
+                            keys = [it.key for it in by_node[name]]
+                            nodes[name].task = group.create_task(nodes[name].run(keys))
                 await services.clock.sleep(_POLL_SECONDS)
                 if not nodes and not ADOPTIONS.of(services.replica.state):
                     await next_change(services.replica)

@@ -101,13 +101,16 @@ class CronDaemon:
     def is_edited(self, owner: str) -> bool:
         """Whether `crontab -e` is open for a user's crontab."""
         account = find_user(owner)
-        for arguments, uid, _ in self._machine.processes("crontab") if account else ():
+        if account is None:
+            return False
+        for arguments, uid, _ in self._machine.processes("crontab"):
             options = [it for it in pairwise([*arguments, ""]) if it[0].startswith("-")]
             if not any("e" in it.partition("u")[0] for it, _ in options):
                 continue
             named = [it.partition("u")[2] or following for it, following in options if "u" in it]
             # Any user can start a process with these arguments, but only root can use -u.
-            if named[-1] == owner if named and uid == 0 else account and uid == account.uid:
+            is_for_owner = named[-1] == owner if named and uid == 0 else uid == account.uid
+            if is_for_owner:
                 return True
         return False
 

@@ -71,8 +71,11 @@ class Syntax:
         """Return what cron objects to in an entry or a setting. It quotes only a user name."""
         if not has_newline:
             return "no newline at its end"
-        *first, last = line.split(b"\0")  # for cron, a NUL ends a line too
-        for part in (*first, last) if self.is_debian else (*first, last)[:1]:
+        parts = line.split(b"\0")  # for cron, a NUL ends a line too
+        last = parts[-1]
+        if not self.is_debian:  # only Debian's cron parses what follows it
+            parts = parts[:1]
+        for part in parts:
             text = part.lstrip(b" \t")
             if text.startswith(b"#") or (part is last and not text):
                 break
@@ -124,7 +127,8 @@ class Syntax:
             word = _WORD.match(text)
             return self._command_fault(text[word.end() :]) if word else "an unknown @ schedule"
         start = 0
-        for name, pattern in (_DEBIAN_FIELDS if self.is_debian else _CRONIE_FIELDS).items():
+        time_fields = _DEBIAN_FIELDS if self.is_debian else _CRONIE_FIELDS
+        for name, pattern in time_fields.items():
             found = pattern.match(text, start)
             if found is None:
                 is_setting = not start and b"=" in text

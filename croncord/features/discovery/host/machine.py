@@ -98,7 +98,9 @@ class Machine:
 
     def processes(self, *programs: str) -> Iterator[Process]:
         """Yield the processes of these programs, except those in containers."""
-        for folder in () if self.is_sample else _PROCESSES.glob("[0-9]*"):
+        if self.is_sample:
+            return
+        for folder in _PROCESSES.glob("[0-9]*"):
             try:
                 name = os.fsdecode((folder / "comm").read_bytes()).removesuffix("\n")
                 if name in programs and _shares_root(folder):

@@ -57,11 +57,22 @@ def _from_dpkg(machine: Machine, files: Collection[str]) -> Iterator[tuple[str, 
             if name in files:
                 is_left_over = flags or " config-files\n" in stanza  # obsolete, or removed
                 yield name, Package(package, "" if is_left_over else _BLOCKS), digest
+    yield from _timers_from_dpkg(machine, files)
+
+
+def _timers_from_dpkg(
+    machine: Machine, files: Collection[str]
+) -> Iterator[tuple[str, Package, str]]:
+    """Search the packages' file lists. The status file lists only configuration files."""
     # A package may list a unit under /lib, which is a link to /usr/lib.
     units = {name.removeprefix("/usr"): name for name in files if name.endswith(".timer")}
-    for sums in machine.path(f"{_DPKG}/info").glob("*.md5sums") if units else ():
+    if not units:
+        return
+    for sums in machine.path(f"{_DPKG}/info").glob("*.md5sums"):
         data = sums.read_bytes()
-        for line in data.decode(errors="replace").splitlines() if b".timer\n" in data else ():
+        if b".timer\n" not in data:
+            continue
+        for line in data.decode(errors="replace").splitlines():
             digest, _, name = line.partition("  ")
             if known := units.get(f"/{name}".removeprefix("/usr")):
                 yield known, Package(sums.stem.partition(":")[0]), digest

@@ -58,16 +58,7 @@ def scan(machine: Machine, request: Scan) -> Inventory:
         return Inventory(is_off=True, gaps=(machine.read_only,), read_only=machine.read_only)
     found, gaps = find_entries(machine)
     if not request.is_brief:
-        packages = packages_of(machine, {it.entry.file for it in found})
-        for it in found:
-            package = packages.get(it.entry.file)
-            it.entry = _with_next_runs(machine, it, package.name if package else "")
-            if request.drafts and it.entry.is_active:
-                review_package(it, package)
-                review_delay(it, machine.now())
-        mark_idle(machine, found)
-        if not request.drafts:
-            add_last_starts(machine, found)
+        _add_details(machine, found, has_drafts=bool(request.drafts))
     if request.drafts == "all":
         wanted = {it.entry.id for it in found if it.entry.is_active and not it.entry.package}
     else:
@@ -88,6 +79,20 @@ def scan(machine: Machine, request: Scan) -> Inventory:
         receipts=tuple(receipts),
         drafts=tuple(_drafts(it for it in found if it.entry.id in wanted)),
     )
+
+
+def _add_details(machine: Machine, found: list[Found], *, has_drafts: bool) -> None:
+    """Add what a brief scan omits. Drafts get warnings, and a list gets cron's last starts."""
+    packages = packages_of(machine, {it.entry.file for it in found})
+    for it in found:
+        package = packages.get(it.entry.file)
+        it.entry = _with_next_runs(machine, it, package.name if package else "")
+        if has_drafts and it.entry.is_active:
+            review_package(it, package)
+            review_delay(it, machine.now())
+    mark_idle(machine, found)
+    if not has_drafts:
+        add_last_starts(machine, found)
 
 
 def _with_next_runs(machine: Machine, found: Found, package: str) -> Entry:
