@@ -1,9 +1,9 @@
 """Per-job metrics about recent runs."""
 
-from collections.abc import AsyncIterator, Hashable, Iterator, Sequence
+from collections.abc import AsyncIterator, Hashable, Iterable, Sequence
 from datetime import datetime
-from itertools import chain, islice
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final, NamedTuple, TypeVar
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import RunEntry
@@ -18,6 +18,8 @@ from croncord.service.auth.visibility import visible_job_ids
 from croncord.service.cache import Cache
 from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.state import ClusterState
+
+T = TypeVar("T")
 
 JOBS_MAX: Final = 1000
 """How many jobs have all series, oldest first. The others have those that alert rules need."""
@@ -58,8 +60,42 @@ class JobMetrics:
         shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
         others = await self._alerting(state, list(islice(oldest_first, JOBS_MAX, None)))
         rows = [self._kept(state, job, {"job_name": job.name}) async for job in paced(shown)]
-        for family in chain(_last_run_families(rows, others), _status_families(rows, others)):
-            yield family
+        yield Family(
+            "croncord_job_last_success_timestamp_seconds",
+            "gauge",
+            "Unix time at which the job last finished successfully on all of its nodes; absent until "
+            "the first success",
+            _present(it.succeeded_at for it in rows),
+            _present(it.succeeded_at for it in others),
+        )
+        yield Family(
+            "croncord_job_last_duration_seconds",
+            "gauge",
+            "Duration of the job's latest finished run",
+            _present(it.duration for it in rows),
+        )
+        yield Family(
+            "croncord_job_consecutive_failures",
+            "gauge",
+            "Number of consecutive unsuccessful runs of the job, up to its latest run; at least the "
+            "number of nodes on which its latest run failed",
+            _present(it.failures for it in rows),
+            _present(it.failures for it in others),
+        )
+        yield Family(
+            "croncord_job_open_failures",
+            "gauge",
+            "Number of the job's failures that are neither fixed nor acknowledged",
+            _present(it.open_failures for it in rows),
+            _present(it.open_failures for it in others),
+        )
+        yield Family(
+            "croncord_job_paused",
+            "gauge",
+            "1 if the job is paused",
+            _present(it.is_paused for it in rows),
+            _present(it.is_paused for it in others),
+        )
         yield gauge(
             "croncord_jobs_omitted",
             f"Number of jobs beyond the {JOBS_MAX} oldest; they have no duration series, and their "
@@ -133,46 +169,9 @@ class JobMetrics:
         return good[-1] if good else None
 
 
-def _last_run_families(rows: Sequence[_Samples], others: Sequence[_Alerting]) -> Iterator[Family]:
-    yield Family(
-        "croncord_job_last_success_timestamp_seconds",
-        "gauge",
-        "Unix time at which the job last finished successfully on all of its nodes; absent until "
-        "the first success",
-        [it.succeeded_at for it in rows if it.succeeded_at],
-        [it.succeeded_at for it in others if it.succeeded_at],
-    )
-    yield Family(
-        "croncord_job_last_duration_seconds",
-        "gauge",
-        "Duration of the job's latest finished run",
-        [it.duration for it in rows if it.duration],
-    )
-    yield Family(
-        "croncord_job_consecutive_failures",
-        "gauge",
-        "Number of consecutive unsuccessful runs of the job, up to its latest run; at least the "
-        "number of nodes on which its latest run failed",
-        [it.failures for it in rows if it.failures],
-        [it.failures for it in others if it.failures],
-    )
-
-
-def _status_families(rows: Sequence[_Samples], others: Sequence[_Alerting]) -> Iterator[Family]:
-    yield Family(
-        "croncord_job_open_failures",
-        "gauge",
-        "Number of the job's failures that are neither fixed nor acknowledged",
-        [it.open_failures for it in rows if it.open_failures],
-        [it.open_failures for it in others if it.open_failures],
-    )
-    yield Family(
-        "croncord_job_paused",
-        "gauge",
-        "1 if the job is paused",
-        [it.is_paused for it in rows if it.is_paused],
-        [it.is_paused for it in others if it.is_paused],
-    )
+def _present(samples: Iterable[T | None]) -> list[T]:
+    """Omit the jobs without a value: one that has never run has no duration, for example."""
+    return [it for it in samples if it]
 
 
 def _shared_stamp(state: ClusterState) -> Hashable:
