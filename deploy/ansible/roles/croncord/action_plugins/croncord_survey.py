@@ -18,6 +18,10 @@ _ELSEWHERE = (
     "is not in the inventory and is not changed. Upgrade it manually, or remove it with "
     "`croncord node remove`."
 )
+_CANNOT_HOLD_LEVEL = (
+    "The feature level cannot be held while no member is ready. First run site.yml with "
+    "the release that the hosts have."
+)
 
 
 def survey(
@@ -28,64 +32,194 @@ def survey(
     needs_health: bool,
     holds_level: bool,
 ) -> dict[str, Any]:
-    """Describe the cluster. `others` are the croncord_info results of the members outside the play."""
-    outside = [
-        {"host": it["item"], "name": it["name"], "is_worker": False, "node": it}
-        | {"data_dir": it["data_dir"]}
-        for it in others
-        if "was" in it
-    ]
-    silent = [it["item"] for it in others if "was" not in it]
-    everyone = [*hosts, *outside]
-    # A worker may be compromised, so only members are asked about the cluster.
-    members = [it for it in everyone if not it["is_worker"]]
-    witness = next((it["node"] for it in members if it["node"]["cluster"]), None)
-    answer = witness["cluster"] if witness else _NO_ANSWER
-    nodes = {node["name"]: node for node in answer["nodes"]}
-    removed = [it["host"] for it in everyone if _is_removed(it, witness)]
-    existing = [it for it in members if it["node"]["was"] == "member" and it["host"] not in removed]
-    conflicts = _identity_problems(everyone)
-    problems = [*conflicts]
-    if not existing:
-        problems += _founding_problems(everyone, hosts, silent)
-    elif not any(it["node"]["has_settings"] for it in existing):
-        problems.append(
-            f"The node on {existing[0]['host']} was started with settings that are not in its "
-            "configuration file. Put them there, or set croncord_config_dir."
-        )
-    if needs_health and existing:
-        problems += _health_problems(existing, nodes, [it["item"] for it in others], removed)
-    founder = next((it for it in hosts if not it["is_worker"] and not existing), None)
-    ready = [it for it in existing if it["node"]["cluster"]]
-    if needs_health and holds_level and existing and not ready:
-        problems.append(
-            "The feature level cannot be held while no member is ready. First run site.yml with "
-            "the release that the hosts have."
-        )
-    contact = next(iter([*ready, *existing]), founder)
-    holders = [it for it in existing if it["node"]["secret_digest"]]
-    holder = min(holders, key=lambda it: not it["node"]["has_token"], default=contact)
-    elsewhere = sorted(nodes.keys() - {it["name"] for it in hosts}) if is_whole else []
+    """Describe the cluster. `others` are the croncord_info results of the members outside the play.
+
+    `is_whole`: the play has all hosts of the inventory. `needs_health`: it is an upgrade that
+    must not start while a member is missing. `holds_level`: croncord_hold_level is set.
+    """
+    cluster = _Cluster(hosts, others)
+    conflicts = _identity_problems(cluster.everyone)
+    if cluster.existing:
+        founder = None
+        contact: Host | None = cluster.contact()
+        holder = cluster.secret_holder() or contact
+        problems = cluster.settings_problems()
+        if needs_health:
+            problems += cluster.health_problems()
+            if holds_level and not cluster.ready:
+                problems.append(_CANNOT_HOLD_LEVEL)
+    else:
+        founder = contact = holder = cluster.founder()
+        problems = cluster.founding_problems()
+    # With --limit, a node that is not in the play may still be in the inventory.
+    elsewhere = cluster.names_outside_play() if is_whole else []
     return {
-        "problems": problems,
+        "problems": conflicts + problems,
         "conflicts": conflicts,
-        "notes": [f"{host} {_REMOVED}" for host in removed]
-        + [f"{name} {_ELSEWHERE}" for name in elsewhere],
+        "notes": _notes(cluster.removed, elsewhere),
         "founder": founder["host"] if founder else "",
-        "contact": _address(contact) if contact else {},
-        "holder": _address(holder) if holder else {},
-        "ready": [_address(it) for it in ready],
-        "removed": removed,
+        "contact": _address(contact),
+        "holder": _address(holder),
+        "ready": [_address(it) for it in cluster.ready],
+        "removed": cluster.removed,
         "elsewhere": elsewhere,
-        "level": answer["level"],
-        "nodes": nodes,
-        "turns": turns([it for it in hosts if it["host"] not in removed], answer["leader"]),
-        "secret_digests": sorted({it["node"]["secret_digest"] for it in existing} - {""}),
-        **_tls([it["node"] for it in existing if it["node"]["has_settings"]]),
+        "level": cluster.level,
+        "nodes": cluster.nodes,
+        "turns": turns(cluster.remaining_hosts(), cluster.leader),
+        "secret_digests": cluster.secret_digests(),
+        **_tls(cluster.configured_nodes()),
     }
 
 
-def _address(host: Host) -> dict[str, Any]:
+class _Cluster:
+    """The cluster that the hosts have, which may be none."""
+
+    def __init__(self, hosts: list[Host], others: list[dict[str, Any]]) -> None:
+        self._hosts, self._others = hosts, others
+        self.everyone = hosts + [_outside_host(it) for it in others if _was_inspected(it)]
+        # A worker may be compromised, so only members are asked about the cluster.
+        members = [it for it in self.everyone if not it["is_worker"]]
+        witness = _witness(members)
+        answer = witness["cluster"] if witness else _NO_ANSWER
+        self.leader, self.level = answer["leader"], answer["level"]
+        self.nodes = {node["name"]: node for node in answer["nodes"]}
+        self.removed = [it["host"] for it in self.everyone if _is_removed(it, witness)]
+        self.existing = [
+            it for it in members if it["node"]["was"] == "member" and it["host"] not in self.removed
+        ]
+        """The hosts that are members already, whether or not their node runs."""
+        self.ready = [it for it in self.existing if it["node"]["cluster"]]
+        """Those of them whose node has described the cluster."""
+
+    def founder(self) -> Host | None:
+        """Return the host that would create a new cluster: the first member in the play."""
+        return next((it for it in self._hosts if not it["is_worker"]), None)
+
+    def contact(self) -> Host:
+        """Return the existing member that gets the role's API requests."""
+        return self.ready[0] if self.ready else self.existing[0]
+
+    def secret_holder(self) -> Host | None:
+        """Return the member from which the role reads the cluster secret.
+
+        The first admin token is read in the same task, so a member that has both is preferred.
+        """
+        holders = [it for it in self.existing if it["node"]["secret_digest"]]
+        for holder in holders:
+            if holder["node"]["has_token"]:
+                return holder
+        return holders[0] if holders else None
+
+    def secret_digests(self) -> list[str]:
+        return sorted({it["node"]["secret_digest"] for it in self.existing} - {""})
+
+    def configured_nodes(self) -> list[dict[str, Any]]:
+        """Return `node` of each existing member whose settings are in its configuration file."""
+        return [it["node"] for it in self.existing if it["node"]["has_settings"]]
+
+    def remaining_hosts(self) -> list[Host]:
+        """Return the hosts of the play, except those that were removed from the cluster."""
+        return [it for it in self._hosts if it["host"] not in self.removed]
+
+    def names_outside_play(self) -> list[str]:
+        return sorted(self.nodes.keys() - {it["name"] for it in self._hosts})
+
+    def founding_problems(self) -> list[str]:
+        """Return why a new cluster, with a new secret and CA, must not be created."""
+        if unreachable := [it["item"] for it in self._others if not _was_inspected(it)]:
+            return [
+                (
+                    f"No host has a cluster, but Ansible cannot reach {', '.join(unreachable)}. A new "
+                    "cluster is created only if no member has one. Make all members reachable."
+                )
+            ]
+        if used := [it["host"] for it in self.everyone if it["node"]["was"]]:
+            return [
+                (
+                    f"{', '.join(used[:5])} belonged to a cluster, but no member in the inventory has "
+                    "its data. Add the members to the inventory. To create a new cluster, exclude the "
+                    "hosts that have data with --limit."
+                )
+            ]
+        if self.founder() is None:
+            return [
+                "Workers need a cluster, but no member has one. Include the members in this run."
+            ]
+        return []
+
+    def settings_problems(self) -> list[str]:
+        """Return a problem if no existing member has its settings in its configuration file."""
+        if self.configured_nodes():
+            return []
+        return [
+            (
+                f"The node on {self.existing[0]['host']} was started with settings that are not in its "
+                "configuration file. Put them there, or set croncord_config_dir."
+            )
+        ]
+
+    def health_problems(self) -> list[str]:
+        """Return why an upgrade must not restart the members."""
+        excused = self._excused_names()
+        causes = []
+        for other in self._others:
+            if other["item"] not in self.removed:
+                causes.append(f"{other['item']} is not in this run")
+        for member in self.existing:
+            if member["name"] not in excused and not member["node"]["is_ready"]:
+                causes.append(f"{member['host']} is not ready")
+        for name, node in self.nodes.items():
+            if node["role"] != "worker" and name not in excused and node["state"] == "down":
+                causes.append(f"{name} is down")
+        if not causes:
+            return []
+        return [
+            (
+                f"Cannot upgrade: {', '.join(causes)}. Restarting nodes while a member is missing puts "
+                "the quorum at risk. Start the missing member, remove it from the cluster, or set "
+                "croncord_force=true."
+            )
+        ]
+
+    def _excused_names(self) -> set[str]:
+        """Return the members that need not be healthy before an upgrade."""
+        # The upgrade repairs these before it restarts a ready member.
+        broken = {it["name"] for it in self.existing if it["node"]["needs_repair"]}
+        if not broken or self.nodes:
+            return broken
+        # No member has answered. Those that run may only lack a quorum without the broken ones.
+        return broken | {it["name"] for it in self.existing if it["node"]["is_active"]}
+
+
+def _was_inspected(result: dict[str, Any]) -> bool:
+    """Whether croncord_info described the host. False if it failed or the host is unreachable."""
+    return "was" in result
+
+
+def _outside_host(result: dict[str, Any]) -> Host:
+    """Return a member outside the play in the form of the play's hosts, without `batch`."""
+    return {
+        "host": result["item"],
+        "name": result["name"],
+        "is_worker": False,
+        "data_dir": result["data_dir"],
+        "node": result,
+    }
+
+
+def _witness(members: list[Host]) -> dict[str, Any] | None:
+    """Return `node` of the first member that has described its cluster."""
+    return next((it["node"] for it in members if it["node"]["cluster"]), None)
+
+
+def _notes(removed: list[str], elsewhere: list[str]) -> list[str]:
+    notes = [f"{host} {_REMOVED}" for host in removed]
+    return notes + [f"{name} {_ELSEWHERE}" for name in elsewhere]
+
+
+def _address(host: Host | None) -> dict[str, Any]:
+    if host is None:
+        return {}
     node = {key: host["node"][key] for key in ("program", "cluster_id")}
     return {"host": host["host"], "data_dir": host["data_dir"], **node}
 
@@ -117,51 +251,6 @@ def _identity_problems(everyone: list[Host]) -> list[str]:
     if twice := sorted(name for name, count in names.items() if count > 1):
         problems.append(f"Several hosts have the node name {twice[0]}. Set croncord_name.")
     return problems
-
-
-def _founding_problems(everyone: list[Host], hosts: list[Host], silent: list[str]) -> list[str]:
-    """Return why a new cluster, with a new secret and CA, must not be created."""
-    if silent:
-        return [
-            (
-                f"No host has a cluster, but Ansible cannot reach {', '.join(silent)}. A new cluster "
-                "is created only if no member has one. Make all members reachable."
-            )
-        ]
-    if used := [it["host"] for it in everyone if it["node"]["was"]]:
-        return [
-            (
-                f"{', '.join(used[:5])} belonged to a cluster, but no member in the inventory has its "
-                "data. Add the members to the inventory. To create a new cluster, exclude the hosts "
-                "that have data with --limit."
-            )
-        ]
-    if all(it["is_worker"] for it in hosts):
-        return ["Workers need a cluster, but no member has one. Include the members in this run."]
-    return []
-
-
-def _health_problems(
-    existing: list[Host], nodes: dict[str, Any], outside: list[str], removed: list[str]
-) -> list[str]:
-    # The upgrade repairs these before it restarts a ready member.
-    excused = {it["name"] for it in existing if it["node"]["needs_repair"]}
-    if excused and not nodes:  # the others may only lack a quorum
-        excused |= {it["name"] for it in existing if it["node"]["is_active"]}
-    existing = [it for it in existing if it["name"] not in excused]
-    members = [it for it in nodes.values() if it["role"] != "worker" and it["name"] not in excused]
-    causes = [f"{host} is not in this run" for host in outside if host not in removed]
-    causes += [f"{it['host']} is not ready" for it in existing if not it["node"]["is_ready"]]
-    causes += [f"{node['name']} is down" for node in members if node["state"] == "down"]
-    if not causes:
-        return []
-    return [
-        (
-            f"Cannot upgrade: {', '.join(causes)}. Restarting nodes while a member is missing puts the "
-            "quorum at risk. Start the missing member, remove it from the cluster, or set "
-            "croncord_force=true."
-        )
-    ]
 
 
 def _tls(members: list[dict[str, Any]]) -> dict[str, Any]:
