@@ -160,40 +160,79 @@ class Plan:
 
     def _inventory_settings(self) -> list[str]:
         """Apply the variables that stand for one setting each. Returns the managed settings."""
-        wanted, is_old = self._wanted, is_before(self._wanted["release"], 4)
-        contents = wanted["contents"] | ({} if self._is_worker else wanted["member_contents"])
-        if self._credential == "key":
-            contents["accept_secret_file"] = None
-        if contents["vault_ca"] and "-----BEGIN CERTIFICATE-----" not in contents["vault_ca"]:
-            self._problems.append(
-                "croncord_vault_ca_cert must contain a PEM certificate, not a path. Read the file "
-                "with lookup('file', PATH)."
-            )
+        contents = self._file_contents()
+        self._check_vault_ca(contents["vault_ca"])
+        # An empty content deletes the setting: `croncord_vault_ca_cert: ""` deletes `vault_ca`.
         given: dict[str, Any] = {key: None for key, it in contents.items() if it == ""}
         given |= self._variables()
-        for key, content in contents.items():
-            if content and not (is_old and key.startswith(SINCE_0_4)):
-                given[key] = self._path(FILES[key][0])
-                if key != "accept_secret_file" or self._credential == "secret":
-                    self._add_file(given[key], content, FILES[key][1])
-        if is_old:
-            asked = [key for key, it in (*given.items(), *contents.items()) if it]
-            self.omitted = sorted(key for key in asked if key.startswith(SINCE_0_4))
-            given = {key: it for key, it in given.items() if key not in self.omitted}
-            given |= {
-                key: None for key, it in FIXED_BEFORE_0_4.items() if str(given.get(key)) == str(it)
-            }
-        before = self._node["managed"]
-        if self._node["is_from_older_role"]:
-            known = {*wanted["settings"], *wanted["member_settings"], *contents, "peer", "role"}
-            before = [key for key in self._present if key in known or key.startswith("oidc_")]
-        self._settings |= dict.fromkeys(before)
-        runtime = (self._present | self._settings | given | self._extra).get("container_runtime")
-        if runtime in (None, "none"):  # these are often set for a whole group
+        if is_before(self._wanted["release"], 4):
+            given = self._before_0_4(given, contents)
+        else:
+            given |= self._add_setting_files(contents)
+        # What the role has set before is deleted, unless `given` sets it again below.
+        self._settings |= dict.fromkeys(self._managed_before(contents))
+        if not self._will_have_runtime(given):
+            # Volumes and networks are often set for a whole group, also for hosts without a runtime.
             given = {key: it for key, it in given.items() if not (it and key in _NEED_RUNTIME)}
         self._settings |= given
         # Without its address or certificate, a node would be cut off, so these are never just deleted.
         return sorted({*given, *self._extra} - {*_ADDRESSES, *_CERTIFICATE})
+
+    def _file_contents(self) -> dict[str, Any]:
+        """Return the inventory's content for each setting that names a file; None if it is unset."""
+        contents = dict(self._wanted["contents"])
+        if not self._is_worker:
+            contents |= self._wanted["member_contents"]
+        if self._credential == "key":  # a worker with a key of its own gets no cluster secret
+            contents["accept_secret_file"] = None
+        return contents
+
+    def _check_vault_ca(self, content: str | None) -> None:
+        if content and "-----BEGIN CERTIFICATE-----" not in content:
+            self._problems.append(
+                "croncord_vault_ca_cert must contain a PEM certificate, not a path. Read the file "
+                "with lookup('file', PATH)."
+            )
+
+    def _add_setting_files(self, contents: dict[str, Any]) -> dict[str, str]:
+        """Add a file for each content that is not empty. Returns the settings that name the files."""
+        paths = {}
+        for key, content in contents.items():
+            if not content:
+                continue
+            name, effect = FILES[key]
+            paths[key] = self._path(name)
+            if key == "accept_secret_file" and self._credential != "secret":
+                continue  # it is a cluster secret, and this worker's credentials stay as they are
+            self._add_file(paths[key], content, effect)
+        return paths
+
+    def _before_0_4(self, given: dict[str, Any], contents: dict[str, Any]) -> dict[str, Any]:
+        """Add the files of a release before 0.4, and return its settings, without those it lacks."""
+        supported = {key: it for key, it in contents.items() if not key.startswith(SINCE_0_4)}
+        given = given | self._add_setting_files(supported)
+        asked = [key for key, it in (*given.items(), *contents.items()) if it]
+        self.omitted = sorted(key for key in asked if key.startswith(SINCE_0_4))
+        given = {key: it for key, it in given.items() if key not in self.omitted}
+        for key, fixed in FIXED_BEFORE_0_4.items():
+            # The release would reject `run_jobs = true`, although it runs jobs anyway.
+            if str(given.get(key)) == str(fixed):
+                given[key] = None
+        return given
+
+    def _managed_before(self, contents: dict[str, Any]) -> list[str]:
+        """Return the settings that an earlier playbook run has set on this host."""
+        if not self._node["is_from_older_role"]:
+            return list(self._node["managed"])
+        # The older role kept no list of them, so every setting that has a variable counts.
+        wanted = self._wanted
+        known = {*wanted["settings"], *wanted["member_settings"], *contents, "peer", "role"}
+        return [key for key in self._present if key in known or key.startswith("oidc_")]
+
+    def _will_have_runtime(self, given: dict[str, Any]) -> bool:
+        """Whether the node has a container runtime once all changes are applied."""
+        settings = self._present | self._settings | given | self._extra
+        return settings.get("container_runtime") not in (None, "none")
 
     def _variables(self) -> dict[str, Any]:
         wanted = self._wanted
