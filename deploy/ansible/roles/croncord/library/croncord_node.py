@@ -175,12 +175,7 @@ class Node:
 
     def run(self) -> dict[str, Any]:
         params, unit = self._module.params, unit_state(self._module)
-        restarts = not self._is_new and bool(
-            params["install"]
-            or self._changes_user
-            or any(file.effect == "restart" for file in self._pending)
-            or self._is_stale(unit)
-        )
+        restarts = self._needs_restart(unit)
         must_enable = not self._is_new and unit["UnitFileState"] != "enabled"
         is_incomplete = must_enable or self._lacks_backup_dir()
         result = {
@@ -191,16 +186,29 @@ class Node:
         }
         if self._module.check_mode or not result["changed"]:
             return result
-        if restarts:
-            is_member = (self._data_dir / "raft/journal").exists()
-            is_ready = is_member and is_working(self._module, self._data_dir, is_worker=False)
-            # Members that are not ready start together, because none is ready without a quorum.
-            if not params["is_turn"] and (is_ready or self._plan["is_or_was_worker"]):
-                return {**result, "changed": False, "needs_turn": True}
-            if is_ready:
-                self._prepare_cluster()
+        if not restarts:
+            self._apply()
+            return {**result, "user_meaning": self._reload()}
+        is_ready_member = self._is_ready_member()
+        # Members that are not ready start together, because none is ready without a quorum.
+        restarts_in_turn = is_ready_member or self._plan["is_or_was_worker"]
+        if restarts_in_turn and not params["is_turn"]:
+            return {**result, "changed": False, "needs_turn": True}
+        if is_ready_member:
+            self._prepare_cluster()
         self._apply()
-        return {**result, "user_meaning": self._restart() if restarts else self._reload()}
+        return {**result, "user_meaning": self._restart()}
+
+    def _needs_restart(self, unit: dict[str, str]) -> bool:
+        if self._is_new:  # `cluster init` or `join` starts it
+            return False
+        if self._module.params["install"] or self._changes_user:
+            return True
+        return any(file.effect == "restart" for file in self._pending) or self._is_stale(unit)
+
+    def _is_ready_member(self) -> bool:
+        is_member = (self._data_dir / "raft/journal").exists()
+        return is_member and is_working(self._module, self._data_dir, is_worker=False)
 
     def _is_stale(self, unit: dict[str, str]) -> bool:
         """Compare times, so that the next playbook run completes an interrupted one."""
