@@ -68,20 +68,25 @@ def delete_node(data_dir: Path, config_dir: Path) -> tuple[bool, list[Path]]:
 def clear(directory: Path, own: list[Path]) -> bool:
     """Delete CronCord's files, and the directory if it is CronCord's. Returns whether any existed."""
     # A node may have been set up in /etc or in someone's home directory.
-    is_own = "croncord" in directory.name
-    found = [it for it in (*own, *(_entries(directory) if is_own else ())) if os.path.lexists(it)]
-    for path in found:
-        delete(path)
-    if not is_own:
-        return bool(found)
+    if "croncord" not in directory.name:
+        return _delete_existing(own)
+    deleted = _delete_existing([*own, *_entries(directory)])
     try:
         directory.rmdir()
     except OSError as error:
         # A mount point stays, as does a link to the directory.
         if error.errno not in (errno.ENOENT, errno.EBUSY, errno.ENOTEMPTY, errno.ENOTDIR):
             raise
-        return bool(found)
+        return deleted
     return True
+
+
+def _delete_existing(paths: list[Path]) -> bool:
+    """Return whether any of them existed."""
+    found = [it for it in paths if os.path.lexists(it)]
+    for path in found:
+        delete(path)
+    return bool(found)
 
 
 def _entries(directory: Path) -> list[Path]:
