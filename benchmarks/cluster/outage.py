@@ -100,10 +100,9 @@ def recorded_times(node: FleetNode, job: str) -> list[float]:
         cursor = f"&cursor={page['next_cursor']}"
 
 
-def measure(nodes: ClockFleet, options: argparse.Namespace) -> None:
-    witness = nodes.directory / "witness"
-    names = [f"job-{number:04}" for number in range(options.jobs)]
-    first = math.ceil((time.time() + NEXT_DUE_SECONDS) / 60) * 60 - 3600 * options.hours
+def create_jobs(nodes: ClockFleet, names: list[str], witness: Path, hours: int) -> range:
+    """Create jobs that began `hours` ago. Returns the scheduled times that the outage covers."""
+    first = math.ceil((time.time() + NEXT_DUE_SECONDS) / 60) * 60 - 3600 * hours
     job = {
         "schedule": f"{first // 60 % 5}-59/5 * * * *",
         "start_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(first)),
@@ -115,7 +114,21 @@ def measure(nodes: ClockFleet, options: argparse.Namespace) -> None:
         names,
         lambda it, name: it.raw("POST", "/api/v1/jobs", job | {"name": name}),
     )
-    late = range(first, first + 3600 * options.hours, PERIOD_SECONDS)
+    return range(first, first + 3600 * hours, PERIOD_SECONDS)
+
+
+def check_records(nodes: ClockFleet, names: list[str], late: range) -> None:
+    """Print for each member how many jobs of a sample have one record for each late time."""
+    sample = names[:: math.ceil(len(names) / JOBS_CHECKED)]
+    for node in nodes.alive():
+        whole = sum(recorded_times(node, name)[: len(late)] == [*late] for name in sample)
+        echo(f"{node.name}: {whole} of {len(sample)} checked jobs have one record for each time")
+
+
+def measure(nodes: ClockFleet, options: argparse.Namespace) -> None:
+    witness = nodes.directory / "witness"
+    names = [f"job-{number:04}" for number in range(options.jobs)]
+    late = create_jobs(nodes, names, witness, options.hours)
     expected = len(names) * (len(late) - 1)  # the newest is caught up
     for node in nodes.nodes:
         node.stop()
@@ -154,10 +167,7 @@ def measure(nodes: ClockFleet, options: argparse.Namespace) -> None:
     echo(
         f"further terms: {led_term(follower) - term}; started twice: {twice}; memory: {memory:.0f} MiB"
     )
-    sample = names[:: math.ceil(len(names) / JOBS_CHECKED)]
-    for node in nodes.alive():
-        whole = sum(recorded_times(node, name)[: len(late)] == [*late] for name in sample)
-        echo(f"{node.name}: {whole} of {len(sample)} checked jobs have one record for each time")
+    check_records(nodes, names, late)
 
 
 def main() -> None:

@@ -145,11 +145,13 @@ class _Tab:
 
     def _update(self, parts: list[Any]) -> None:
         """Take a response, in which a pair of numbers stands for a range of the known parts."""
-        self._hashes = [
-            each
-            for part in parts
-            for each in (self._hashes[slice(*part)] if isinstance(part, list) else [part["hash"]])
-        ]
+        hashes: list[str] = []
+        for part in parts:
+            if isinstance(part, list):
+                hashes += self._hashes[slice(*part)]
+            else:
+                hashes.append(part["hash"])
+        self._hashes = hashes
 
     async def _pulse(self) -> None:
         while True:

@@ -82,6 +82,18 @@ def _as_text(row: str, result: Result, seconds: float) -> str:
     return f"\n{'':<13}".join(filter(None, lines))
 
 
+def _measure_size(report: Report, size: str, rows: list[str], options: argparse.Namespace) -> None:
+    """Measure the rows on a year-old cluster of one size."""
+    with contextlib.ExitStack() as stack:
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="croncord-scale-")))
+        data = YearOldCluster.generate((options.data or scratch).resolve() / size, SIZES[size])
+        report.heading(f"{len(data.state.jobs):,} jobs and {data.run_count:,} run records")
+        gc.freeze()  # a collection of the state would stall the simulated clients
+        bench = Bench(data, scratch, stack, options.seconds)
+        for row in rows:
+            report.measure(row, size, partial(SIZED_ROWS[row], bench))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     rows = [*SIZED_ROWS, *OTHER_ROWS]
@@ -92,18 +104,9 @@ def main() -> int:
     parser.add_argument("--json", action="store_true", help="print one JSON object per line")
     options = parser.parse_args()
     report = Report(as_json=options.json)
-    sized = [row for row in SIZED_ROWS if row in options.only]
-    for size in options.size if sized else ():
-        with contextlib.ExitStack() as stack:
-            scratch = Path(
-                stack.enter_context(tempfile.TemporaryDirectory(prefix="croncord-scale-"))
-            )
-            data = YearOldCluster.generate((options.data or scratch).resolve() / size, SIZES[size])
-            report.heading(f"{len(data.state.jobs):,} jobs and {data.run_count:,} run records")
-            gc.freeze()  # a collection of the state would stall the simulated clients
-            bench = Bench(data, scratch, stack, options.seconds)
-            for row in sized:
-                report.measure(row, size, partial(SIZED_ROWS[row], bench))
+    if sized := [row for row in SIZED_ROWS if row in options.only]:
+        for size in options.size:
+            _measure_size(report, size, sized, options)
     if others := [row for row in OTHER_ROWS if row in options.only]:
         report.heading("New clusters")
     with tempfile.TemporaryDirectory(prefix="croncord-scale-") as place:
