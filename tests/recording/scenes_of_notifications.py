@@ -194,3 +194,30 @@ def alarms() -> Scene:
     told.wait(60)
     alarm((), (deleted.id,))
     return told
+
+
+@scene
+def a_success_ends_a_late_alert() -> Scene:
+    """A backfill does not. A job that does not notify of being late sends no recovery."""
+    cluster = listened("chat")
+    for name, on in (("late", ("late", "recovery")), ("quiet", ("recovery",))):
+        job = cluster.job(name, expect_within_seconds=10, notify=Notify(on=on))
+        cluster.wait(11)
+        cluster.do(RaiseAlarms, late=(job.id,))
+        cluster.do(Backfill, job_id=job.id, backfill_id="old", ticks=(NOON,))
+        cluster.finish(cluster.start(*cluster.state.runs_of_job(job.id)))
+        cluster.finish(cluster.start(cluster.run(job)))
+    assert [it.notice.kind for it in cluster.state.deliveries.values()] == ["late", "recovery"]
+    return cluster
+
+
+@scene
+def the_end_of_a_run_leaves_another_run_too_long() -> Scene:
+    cluster = listened("chat")
+    job = cluster.job("a", overlap="allow", notify=Notify(too_long_seconds=10))
+    first, second = (cluster.start(cluster.run(job, key)) for key in "ab")
+    cluster.wait(11)
+    cluster.do(RaiseAlarms, too_long=(first.id, second.id))
+    cluster.finish(first)
+    assert cluster.state.watches[job.id].long_runs == (second.id,)
+    return cluster

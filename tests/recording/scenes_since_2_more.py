@@ -2,15 +2,17 @@
 
 from datetime import timedelta
 
-from croncord.domain.auth.credentials import JobAddress, Link
+from croncord.domain.auth.credentials import JobAddress, Link, User
 from croncord.domain.calendar_model import CalendarSource, CalendarSpec
 from croncord.domain.model import Dependency, Job, Retries, Target
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import GivenSecret
 from croncord.state.auth.sessions import EndAllSessions, EndSession, PutLink
+from croncord.state.auth.users import PutUser
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.clock import NextTick, RescheduleJobs
+from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.deliveries import (
@@ -19,13 +21,16 @@ from croncord.state.notifications.deliveries import (
     SendReport,
     SendTest,
 )
+from croncord.state.notifications.timed_alerts import Deadline, RaiseAlarms
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.secrets import Reseal, Resealed
 from croncord.state.webhooks import PutJobAddress
 from croncord.state.workflows.reruns import ContinueFlow
-from tests.recording.scene import NOON, Scene, scene
+from tests.recording.scene import NOON, Scene, node, scene
 from tests.recording.scenes_of_notifications import listened
 from tests.recording.scenes_of_runs import lost
 
@@ -173,3 +178,113 @@ def a_notice_is_given_up() -> Scene:
         told.do(RecordDeliveries, results=(result,))
     told.do(SendReport, term=0, due=told.now, text="the week")
     return told
+
+
+@scene
+def outdated_next_times_are_ignored_when_the_clock_is_set_back() -> Scene:
+    """One job was edited and one deleted. A timer is set back twice."""
+    cluster = Scene()
+    start = cluster.now
+    cluster.wait(7200)
+    job = cluster.job("edited", expect_within_seconds=60)
+    cluster.job("edited", expect_within_seconds=90)
+    cluster.finish(cluster.start(cluster.run(cluster.job("no-timer"))), RunState.FAILED)
+    ticks = tuple(NextTick(job_id=it, job_version=1, next_due=None) for it in (job.id, "id-gone"))
+    for hours in (1, 0):
+        cluster.now = start + hours * HOUR
+        assert not cluster.do(RescheduleJobs, noticed_at=cluster.now, jobs=ticks).value
+        cluster.wait(10)
+        cluster.finish(cluster.start(cluster.run(job)))
+    return cluster
+
+
+def add_requester(cluster: Scene) -> None:
+    """Create the user of all requests, whose permission a delayed run needs from feature level 4."""
+    cluster.do(PutUser, user=User(name="ada", role="admin", password="", created_at=cluster.now))
+
+
+@scene
+def an_approved_delayed_run_keeps_its_time_and_its_version() -> Scene:
+    """The approval covers no other request."""
+    cluster = Scene()
+    add_requester(cluster)
+    job, due = cluster.job("deploy", approver="admin"), cluster.now + HOUR / 2
+    run, other = cluster.run(job, run_at=due), cluster.run(job, "other")
+    cluster.do(DecideApproval, by="user:bob", run_id=run.id, is_approved=True)
+    assert cluster.look(run.id).due_at == due
+    assert cluster.look(other.id).awaits_approval
+    cluster.job("deploy", approver="admin", timeout_seconds=5)
+    cluster.now = due
+    cluster.do(BeginLaterRuns, run_ids=(run.id,))
+    assert cluster.state.open_runs[run.id].job_version == job.version
+    return cluster
+
+
+@scene
+def only_a_waiting_run_can_be_approved() -> Scene:
+    """One run needs no approval, and the request of the other has expired."""
+    cluster = Scene()
+    plain = cluster.run(cluster.job("plain"))
+    expired = cluster.run(cluster.job("deploy", approver="admin"))
+    cluster.conclude(expired, RunState.SKIPPED, Reason.EXPIRED)
+    for run in (plain, expired):
+        assert cluster.do(DecideApproval, by="user:bob", run_id=run.id, is_approved=True).refusal
+    return cluster
+
+
+@scene
+def an_unapproved_run_does_not_miss_a_node_that_is_down() -> Scene:
+    cluster = Scene()
+    cluster.do(MarkNodes, down=("n3",))
+    job = cluster.job("deploy", approver="admin", target=Target(every_node=True))
+    cluster.run(job)
+    assert len(cluster.state.runs_of_job(job.id)) == 3
+    return cluster
+
+
+@scene
+def the_run_of_a_deleted_job_has_no_deadline() -> Scene:
+    cluster = Scene()
+    run = cluster.start(cluster.run(cluster.job("a", must_end_by="1m")))
+    cluster.do(DeleteJob, job_id=run.job_id)
+    assert not cluster.do(RaiseAlarms, deadlines=(Deadline(run_id=run.id, at=cluster.now),)).value
+    return cluster
+
+
+@scene
+def a_join_does_not_wait_for_an_unrelated_step() -> Scene:
+    """Its two upstream jobs have the same upstream job. The second reports after its loss."""
+    cluster = Scene()
+    run = cluster.run(cluster.job("a"))
+    for name in ("left", "right", "unrelated"):
+        cluster.job(name, after=(Dependency(job="a"),))
+    cluster.finish(cluster.start(run))
+    left, right = (cluster.start(*cluster.state.runs_of_job(it)) for it in ("id-left", "id-right"))
+    cluster.conclude(right, RunState.LOST, Reason.NODE_DOWN)
+    after = Dependency(job="left"), Dependency(job="right")
+    join = cluster.job("join", after=after, after_mode="all")
+    cluster.finish(left)
+    assert cluster.finish(right).reconnected
+    assert cluster.state.runs_of_job(join.id)
+    return cluster
+
+
+@scene
+def a_user_confirms_the_kill_of_a_lost_run_only_below_level_4() -> Scene:
+    cluster = Scene()
+    run = cluster.start(cluster.run(cluster.job("a")))
+    cluster.do(RequestKill, run_id=run.id)
+    cluster.conclude(run, RunState.LOST, Reason.NODE_DOWN)
+    result = RunResult(run_id=run.id, attempt=1, state=RunState.KILLED, finished_at=cluster.now)
+    cluster.do(FinishRuns, node=run.node, results=(result,))
+    assert bool(cluster.look(run.id).kill.confirmed_at) == (cluster.LEVEL < 4)
+    return cluster
+
+
+@scene
+def a_reboot_starts_no_job_that_runs_only_on_join() -> Scene:
+    cluster = Scene(node("n1", boot="first"))
+    cluster.job("a", target=Target(on_join=True))
+    cluster.do(PutNode, node=node("n1", boot="second"))
+    assert not cluster.state.open_runs
+    return cluster

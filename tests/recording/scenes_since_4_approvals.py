@@ -2,7 +2,7 @@
 
 from croncord.domain.auth.credentials import Grant, JobAddress, Token, User
 from croncord.domain.model import Dependency, Parameter, Target
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
 from croncord.state.auth.users import PutUser
@@ -12,6 +12,7 @@ from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.webhooks import PutJobAddress
 from tests.recording.scene import MINUTE, Scene, scene
+from tests.recording.scenes_since_2_more import add_requester
 
 
 def _active(cluster: Scene, name: str) -> Run:
@@ -114,4 +115,17 @@ def a_token_counts_as_its_owners() -> Scene:
     run = cluster.run(cluster.job("deploy", approver="admin"), by="token:second")
     for name in ("ada", "bob", "cy"):
         cluster.do(DecideApproval, by=f"user:{name}", run_id=run.id, is_approved=True)
+    return cluster
+
+
+@scene
+def a_delayed_run_with_a_removed_parameter_asks_for_no_approval() -> Scene:
+    cluster = Scene()
+    add_requester(cluster)
+    job = cluster.job("deploy", parameters=(Parameter(name="AMOUNT"),))
+    run = cluster.run(job, run_at=cluster.now + MINUTE, environment={"AMOUNT": "9"})
+    cluster.job("deploy", approver="admin")
+    cluster.wait(60)
+    [row] = cluster.do(BeginLaterRuns, run_ids=(run.id,)).rows
+    assert (row.state, row.reason) == (RunState.SKIPPED, Reason.START_FAILED)
     return cluster

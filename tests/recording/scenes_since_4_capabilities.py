@@ -25,3 +25,15 @@ def nodes_without_a_capability_lose_unclaimed_runs() -> Scene:
     cluster.do(PutNode, node=node("n3"))
     cluster.run(boxed, "again")
     return cluster
+
+
+@scene
+def an_unapproved_run_misses_no_node_for_a_capability() -> Scene:
+    """The node may get the capability before the approval."""
+    cluster = Scene(node("n1", capabilities=("containers",)), node("n2"))
+    fields = {"target": Target(every_node=True), "container": Container(image="busybox")}
+    job = cluster.job("a", approver="admin", **fields)
+    cluster.run(job)
+    assert all(it.awaits_approval for it in cluster.state.runs_of_job(job.id))
+    assert not cluster.state.recent
+    return cluster

@@ -65,3 +65,22 @@ def external_runs_time_out() -> Scene:
     cluster.do(WithdrawJobAddress, job_id=job.id, address_id="host")
     cluster.do(CheckExternalRuns, checks=checks)
     return cluster
+
+
+@scene
+def a_result_without_a_start_gets_its_own_record() -> Scene:
+    """Only a ping without a run ID, while no run is active, uses a start from below level 4."""
+    cluster = Scene()
+    job = cluster.job("dump")
+    url = _ping_url(cluster, job)
+    begun_at = cluster.now
+    address = msgspec.structs.replace(*cluster.state.addresses[job.id], begun_at=begun_at)
+    cluster.begin_with(addresses={job.id: (address,)})
+    cluster.wait(10)
+    assert cluster.do(RecordPing, **url, event="success").value.started_at == begun_at
+    for _ in range(2):
+        cluster.wait(86400)
+        assert cluster.do(RecordPing, **url, event="success", rid="a").rows
+    cluster.do(RecordPing, **url, event="start", rid="b")
+    assert cluster.do(RecordPing, **url, event="failure").value.started_at is None
+    return cluster

@@ -18,3 +18,12 @@ def a_job_fails_on_one_node_and_recovers() -> Scene:
         cluster.tick(job, state=RunState.SKIPPED, reason=Reason.OVERLAP)
         cluster.wait(1)
     return cluster
+
+
+@scene
+def a_node_that_has_left_gives_no_result() -> Scene:
+    cluster = Scene()
+    job = cluster.job("a", target=Target(every_node=True))
+    cluster.conclude(cluster.run(job, node="n1"), RunState.SKIPPED, Reason.NODE_LEFT)
+    assert cluster.state.result_of(job.id).worst is None
+    return cluster

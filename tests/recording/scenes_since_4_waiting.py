@@ -2,10 +2,12 @@
 
 from datetime import date, timedelta
 
-from croncord.domain.model import WaitCondition
+from croncord.domain.model import JobSpec, WaitCondition
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay
+from croncord.state.jobs import PutJob
+from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.waiting.commands import (
     BeginWaits,
     ExpireWaits,
@@ -15,8 +17,9 @@ from croncord.state.waiting.commands import (
     WaitPlan,
 )
 from croncord.state.waiting.date_results import DateResult
-from tests.recording.scene import Scene, scene
+from tests.recording.scene import MINUTE, Scene, scene
 from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_since_2_more import add_requester
 
 DAY = date(2025, 12, 31)
 
@@ -56,4 +59,31 @@ def a_wait_is_released_or_expires() -> Scene:
     cluster.do(ExpireWaits, run_ids=tuple(run.id for run in (released, *runs)))
     cluster.do(ReleaseRun, run_id=runs[0].id)
     cluster.run(cluster.state.job_named("miss"), is_released=True)
+    return cluster
+
+
+@scene
+def jobs_cannot_wait_for_each_other() -> Scene:
+    cluster = Scene()
+    cluster.job("load")
+    cluster.job("report", wait_for=(WaitCondition(job="load"),))
+    spec = JobSpec(name="load", script="true\n", wait_for=(WaitCondition(job="report"),))
+    assert (
+        cluster.do(PutJob, job_id="id-load", spec=spec, next_due=None).refusal.field == "wait_for"
+    )
+    return cluster
+
+
+@scene
+def a_delayed_run_waits_for_the_edited_conditions_unless_it_was_released() -> Scene:
+    cluster = Scene()
+    add_requester(cluster)
+    job, due = cluster.job("load", wait_for=(WaitCondition(file="/in/a"),)), cluster.now + MINUTE
+    waits = cluster.run(job, "waits", run_at=due)
+    released = cluster.run(job, "released", run_at=due, is_released=True)
+    cluster.job("load", wait_for=(WaitCondition(file="/in/b"),))
+    cluster.wait(60)
+    cluster.do(BeginLaterRuns, run_ids=(waits.id, released.id))
+    assert [it.file for it in cluster.look(waits.id).wait.conditions] == ["/in/b"]
+    assert not cluster.state.open_runs[released.id].is_waiting
     return cluster

@@ -3,13 +3,14 @@
 import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
-from croncord.domain.model import Dependency, Parameter, Target
+from croncord.domain.model import Dependency, ExitCodes, Parameter, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.record import GivenSecret, Run
+from croncord.domain.runs.record import GivenSecret, Run, WorkflowState
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.jobs import PauseJob, PutJob
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.webhooks import PutJobAddress
+from croncord.state.workflows.joins import with_end
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.recording.scene import Scene, scene
 
@@ -109,4 +110,59 @@ def requests_are_refused_for_a_reused_key_or_a_pause() -> Scene:
     cluster.conclude(run, RunState.SKIPPED, Reason.OUTSIDE_DATES)
     cluster.do(PauseJob, job_id=job.id, paused=True)
     cluster.run(job, "paused", address_id="w")
+    return cluster
+
+
+@scene
+def a_resume_brings_back_the_results_that_a_join_needs() -> Scene:
+    """They are ignored if the state still has its own."""
+    cluster = Scene()
+    cluster.run(cluster.job("a"))
+    cluster.job("b", after=_after("a"))
+    first, failed = _end(cluster, "a"), _end(cluster, "b", RunState.FAILED)
+    join = cluster.job("join", after=_after("a", "b"), after_mode="all")
+    assert not cluster.state.flows
+    for state in (RunState.FAILED, RunState.SUCCEEDED):
+        ends = WorkflowState(ends={it.job_id: with_end(None, [it]) for it in (first, failed)})
+        same = ("job_id", "flow", "nominal_time", "upstream", "inherited")
+        fields = {name: getattr(failed, name) for name in same}
+        cluster.do(ContinueFlow, failed_run=failed.id, ends=ends, **fields)
+        failed = _end(cluster, "b", state)
+    assert cluster.state.runs_of_job(join.id)
+    return cluster
+
+
+@scene
+def waiting_joins_follow_their_edits() -> Scene:
+    """Of four that wait for the second path, one is deleted and one is no longer a join."""
+    cluster = Scene()
+    cluster.run(cluster.job("a"))
+    cluster.job("slow", after=_after("a"))
+    cluster.job("b", after=_after("a", "slow"))
+    for name in ("kept", "deleted", "plain", "other"):
+        cluster.job(name, after=_after("b"), after_mode="all")
+    first = _end(cluster, "a")
+    _end(cluster, "b")
+    assert len(cluster.state.flows[first.flow_id].waiting) == 4
+    cluster.do(DeleteJob, job_id="id-deleted")
+    cluster.job("plain")
+    _end(cluster, "slow")
+    _end(cluster, "b")
+    assert {it.job for it in cluster.state.open_runs.values()} == {"kept", "other"}
+    return cluster
+
+
+@scene
+def a_step_on_the_same_node_gets_a_record_when_it_is_not_needed() -> Scene:
+    """One node has left, and one has nothing to do. A step for all nodes gets no record."""
+    cluster = Scene()
+    first = cluster.job("a", target=EVERY_NODE, exit_codes=ExitCodes(nothing=(99,)))
+    step = cluster.job("b", after=_after("a"), target=EVERY_NODE)
+    cluster.job("c", after=_after("a"))
+    cluster.run(first)
+    left, idle, _ = cluster.state.in_order(cluster.state.runs_of_job(first.id))
+    cluster.conclude(left, RunState.SKIPPED, Reason.NODE_LEFT)
+    cluster.finish(cluster.start(idle, idle.target), RunState.FAILED, exit_code=99)
+    reasons = {it.reason for it in cluster.state.recent[step.id]}
+    assert reasons == {Reason.NODE_LEFT, Reason.NOTHING_TO_DO}
     return cluster

@@ -55,3 +55,17 @@ def nothing_to_do_after_a_failure_is_a_warning() -> Scene:
     rerun = cluster.do(ContinueFlow, failed_run=run.id, **same).value
     cluster.finish(cluster.start(rerun), RunState.FAILED, exit_code=99)
     return cluster
+
+
+@scene
+def an_omitted_last_step_gets_no_record() -> Scene:
+    """No later step could start from it, although the first step has done work."""
+    cluster = Scene()
+    first = cluster.job("prepare")
+    orders = cluster.job("orders", after=after("prepare"), exit_codes=CODES)
+    last = cluster.job("publish", after=after("orders"))
+    cluster.finish(cluster.start(cluster.run(first)))
+    run = cluster.start(*cluster.state.runs_of_job(orders.id))
+    assert cluster.finish(run, RunState.FAILED, exit_code=99).needs_cleanup
+    assert last.id not in cluster.state.recent
+    return cluster

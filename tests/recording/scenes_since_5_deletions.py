@@ -14,6 +14,7 @@ from croncord.state.sources.managed_jobs import RecordChange
 from croncord.state.sources.table import SOURCES
 from tests.recording.scene import Scene, scene
 from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_since_4_pings import _ping_url
 
 
 def restore(cluster: Scene, job, **fields) -> None:
@@ -79,4 +80,20 @@ def another_source_adopts_a_job_only_by_naming_its_source() -> Scene:
         )
     cluster.do(DeleteJob, by="source:west", job_id=job.id)
     restore(cluster, job)
+    return cluster
+
+
+@scene
+def only_a_restore_brings_back_the_ping_urls_of_a_deleted_job() -> Scene:
+    """A new job with the same ID starts without them."""
+    cluster = Scene()
+    job = cluster.job("a")
+    _ping_url(cluster, job)
+    cluster.do(DeleteJob, job_id=job.id)
+    restore(cluster, job)
+    assert cluster.state.addresses[job.id]
+    cluster.do(DeleteJob, job_id=job.id)
+    cluster.job("a")
+    assert not cluster.state.addresses
+    assert not cluster.state.deleted_jobs
     return cluster

@@ -9,6 +9,7 @@ from croncord.state.waiting.commands import BeginWaits, WaitPlan
 from croncord.state.waiting.file_conditions import Finding, ReportFiles
 from croncord.state.waiting.lost_files import ChangedFiles, ReportChangedFiles, UnpinRuns
 from croncord.state.waiting.used_files import USED_KEPT, UsedFiles, used_files
+from croncord.state.workflows.reruns import ContinueFlow
 from tests.recording.scene import Scene, scene
 
 DAY = date(2025, 12, 31)
@@ -112,4 +113,42 @@ def a_wait_gets_the_next_date_before_its_file() -> Scene:
         cluster.do(BeginWaits, plans=(plan,))
         assert find(cluster, run, 1).is_waiting == (day == DAY)
     assert cluster.look(run.id).business_date > DAY
+    return cluster
+
+
+@scene
+def the_file_of_a_rerun_is_reserved_for_it() -> Scene:
+    """A new run gets another file, or the same path on another node."""
+    cluster = Scene()
+    job = cluster.job("load", wait_for=NEW, overlap="allow")
+    failed = cluster.finish(
+        cluster.start(find(cluster, cluster.run(job), 1), "n1"), RunState.FAILED
+    )
+    same = {"job_id": job.id, "flow": failed.flow_id, "nominal_time": failed.nominal_time}
+    files = {failed.id: failed.wait.new_file}
+    cluster.do(ContinueFlow, failed_run=failed.id, new_files=files, **same)
+    first, second = cluster.run(job, "first"), cluster.run(job, "second")
+    assert find(cluster, first, 2).is_waiting
+    cluster.start(find(cluster, first, 2, path="/in/a/2"), "n1")
+    assert not find(cluster, second, 2, "n2").is_waiting
+    cluster.start(second, "n2")
+    assert not find(cluster, cluster.run(job), 3, "n2").is_waiting
+    return cluster
+
+
+@scene
+def a_rerun_that_lacks_another_file_reserves_none() -> Scene:
+    cluster = Scene()
+    job = cluster.job("load", wait_for=NEW)
+    failed = cluster.finish(
+        cluster.start(find(cluster, cluster.run(job), 1), "n1"), RunState.FAILED
+    )
+    run = cluster.run(job)
+    cluster.job("load", wait_for=(WaitCondition(file="/in/ready"), *NEW))
+    same = {"job_id": job.id, "flow": failed.flow_id, "nominal_time": failed.nominal_time}
+    files = {failed.id: failed.wait.new_file}
+    cluster.do(ContinueFlow, failed_run=failed.id, new_files=files, **same)
+    plan = WaitPlan(run_id=run.id, business_date=DAY, days=(None,), until=None)
+    cluster.do(BeginWaits, plans=(plan,))
+    assert not find(cluster, run, 2).is_waiting
     return cluster

@@ -2,6 +2,7 @@
 
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.state.runs.results import FinishRuns, RunResult
 from tests.recording.scene import Scene, scene
 from tests.recording.scenes_of_notifications import listened
 
@@ -33,4 +34,20 @@ def a_run_that_its_node_declines_is_skipped() -> Scene:
     run = cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
     cluster.wait(600)
     cluster.finish(cluster.start(run), RunState.KILLED, **declined)
+    return cluster
+
+
+@scene
+def a_lost_run_is_retried_after_its_node_reports_a_failure() -> Scene:
+    """It is not if a user closes it as failed."""
+    cluster = Scene()
+    for name, by, expected in (
+        ("node", "", RunState.PENDING),
+        ("user", "user:ada", RunState.FAILED),
+    ):
+        run = cluster.start(cluster.run(cluster.job(name, retries=Retries(count=1))))
+        cluster.conclude(run, RunState.LOST, Reason.NODE_DOWN)
+        result = RunResult(run_id=run.id, attempt=1, state=RunState.FAILED, finished_at=cluster.now)
+        cluster.do(FinishRuns, node=run.node, by=by, results=(result,))
+        assert cluster.look(run.id).state is expected
     return cluster
