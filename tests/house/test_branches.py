@@ -1,0 +1,95 @@
+"""Functions stay plain: few branches, and none hidden in a loop's header or in another condition."""
+
+import ast
+
+import pytest
+
+from tests import ROOT
+from tests.house.test_replicated_state import LINE
+from tests.house.test_structure import MODULES, is_in
+
+LIMIT = 20
+LIMIT_ON_THE_PATH_OF_A_RUN = 15
+PATH_OF_A_RUN = ("croncord.scheduler", "croncord.node.agent")
+"""Together with the replicated files."""
+
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+LOOPS = (ast.For, ast.AsyncFor, ast.comprehension)
+
+
+def own_branches(node):
+    match node:
+        case ast.BoolOp():
+            return len(node.values) - 1
+        case ast.comprehension():
+            return 1 + len(node.ifs)
+        case ast.If() | ast.IfExp() | ast.ExceptHandler() | ast.match_case():
+            return 1
+        case ast.For() | ast.AsyncFor() | ast.While():
+            return 1
+    return 0
+
+
+def branches(function):
+    return 1 + sum(own_branches(node) for node in ast.walk(function))
+
+
+def has_conditional(node):
+    """Whether it contains `a if b else c`. A lambda, such as a sort key, is a function of its own."""
+    if isinstance(node, ast.IfExp):
+        return True
+    if isinstance(node, ast.Lambda):
+        return False
+    return any(has_conditional(child) for child in ast.iter_child_nodes(node))
+
+
+def findings(source, limit):
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, FUNCTIONS) and branches(node) > limit:
+            yield f"{node.lineno}: {node.name} has {branches(node)} branches, more than {limit}"
+        if isinstance(node, LOOPS) and has_conditional(node.iter):
+            yield f"{node.iter.lineno}: a loop over a conditional expression"
+        if isinstance(node, ast.IfExp) and any(map(has_conditional, ast.iter_child_nodes(node))):
+            yield f"{node.lineno}: a nested conditional expression"
+
+
+def limit_of(module, source):
+    if source.startswith(LINE) or is_in(module, *PATH_OF_A_RUN):
+        return LIMIT_ON_THE_PATH_OF_A_RUN
+    return LIMIT
+
+
+def test_functions_are_plain():
+    found = []
+    for module, path in MODULES.items():
+        source = path.read_text()
+        for finding in findings(source, limit_of(module, source)):
+            found.append(f"{path.relative_to(ROOT)}:{finding}")
+    assert not found, "\n".join([*found, 'See "Code structure" in CONTRIBUTING.md.'])
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ("def f(): return a and b or c", None),
+        ("def f(): return a and b or c or d", "f has 4 branches"),
+        ("def f(): return [a for a in b if c if d]", "f has 4 branches"),
+        ("for a in () if b else c: pass", "a loop over"),
+        ("[a for a in sorted(b if c else d)]", "a loop over"),
+        ("for a in sorted(b, key=lambda c: c if d else e): pass", None),
+        ("a if b else c if d else e", "a nested"),
+        ("f(a if b else c) if d else e", "a nested"),
+    ],
+)
+def test_each_dense_form_is_found(source, expected):
+    found = list(findings(source, limit=3))
+    assert [expected in it for it in found] == ([True] if expected else [])
+
+
+def test_the_path_of_a_run_has_the_lower_limit():
+    def limit(module):
+        return limit_of(module, MODULES[module].read_text())
+
+    strict = ("croncord.state.jobs", "croncord.scheduler.planner", "croncord.node.agent.agent")
+    assert {limit(it) for it in strict} == {15}
+    assert limit("croncord.web.errors") == 20
