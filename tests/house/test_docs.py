@@ -1,5 +1,6 @@
 """The documents say what is so: pages that are made are current, links lead somewhere, tests exist."""
 
+import pkgutil
 import re
 import shlex
 import tomllib
@@ -11,6 +12,7 @@ import pytest
 from croncord.text.manual import anchor_of
 from croncord.web.manual.sources import Source, Sources
 from tests import ROOT
+from tests.house.test_replicated_state import LINE
 from tests.support.command_lines import commands_in, is_refused
 from tests.support.manual import blocks
 from tests.support.releases import releases
@@ -136,7 +138,7 @@ def test_tests_and_sources_that_are_named_exist(page):
 
 @pytest.mark.parametrize(
     "page",
-    [DOCS / "internals/architecture.md", DOCS / "internals/formats.md", *DESIGNS],
+    [*(DOCS / f"internals/{it}.md" for it in ("architecture", "tour", "formats")), *DESIGNS],
     ids=name_of,
 )
 def test_modules_that_are_named_exist(page):
@@ -144,6 +146,28 @@ def test_modules_that_are_named_exist(page):
     modules = [str(path) for top in tops for path in top.rglob("*.py")] + [str(ROOT / "setup.py")]
     named = set(re.findall(r"`([\w/]+\.py)`", page.read_text()))
     assert {name for name in named if not any(m.endswith(f"/{name}") for m in modules)} == set()
+
+
+def test_the_map_lists_replicated_code_exactly_in_its_column():
+    text = (DOCS / "internals/architecture.md").read_text()
+    rows = re.findall(
+        r"^\| [^`|]+ \| (`.+?|none) \| (`.+) \|$", text.partition("### Subjects")[2], re.MULTILINE
+    )
+    assert len(rows) > 20
+    for replicated_cell, other_cells in rows:
+        for cell, expected in ((replicated_cell, True), (other_cells, False)):
+            for name in re.findall(r"`(.+?)`", cell):
+                path = ROOT / "croncord" / name
+                files = sorted(path.rglob("*.py")) if path.is_dir() else [path]
+                assert any(it.read_text().startswith(LINE) for it in files) == expected, name
+
+
+def test_each_function_of_the_tour_is_in_its_file():
+    text = (DOCS / "internals/tour.md").read_text()
+    steps = re.findall(r"`([\w.]+)` (?:\||in) `([\w/]+)\.py`", text)
+    assert len(steps) > 20
+    for function, file in steps:
+        assert callable(pkgutil.resolve_name(f"croncord.{file.replace('/', '.')}:{function}"))
 
 
 # The CLI reference has usage lines. tests/unit/cli/test_arguments.py tries its examples.
