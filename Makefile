@@ -118,7 +118,7 @@ linearizability: $(VENV)/.tested go
 	$(PYTEST) -m slow -raP tests/linearizability
 
 soaks: $(VENV)/.tested
-	$(BIN)/python -m tests.soak.ledger_soak --minutes 30
+	$(BIN)/python -m tests.soak.run_history_soak --minutes 30
 	$(BIN)/python -m tests.soak.raft_soak --minutes 60
 	$(BIN)/python -m tests.soak.raft_fuzz --minutes 10
 	$(BIN)/python -m tests.soak.raft_large_state

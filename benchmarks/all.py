@@ -45,7 +45,7 @@ PROGRAMS = (
     Program("runs/run.py", "20", "500"),
     Program("logs/capture.py", "--megabytes 1 --rounds 1"),
     Program("planner/decisions.py", "--jobs 100 --rows 10 --nodes 20 --rounds 5"),
-    Program("ledger/rows.py", "--rows 20000", "--rows 1000000"),
+    Program("run_history/rows.py", "--rows 20000", "--rows 1000000"),
 )
 
 

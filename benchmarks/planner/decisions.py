@@ -1,11 +1,11 @@
-"""What a decision costs, from a small table of jobs to a large one, and from a young ledger to an old one.
+"""What a decision costs, from a small table of jobs to a large one, and from a young run history to an old one.
 
     python benchmarks/planner/decisions.py [--jobs 1000 10000 100000] [--rows 10 1000 100000] [--nodes 20 1000]
 
-In one process, with the product's own planner, state and ledger, without network and disk flushes
+In one process, with the product's own planner, state and run history, without network and disk flushes
 between nodes: 20 jobs are due each second, the others once a day. A round is what is computed for one
 second: plan, apply the decisions, the claims and the results. Every node applies, only the leader
-plans, so the two are told apart. Then rows are put into ledgers of several sizes, 20 at a time and
+plans, so the two are told apart. Then rows are put into run histories of several sizes, 20 at a time and
 durable each time, as that second leaves them. Last, one job runs on every node of clusters of several sizes.
 """
 
@@ -39,7 +39,7 @@ from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "ledger"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "run_history"))
 
 from rows import rows  # found by the line above
 
@@ -140,22 +140,22 @@ class Leader:
             assert outcome.refusal is None
 
 
-async def ledger_times(directory: Path, size: int, rounds: int) -> list[float]:
-    """Return milliseconds per row, put twenty at a time into a ledger of that size."""
-    ledger = await RunHistoryStore.start(directory)
+async def run_history_times(directory: Path, size: int, rounds: int) -> list[float]:
+    """Return milliseconds per row, put twenty at a time into a run history of that size."""
+    run_history = await RunHistoryStore.start(directory)
     coming = rows(size + rounds * DUE_EACH_SECOND)
     while batch := list(islice(coming, min(2000, size))):
-        ledger.put(batch)
-        await ledger.flush()
+        run_history.put(batch)
+        await run_history.flush()
         size -= len(batch)
     times = []
     for _ in range(rounds):
         batch = list(islice(coming, DUE_EACH_SECOND))
         begun = time.perf_counter()
-        ledger.put(batch)
-        await ledger.flush()
+        run_history.put(batch)
+        await run_history.flush()
         times.append(1000 * (time.perf_counter() - begun) / len(batch))
-    await ledger.stop()
+    await run_history.stop()
     return times
 
 
@@ -189,7 +189,7 @@ def main() -> None:
     base = 0.0
     for size in wanted.rows:
         with tempfile.TemporaryDirectory() as place:
-            times = asyncio.run(ledger_times(Path(place) / "ledger", size, wanted.rounds))
+            times = asyncio.run(run_history_times(Path(place) / "ledger", size, wanted.rounds))
         base = base or statistics.median(times)
         tell(f"{size:,} rows: a further row, durable", times, base)
     base = 0.0

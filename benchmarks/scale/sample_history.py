@@ -126,7 +126,7 @@ async def write_history(directory: Path, jobs: Sequence[SampleJob], until: int) 
         for number, job in enumerate(jobs)
         for due, result in kept_runs(job, until)
     )
-    ledger = await RunHistoryStore.start(directory / "ledger")
+    run_history = await RunHistoryStore.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs")
     try:
         short_logs = await _short_logs(logs, datetime.fromtimestamp(until, UTC))
@@ -137,11 +137,11 @@ async def write_history(directory: Path, jobs: Sequence[SampleJob], until: int) 
                 due, number = divmod(rest, len(jobs))
                 batch.append(sample_run(jobs[number], due, result))
             await _write_logs(logs, batch, short_logs)
-            ledger.put(batch)
-            await ledger.flush()
+            run_history.put(batch)
+            await run_history.flush()
     finally:
         await logs.stop()
-        await ledger.stop()
+        await run_history.stop()
     return len(runs)
 
 

@@ -20,8 +20,8 @@ class HistoryWriter:
     so they are compared in the background and written only if they differ.
     """
 
-    def __init__(self, ledger: RunHistoryStore, replica: Replica) -> None:
-        self._ledger = ledger
+    def __init__(self, run_history: RunHistoryStore, replica: Replica) -> None:
+        self._run_history = run_history
         self._replica = replica
         self._snapshots: deque[tuple[Mapping[str, Sequence[Run]], set[str]]] = deque()
         """The records of each snapshot by job, and the IDs that commands have written since."""
@@ -43,18 +43,18 @@ class HistoryWriter:
         Raises StoreError if they cannot be written.
         """
         await self._store_snapshots()
-        await self._ledger.flush()
+        await self._run_history.flush()
 
     def _on_applied(self, _index: int, _command: Command, outcome: Outcome) -> None:
-        self._ledger.put(outcome.rows)
+        self._run_history.put(outcome.rows)
         for _, newer in self._snapshots:
             newer.update(run.id for run in outcome.rows)
 
     def _on_restored(self) -> None:
         self._snapshots.append((self._replica.state.recent.copy_entries(), set()))
         self._restored.set()
-        self._ledger.lacks_rows.set()
-        self._ledger.totals.lacks_runs.set()
+        self._run_history.lacks_rows.set()
+        self._run_history.totals.lacks_runs.set()
 
     async def _store_snapshots(self) -> None:
         async with self._comparing:
@@ -62,11 +62,11 @@ class HistoryWriter:
                 recent, newer = self._snapshots[0]
                 async for runs in paced(recent.values()):
                     candidates = (run for run in runs if run.id not in newer)
-                    self._ledger.put([run for run in candidates if not self._is_stored(run)])
+                    self._run_history.put([run for run in candidates if not self._is_stored(run)])
                 self._snapshots.popleft()
 
     def _is_stored(self, run: Run) -> bool:
         try:
-            return self._ledger.get(run.id) == run
+            return self._run_history.get(run.id) == run
         except StoreError:
             return False

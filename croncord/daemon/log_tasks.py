@@ -38,7 +38,7 @@ class LogMaintenance:
         name: str,
         replica: Replica,
         store: LogStore,
-        ledger: RunHistoryStore,
+        run_history: RunHistoryStore,
         peers: HttpPeers,
         clock: Clock,
         ages: Clock,
@@ -57,11 +57,15 @@ class LogMaintenance:
         reach: dict[str, Any] = {"peers": peers, "address_of": address_of}
         self._replicator = Replicator(local, peers, node=name, address_of=address_of)
         self._keeper = RequiredCopies(
-            name=name, replica=replica, ledger=ledger, follower=self._replicator, held=local
+            name=name,
+            replica=replica,
+            run_history=run_history,
+            follower=self._replicator,
+            held=local,
         )
         self._survey = Survey(
             **common,
-            ledger=ledger,
+            run_history=run_history,
             keeper=self._keeper,
             replicator=self._replicator,
             locator=Locator(PeerAccess(peers, address_of)),
@@ -71,13 +75,13 @@ class LogMaintenance:
         self._confirming = DurabilityTracker(**common, **reach)
         self._retention = Retention(
             local,
-            ledger,
+            run_history,
             ages,
             lambda: replica.state,
             stop_copying=self._replicator.drop,
         )
         self._filler = RunHistorySync(
-            ledger,
+            run_history,
             peers,
             clock=clock,
             addresses=other_addresses,
@@ -85,10 +89,10 @@ class LogMaintenance:
             unexpired=self._retention.unexpired,
         )
         self._totals = TotalsSync(
-            ledger.totals, peers, clock=clock, ages=ages, addresses=other_addresses
+            run_history.totals, peers, clock=clock, ages=ages, addresses=other_addresses
         )
-        self._taken_back = RetractedRecords(ledger, clock, replica)
-        self._scrub = Scrub(local, ledger, clock=clock)
+        self._taken_back = RetractedRecords(run_history, clock, replica)
+        self._scrub = Scrub(local, run_history, clock=clock)
         self.health = LogHealth(local=local, clock=clock)
         self._stop_keeping: Callable[[], None] = lambda: None
         self._local = local

@@ -26,7 +26,7 @@ class SoleCopyCheck:
         self,
         replica: Replica,
         logs: RunLogs,
-        ledger: RunHistoryStore,
+        run_history: RunHistoryStore,
         audit: AuditLog,
         peers: HttpPeers,
         *,
@@ -34,7 +34,7 @@ class SoleCopyCheck:
     ) -> None:
         self._replica = replica
         self._logs = logs
-        self._ledger = ledger
+        self._run_history = run_history
         self._audit = audit
         self._peers = peers
         self._other_addresses = other_addresses
@@ -54,7 +54,7 @@ class SoleCopyCheck:
 
     async def _compare_with(self, addresses: Sequence[str]) -> None:
         for days, ask, what in (
-            (await self._ledger.days(), self._peers.ledger_days, "run records"),
+            (await self._run_history.days(), self._peers.run_history_days, "run records"),
             (await self._audit.days(), self._peers.audit_days, "audit log entries"),
         ):
             if lacking := await self._lacking(days, ask, addresses):
@@ -102,7 +102,7 @@ class SoleCopyCheck:
     def _all_runs(self) -> Iterator[Sequence[Run]]:
         yield tuple(self._replica.state.open_runs.values())
         before = ""
-        while rows := self._ledger.page(RunFilter(), limit=ROWS_AT_ONCE, before=before):
+        while rows := self._run_history.page(RunFilter(), limit=ROWS_AT_ONCE, before=before):
             yield rows
             before = rows[-1].id
 

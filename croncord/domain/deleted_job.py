@@ -10,7 +10,7 @@ from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.jobs.result import JobResult
 from croncord.domain.model import AHEAD, Job, Value
-from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.model import AlertState
 from croncord.domain.runs.record import Run
 from croncord.domain.source_model import ManagedJob
 
@@ -69,6 +69,6 @@ class RunSummary(Value, frozen=True, kw_only=True):
     recent: tuple[Run, ...] = ()
     result: JobResult | None = None
     failures: tuple[OpenFailure, ...] = ()
-    watch: Watch | None = None
+    watch: AlertState | None = None
     ended_since: tuple[Run, ...] = ()
     """Runs that ended after the deletion. They count once the job is restored."""

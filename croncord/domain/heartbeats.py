@@ -9,7 +9,7 @@ from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import closed_until
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.model import AlertState
 
 _EARLY_MAX: Final = timedelta(minutes=1)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -22,12 +22,12 @@ class ExpectedPing(NamedTuple):
 
 
 def expected_ping(
-    job: Job, watch: Watch | None, calendars: Mapping[str, Calendar]
+    job: Job, alert_state: AlertState | None, calendars: Mapping[str, Calendar]
 ) -> ExpectedPing | None:
     """Return the first success that a heartbeat job has yet to report. Raises ScheduleError."""
-    if watch is None or watch.since is None:
+    if alert_state is None or alert_state.since is None:
         return None
-    return next(expected_pings(job, calendars, watch.since, watch.since), None)
+    return next(expected_pings(job, calendars, alert_state.since, alert_state.since), None)
 
 
 def expected_pings(

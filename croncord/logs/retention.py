@@ -64,14 +64,14 @@ class Retention:
     def __init__(
         self,
         local: LocalLogs,
-        ledger: RunHistoryStore,
+        run_history: RunHistoryStore,
         clock: Clock,
         state: Callable[[], ClusterState],
         *,
         stop_copying: Callable[[LogKey], None] = lambda _: None,
     ) -> None:
         self._local = local
-        self._ledger = ledger
+        self._run_history = run_history
         self._clock = clock
         self._state = state
         self._stop_copying = stop_copying
@@ -106,7 +106,7 @@ class Retention:
 
     async def apply(self) -> None:
         """Run one retention pass. Raises StoreError."""
-        await self._ledger.try_to_flush()
+        await self._run_history.try_to_flush()
         try:
             await self._find_changes()
             self._find_new_records()
@@ -122,7 +122,7 @@ class Retention:
             raise
         await self._by_disk_space()
         await self._presume_cutoffs()
-        await self._ledger.save_cutoffs()
+        await self._run_history.save_cutoffs()
 
     def oldest(self) -> datetime:
         """Return the earliest time that any job may retain."""
@@ -139,7 +139,7 @@ class Retention:
         old = {
             it.job_id for it in runs if it.nominal_time < oldest_kept(now, limits[it.job_id].days)
         }
-        cutoffs = await self._ledger.inspect(
+        cutoffs = await self._run_history.inspect(
             lambda reading: {it: age_cutoff(reading, it, limits[it], now) for it in old}
         )
         return [
@@ -178,7 +178,7 @@ class Retention:
 
     async def _find_changes(self) -> None:
         """Note the jobs and days to check: the changed ones, and once a day all."""
-        state, cutoffs = self._state(), self._ledger.cutoffs
+        state, cutoffs = self._state(), self._run_history.cutoffs
         before, stamps = self._job_inputs, state.failures.job_stamps
         self._job_inputs = current = {
             job.id: (job.spec.retention, stamps.get(job.id))
@@ -190,7 +190,7 @@ class Retention:
         inputs = oldest_kept(self._clock.now(), 0), default_retention(state)
         needed = self._needed_since()
         if inputs != self._inputs or needed > self._needed:
-            self._unchecked.update(await self._local.in_thread(self._ledger.job_ids))
+            self._unchecked.update(await self._local.in_thread(self._run_history.job_ids))
         self._needed = needed
         if inputs != self._inputs:
             self._unchecked_days.update(await self._local.days())
@@ -202,7 +202,7 @@ class Retention:
 
     def _find_new_records(self) -> None:
         """Note the jobs with new records. All members trim them in the same minute."""
-        changed = self._ledger.take_changed_jobs()
+        changed = self._run_history.take_changed_jobs()
         self._untrimmed = (self._untrimmed | changed) - self._unchecked
         self._unchecked |= changed
         period = int(self._clock.now().timestamp()) // TRIM_SECONDS
@@ -222,15 +222,15 @@ class Retention:
             found = (records_before(reading, job_id, at) for job_id, at in cutoffs.items())
             return cutoffs, sorted(key.decode() for keys in found for key in keys)
 
-        cutoffs, run_ids = await self._ledger.inspect(find)
+        cutoffs, run_ids = await self._run_history.inspect(find)
         for batch in _batches(run_ids, DELETED_AT_ONCE):
             runs = await self._records(batch)
             if corrupted := set(batch) - {run.id for run in runs}:
-                await self._ledger.delete(sorted(corrupted))
+                await self._run_history.delete(sorted(corrupted))
             runs = [run for run in runs if not self._outlasts_age(run, limits[run.job_id])]
             for run in runs:
                 cutoff = Cutoff(cutoffs[run.job_id], "days", limits[run.job_id].days)
-                self._ledger.cutoffs.advance(run.job_id, [run.state], cutoff)
+                self._run_history.cutoffs.advance(run.job_id, [run.state], cutoff)
             await self._delete(runs)
 
     async def _by_count(self, limits: _Limits) -> None:
@@ -240,8 +240,8 @@ class Retention:
             for job_id, keep in limits.items()
             if job_id in self._untrimmed
         }
-        revision = self._ledger.revision()
-        run_ids = await self._ledger.excess({**limits, **tolerated}, self._clock.now() + SOON)
+        revision = self._run_history.revision()
+        run_ids = await self._run_history.excess({**limits, **tolerated}, self._clock.now() + SOON)
         for batch in _batches(run_ids, DELETED_AT_ONCE):
             runs = await self._records(batch)
             needed, failures = {run.flow_id for run in self._active_steps()}, self._state().failures
@@ -251,15 +251,17 @@ class Retention:
                 if run.flow_id not in needed
                 and not (limits[run.job_id].exempts_open_failures and failures.of_run(run.id))
                 # It may have just replaced the unreported record that was in excess.
-                and not (run.late_report and self._ledger.revision(run.job_id) > revision)
+                and not (run.late_report and self._run_history.revision(run.job_id) > revision)
             ]
-            for run, cutoff in await self._ledger.inspect(partial(_cutoffs_after, runs, limits)):
-                self._ledger.cutoffs.advance(run.job_id, [run.state], cutoff)
+            for run, cutoff in await self._run_history.inspect(
+                partial(_cutoffs_after, runs, limits)
+            ):
+                self._run_history.cutoffs.advance(run.job_id, [run.state], cutoff)
             await self._delete(runs)
 
     async def _presume_cutoffs(self) -> None:
         """Account for what was deleted elsewhere: by other members, before a backup or an upgrade."""
-        revision = self._ledger.sync_revision()
+        revision = self._run_history.sync_revision()
         if revision not in (None, self._presumed_at):
             for jobs in _batches(list(self._state().jobs.values()), JOBS_AT_ONCE):
                 await self._presume_for({job.id: job.created_at for job in jobs})
@@ -267,7 +269,7 @@ class Retention:
 
     async def _presume_for(self, created_at: Mapping[str, datetime]) -> None:
         limits, now = self._limits(created_at), self._clock.now()
-        found = await self._ledger.inspect(
+        found = await self._run_history.inspect(
             lambda reading: [
                 (job_id, states, cutoff)
                 for job_id, at in created_at.items()
@@ -275,10 +277,10 @@ class Retention:
             ]
         )
         for job_id, states, cutoff in found:
-            self._ledger.cutoffs.advance(job_id, states, cutoff)
+            self._run_history.cutoffs.advance(job_id, states, cutoff)
 
     async def _records(self, run_ids: Iterable[str]) -> list[Run]:
-        return [run async for run_id in paced(run_ids) if (run := self._ledger.get(run_id))]
+        return [run async for run_id in paced(run_ids) if (run := self._run_history.get(run_id))]
 
     async def _delete(self, runs: list[Run]) -> None:
         # A log with the ID of an unreported record belongs to the run that replaces it.
@@ -293,16 +295,16 @@ class Retention:
             self._unchecked_days.update(day_of(pack(key)) for key in held)
             await self._local.delete(held)
         if run_ids := [
-            it.id for it in runs if not it.is_unreported or self._ledger.get(it.id) == it
+            it.id for it in runs if not it.is_unreported or self._run_history.get(it.id) == it
         ]:
-            await self._ledger.delete(run_ids)
+            await self._run_history.delete(run_ids)
 
     async def _shrink_old_days(self) -> None:
         """Free the space of the days that are past the cluster's age limit."""
         by_age = oldest_kept(self._clock.now(), retention_limits(self._state()).days)
         first = f"blocks-{min(by_age, self._needed_since()):%Y%m%d}"
         for day in sorted(it for it in self._unchecked_days if it < first):
-            has_all_records = self._ledger.sync_revision() is not None
+            has_all_records = self._run_history.sync_revision() is not None
             if has_all_records:
                 await self._delete_logs(day, spare=self._recorded)
             if await self._local.shrink_day(day) and has_all_records:
@@ -328,7 +330,7 @@ class Retention:
         state, now = self._state(), self._clock.now()
         runs = [run for run in await self._records(run_ids) if run.job_id in state.jobs]
         jobs = {run.job_id for run in runs}
-        since = await self._ledger.inspect(
+        since = await self._run_history.inspect(
             lambda reading: {it: last_runs_since(reading, it, now) for it in jobs}
         )
         return {

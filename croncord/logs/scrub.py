@@ -49,13 +49,13 @@ class Scrub:
     def __init__(
         self,
         local: LocalLogs,
-        ledger: RunHistoryStore | None = None,
+        run_history: RunHistoryStore | None = None,
         *,
         clock: Clock | None = None,
         first_pause_seconds: float = FIRST_PAUSE_SECONDS,
     ) -> None:
         self._local = local
-        self._ledger = ledger
+        self._run_history = run_history
         self._clock = clock or SystemClock()
         self._first_pause_seconds = first_pause_seconds
 
@@ -101,9 +101,9 @@ class Scrub:
         reads_index = share == 0 or self._is_small()
         if not reads_index or await self._is_index_intact():
             await self._read_logs(_due(await self._days(), share))
-        if self._ledger is not None:
-            for day in _due(await self._ledger.days(), share):
-                await self._ledger.verify(day)
+        if self._run_history is not None:
+            for day in _due(await self._run_history.days(), share):
+                await self._run_history.verify(day)
 
     def _is_small(self) -> bool:
         return self._local.count_whole() <= SMALL_INDEX_LOGS

@@ -142,11 +142,11 @@ class Peers(ABC):
         read_seconds=_SLOW_SECONDS,
         response_bytes_max=8 * _MIB,
     )
-    ledger_days = PeerCall[[], Checksums]("GET", "ledger/days", read_seconds=_SLOW_SECONDS)
-    ledger_parts = PeerCall[[str], Checksums](
+    run_history_days = PeerCall[[], Checksums]("GET", "ledger/days", read_seconds=_SLOW_SECONDS)
+    run_history_parts = PeerCall[[str], Checksums](
         "GET", "ledger/parts", query=("day",), read_seconds=_SLOW_SECONDS
     )
-    ledger_rows = PeerCall[[str, str], list[Run]](
+    run_history_rows = PeerCall[[str, str], list[Run]](
         "GET", "ledger/rows", query=("first", "last"), response_bytes_max=64 * _MIB
     )
     totals_index = PeerCall[[], TotalsIndex]("GET", "totals/index", read_seconds=_SLOW_SECONDS)

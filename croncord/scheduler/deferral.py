@@ -137,7 +137,7 @@ class Deferrals:
         earlier = self._state.in_order(
             other
             for other in overlapping_runs(self._state, job, run.id, run.target)
-            if other.is_active or (other.is_queued and other.nominal_time < run.nominal_time)
+            if other.has_node or (other.is_queued and other.nominal_time < run.nominal_time)
             if not self._placer.is_passed_over(other, job)
         )
         skip = self.known_skip(job, run.nominal_time, earlier)
@@ -150,7 +150,7 @@ class Deferrals:
         if not earlier or waited <= DEFERRED_FOR:
             return None
         blocker = self._state.lock_blocker(run.id, run.locks)
-        if blocker and not any(other.is_active for other in earlier):
+        if blocker and not any(other.has_node for other in earlier):
             return Skip(Reason.LOCK_HELD, blocker)
         return true_cause(self.delayed_by(job, earlier), [run])
 
@@ -163,4 +163,4 @@ def without_node(state: ClusterState, obstacle: Obstacle, policy_reason: Reason)
 
 
 def _first(runs: Sequence[Run]) -> Run:
-    return min(runs, key=lambda it: (not it.is_active, it.nominal_time, it.id))
+    return min(runs, key=lambda it: (not it.has_node, it.nominal_time, it.id))

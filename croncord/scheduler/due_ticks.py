@@ -255,8 +255,8 @@ def _ticks_tracked(state: ClusterState, job: Job, day: date) -> int:
             counts.append(GAPS_KEPT - len(date_result(state, each.id, day).gaps))
         # The alert says how many deadlines have passed.
         if each.spec.must_end_by:
-            watch = state.watches.get(each.id)
-            counts.append(UNMET_MAX - len(watch.unmet if watch else ()))
+            alert_state = state.watches.get(each.id)
+            counts.append(UNMET_MAX - len(alert_state.unmet if alert_state else ()))
     return max(counts)
 
 

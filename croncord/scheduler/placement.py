@@ -164,7 +164,7 @@ class Placer:
 
     def _spread(self, job: Job) -> dict[str, int]:
         assigned = self._assigned.get(job.id, [])
-        runs = self._state.active_runs(job.id)
+        runs = self._state.runs_with_node(job.id)
         active_counts = Counter([*(run.node for run in runs if run.node), *assigned])
         past = [*self._state.recent.get(job.id, ()), *sorted(runs, key=lambda run: run.id)]
         return spread_loads(active_counts, [*(run.node for run in past if run.node), *assigned])

@@ -126,14 +126,14 @@ class _JobTicks:
         self._timetable = timetable
         self._lateness = lateness
         # The next five are by the scope of the concurrency policy: a node, or "" for the job.
-        self._active = Counter[str]()
+        self._assigned = Counter[str]()
         self._queued = Counter[str]()
         self._queued_scheduled = Counter[str]()
         """The queued first attempts of scheduled runs, of which only one may wait for a lock."""
         self._blocking_run: dict[str, str] = {}
         """The ID of the run that the record of a queued or skipped run names."""
         self._earlier: dict[str, list[Run]] = defaultdict(list)
-        """The queued and active runs from before this batch."""
+        """The active runs from before this batch."""
         runs = list(_one_for_each_group(state, job))
         for run in runs:
             if self._blocks_new_runs(run):
@@ -149,13 +149,13 @@ class _JobTicks:
             return False
         if self._placer.is_passed_over(run, self._job):
             return False
-        return run.is_active or not _is_paced(run, self._lateness)
+        return run.has_node or not _is_paced(run, self._lateness)
 
     def _count_earlier(self, run: Run) -> None:
         scope = overlap_scope(self._job.spec.target, run.target)
         self._blocking_run[scope] = run.id
-        if run.is_active:
-            self._active[scope] += 1
+        if run.has_node:
+            self._assigned[scope] += 1
             self._earlier[scope].append(run)
         elif run.is_queued:
             self._queued[scope] += 1
@@ -226,13 +226,13 @@ class _JobTicks:
             if turn in _SKIP_REASONS:
                 skip = self._group_skip(_SKIP_REASONS[turn])
                 return self._final(tick, skip.state, skip.reason, trigger, detail=skip.detail)
-            is_first = not self._active[""] + self._queued[""]
-            (self._active if is_first else self._queued)[""] += 1
+            is_first = not self._assigned[""] + self._queued[""]
+            (self._assigned if is_first else self._queued)[""] += 1
             self._blocking_run.setdefault("", run)
         return self._pending(tick, starts_at, trigger, _Queued(), target="", shard=(0, 1))
 
     def _group_skip(self, reason: Reason) -> Skip:
-        is_idle = not self._state.active_runs(self._job.id)
+        is_idle = not self._state.runs_with_node(self._job.id)
         if is_idle and (obstacle := self._placer.obstacle_for(self._job)):
             return without_node(self._state, obstacle, reason)
         return Skip(reason, f"the group of run {self._blocking_run['']} was still active")
@@ -315,7 +315,7 @@ class _JobTicks:
             )
         if isinstance(verdict, Placed):
             self._locks.grant(run, self._job.spec.locks)
-            self._active[target] += 1
+            self._assigned[target] += 1
         else:
             self._queued[target] += 1
             self._queued_scheduled[target] += 1
@@ -407,7 +407,7 @@ class _JobTicks:
 
     def _is_queue_delayed(self, target: str) -> bool:
         """Whether scheduled runs have filled the queue behind a run whose script is not running."""
-        return self._active[target] > 0 and all(
+        return self._assigned[target] > 0 and all(
             is_scheduled(run) and run.attempt == 1 and not self._deferrals.script_of(run)
             for run in self._earlier[target]
         )
@@ -425,14 +425,14 @@ class _JobTicks:
         """Whether a scheduled run is skipped because an earlier run of the job waits for a lock."""
         spec = self._job.spec
         if turn in _SKIP_REASONS:  # the earlier run has not started, so the lock is the cause
-            return not self._active[target]
+            return not self._assigned[target]
         wants_all = is_late and spec.misfire.policy == "run_all"
         return spec.overlap == "allow" and self._queued_scheduled[target] > 0 and not wants_all
 
     def _turn(self, target: str, *, is_late: bool) -> _Turn:
         policy = self._job.spec.overlap
-        active, queued = self._active[target], self._queued[target]
-        if policy == "allow" or not active + queued:
+        assigned, queued = self._assigned[target], self._queued[target]
+        if policy == "allow" or not assigned + queued:
             return _Turn.START
         if policy == "skip":
             return _Turn.QUEUE if waits_for_its_turn(self._job, is_late=is_late) else _Turn.OVERLAP
@@ -496,7 +496,7 @@ class _JobTicks:
 
 
 def _one_for_each_group(state: ClusterState, job: Job) -> Iterator[Run]:
-    """Yield the job's active runs, with each run group as one run that is active or queued."""
+    """Yield the job's active runs, with each run group as one run, assigned or queued."""
     yield from (run for run in state.runs_of_job(job.id) if not run.group)
     for members in state.group_index.running.get(job.id, {}).values():
         run = next(iter(members.with_turn.values()))

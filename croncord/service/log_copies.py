@@ -21,13 +21,13 @@ class LogCopies:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: RunHistory,
+        run_history: RunHistory,
         logs: RunLogs,
         peers: Peers | None,
         name: str,
     ) -> None:
         self._state_client = state_client
-        self._ledger = ledger
+        self._run_history = run_history
         self._logs = logs
         self._peers = peers
         self._name = name
@@ -60,7 +60,7 @@ class LogCopies:
             if log.sha256 and not holders
         }
         # The replicated state holds a job's last run even after retention has deleted its record.
-        if found and not run.is_open and self._ledger.get(run.id) is None:
+        if found and not run.is_open and self._run_history.get(run.id) is None:
             found |= {number: Absence.DELETED for number in found if found[number] is Absence.LOST}
         return {number: reason for number, reason in found.items() if reason is not None}
 

@@ -56,7 +56,7 @@ class Services:
         name: str,
         replica: Replica,
         clock: Clock,
-        ledger: RunHistory,
+        run_history: RunHistory,
         logs: RunLogs,
         peers: Peers | None,
         node_reports: Callable[[], Sequence[NodeReport]],
@@ -87,7 +87,7 @@ class Services:
         self.policy = policy = policy or SecurityPolicy()
         self.name, self.replica, self.cache = name, replica, state_client.cache
         self.clock, self.ages = clock, ages or clock
-        self.ledger, self.logs = ledger, logs
+        self.run_history, self.logs = run_history, logs
         self.audit, self.peers = audit, peers
         self.vault = vault
         self.secret_stores = secret_stores
@@ -122,17 +122,17 @@ class Services:
         self.scripts = scripts = ScriptChecker(check_syntax)
         self.runs = RunService(
             state_client,
-            ledger,
+            run_history,
             logs,
             peers,
             name=name,
             node_reports=node_reports,
         )
-        self.flows = WorkflowService(state_client, ledger, self.runs, node_reports)
+        self.flows = WorkflowService(state_client, run_history, self.runs, node_reports)
         self.reruns = RerunService(
-            state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
+            state_client, run_history, self.runs, vault, given_files=given_files, patterns=patterns
         )
-        self.failures = FailureService(state_client, ledger)
+        self.failures = FailureService(state_client, run_history)
         manual_runs = ManualRuns(
             state_client,
             self.runs,
@@ -143,7 +143,7 @@ class Services:
         )
         self.jobs = JobService(state_client, scripts, patterns, manual_runs)
         self.plans = PlanService(state_client, patterns, scripts)
-        self.metrics = MetricsService(state_client, self.cluster, ledger, name)
+        self.metrics = MetricsService(state_client, self.cluster, run_history, name)
         self._by_class: dict[Any, Any] = {
             type(it): it for it in (*vars(self).values(), self.jobs.checks)
         }

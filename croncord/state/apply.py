@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.delegations.owners import settle_delegations
-from croncord.state.groups.handover import evict_finished
+from croncord.state.groups.fan_out_data import evict_finished
 from croncord.state.groups.turns import advance_groups
 from croncord.state.state import ClusterState, Outcome, R_co, refuse
 from croncord.state.waiting.job_conditions import advance_waits

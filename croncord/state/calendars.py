@@ -16,7 +16,7 @@ from croncord.domain.calendar_model import (
 )
 from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Name, join_names
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.state.business_days import OUTDATED, JobMove, are_current, move_jobs
 from croncord.state.command import AuditText, Command, Event, LeaderCommand
 from croncord.state.notifications.outbox import notify_cluster
@@ -138,8 +138,10 @@ class RecordCalendar(LeaderCommand[Calendar], frozen=True, kw_only=True, tag="Re
         if failures == ALERT_AFTER_FAILURES or (
             not failures and source.failures >= ALERT_AFTER_FAILURES
         ):
-            notice = Notice(kind="calendar", at=self.at, calendar=self.name, detail=tried.error)
-            notify_cluster(state, notice, f"calendar:{self.name}", self.at)
+            notification = Notification(
+                kind="calendar", at=self.at, calendar=self.name, detail=tried.error
+            )
+            notify_cluster(state, notification, f"calendar:{self.name}", self.at)
         return Outcome(state.calendars[self.name])
 
     def events(self, outcome: Outcome) -> Iterable[Event]:

@@ -11,7 +11,7 @@ from croncord.domain.model import Job
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
-from croncord.state.notifications.alerts import reopen_incidents, restart_watch
+from croncord.state.notifications.alerts import reopen_incidents, restart_alert_state
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.runs.after_end import start_delay
@@ -62,7 +62,7 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
         return
     state.restore_recent(job, summary)
     if summary.watch is not None:
-        restart_watch(state, job.id, summary.watch, at)
+        restart_alert_state(state, job.id, summary.watch, at)
     _restore_failures(state, job.id, summary, at)
     _count_runs_since_deletion(state, summary, at)
     _reopen_reconnected_runs(state, job.id, summary)
@@ -78,7 +78,7 @@ def _restore_failures(state: ClusterState, job_id: str, summary: RunSummary, at:
     for failure in summary.failures:
         recording.store(state, failure)
     recording.close_for_former_nodes(state, summary.failures)
-    runs = (*summary.ended_since, *state.active_runs(job_id))
+    runs = (*summary.ended_since, *state.runs_with_node(job_id))
     reported = [it for it in runs if not it.is_unreported]
     silent_nodes = {it.work.node for it in summary.failures if it.silence}
     for node in sorted(silent_nodes):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import with_alert
-from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.model import AlertState
 from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.external import (
@@ -28,7 +28,7 @@ from croncord.domain.runs.external import (
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.command import Command, LeaderCommand, Part
-from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.alerts import store_alert_state
 from croncord.state.notifications.timed_alerts import Deadline, notify_overdue, with_missed_deadline
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import end_run
@@ -160,12 +160,12 @@ class RecordMissedPings(LeaderCommand[None], frozen=True, kw_only=True, tag="Rec
         rows: list[Run] = []
         for ping in self.pings:
             job, due = state.jobs.get(ping.job_id), ping.due_at
-            watch = state.watches.get(ping.job_id, Watch())
-            if job is None or job.version != ping.job_version or not watch.is_late:
+            alert_state = state.watches.get(ping.job_id, AlertState())
+            if job is None or job.version != ping.job_version or not alert_state.is_late:
                 continue
-            if watch.recorded_until is not None and due <= watch.recorded_until:
+            if alert_state.recorded_until is not None and due <= alert_state.recorded_until:
                 continue
-            store_watch(state, job.id, watch, replace(watch, recorded_until=due))
+            store_alert_state(state, job.id, alert_state, replace(alert_state, recorded_until=due))
             row_id = run_id(job.id, due, "missed ping")
             row = new_run(job, self, run_id=row_id, nominal_time=due, trigger=Trigger.ELSEWHERE)
             row = replace(row, state=RunState.MISSED, due_at=due, detail=ping.detail)
@@ -233,8 +233,10 @@ class _Tracker:
         self._finish(run, row)
         if self._job.spec.heartbeat and result is RunState.FAILED:
             # The failure is the record for the times up to now, so they get no missed run too.
-            watch = self._state.watches.get(self._job.id, Watch())
-            store_watch(self._state, self._job.id, watch, replace(watch, recorded_until=ping.at))
+            alert_state = self._state.watches.get(self._job.id, AlertState())
+            store_alert_state(
+                self._state, self._job.id, alert_state, replace(alert_state, recorded_until=ping.at)
+            )
         return row
 
     def check(self, deadlines: Mapping[str, datetime]) -> None:
@@ -297,12 +299,12 @@ class _Tracker:
         state, job = self._state, self._job
         row = self._record(run, RunState.RUNNING)
         notify_overdue(state, job, self._command.at, row, deadline)
-        watch = state.watches.get(job.id, Watch())
+        alert_state = state.watches.get(job.id, AlertState())
         wanted = kinds_of(job, state.notify_rule)
-        alerted = with_alert(watch, "", "too_long", due=row.nominal_time, wanted=wanted)
+        alerted = with_alert(alert_state, "", "too_long", due=row.nominal_time, wanted=wanted)
         if deadline is not None:
             alerted = with_missed_deadline(state, alerted, deadline.at)
-        store_watch(state, job.id, watch, alerted)
+        store_alert_state(state, job.id, alert_state, alerted)
 
     def _time_out(self, run: ActiveRun, detail: str) -> None:
         row = self._record(run, RunState.TIMED_OUT)
@@ -325,9 +327,9 @@ class _Tracker:
         active = tuple(it for it in self._runs.active if it.id != run.id)
         self._runs = replace(self._runs, active=active, ended=tuple(awaited[-RUNS_MAX:]))
         if run.alerted_deadline:  # `end_run` must not await the same deadline again
-            watch = self._state.watches.get(self._job.id, Watch())
-            reported = replace(watch, deadlines=watch.deadlines | {run.id: True})
-            store_watch(self._state, self._job.id, watch, reported)
+            alert_state = self._state.watches.get(self._job.id, AlertState())
+            reported = replace(alert_state, deadlines=alert_state.deadlines | {run.id: True})
+            store_alert_state(self._state, self._job.id, alert_state, reported)
         self.rows += end_run(self._state, row, self._command)
 
 

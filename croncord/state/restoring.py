@@ -29,8 +29,8 @@ from croncord.state.command import Command
 from croncord.state.delegations.expecting import owners_at
 from croncord.state.failures.auto_pause import count_result
 from croncord.state.failures.recording import close_for_former_nodes, record_group, record_run
+from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.groups.group import GROUPS
-from croncord.state.groups.handover import HANDOVERS
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import notify_run_finished, reset_alerts_after_restore
 from croncord.state.notifications.incidents import (
@@ -201,9 +201,9 @@ class Restoring:
         """Apply a result of the old cluster, whose notifications count as delivered."""
         state, at = self._state, _ended_at(row)
         if row.trigger is Trigger.ELSEWHERE and row.state is RunState.MISSED:
-            watch = state.watches.get(row.job_id)
-            if watch and watch.since:  # a missed ping has no result of its own
-                state.watches[row.job_id] = msgspec.structs.replace(watch, is_late=True)
+            alert_state = state.watches.get(row.job_id)
+            if alert_state and alert_state.since:  # a missed ping has no result of its own
+                state.watches[row.job_id] = msgspec.structs.replace(alert_state, is_late=True)
             return
         ending, repairs = self._close(row)
         job = state.jobs.get(row.job_id)
@@ -260,7 +260,7 @@ def _ended_at(row: Run) -> datetime:
 
 def _forget_active_work(state: ClusterState) -> None:
     GROUPS.of(state).clear()
-    HANDOVERS.of(state).clear()
+    FAN_OUT_DATA.of(state).clear()
     MISSED_TIMES.of(state).clear()
     for job_id in list(DATES.of(state)):
         forget_results(state, job_id)

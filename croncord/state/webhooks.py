@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.record import run_id
 from croncord.state.audit import job_audit
@@ -128,7 +128,7 @@ class RecordThrottling(Command[None], frozen=True, kw_only=True, tag="RecordThro
         source, what = (
             ("webhook", "webhook") if address.purpose == "start" else ("ping", "ping URL")
         )
-        notice = Notice(
+        notification = Notification(
             kind="missed",
             at=at,
             job_id=job.id,
@@ -139,6 +139,12 @@ class RecordThrottling(Command[None], frozen=True, kw_only=True, tag="RecordThro
             f"requests were rejected with HTTP 429. Slow down the sender, or raise {source}_rate_limit. "
             "Further rejections are not reported for one hour.",
         )
-        for channel in route_event(state, job, notice):
-            post(state, run_id(job.id, at, f"throttled:{address.id}", channel), channel, notice, at)
+        for channel in route_event(state, job, notification):
+            post(
+                state,
+                run_id(job.id, at, f"throttled:{address.id}", channel),
+                channel,
+                notification,
+                at,
+            )
         return Outcome(None)

@@ -330,7 +330,7 @@ def sentence(text: str) -> str:
     return f"{text[:1].upper()}{text[1:]}{period}"
 
 
-def notice_kind(kind: str) -> str:
+def notification_kind(kind: str) -> str:
     """Return the label of a notification kind."""
     return NOTICES.get(kind, kind)
 

@@ -96,7 +96,7 @@ def peer_routes(
     sync_table: Callable[[MemberReport], TableChanges],
     hand_over: Callable[[], Awaitable[None]],
     freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
-    ledger: HistoryPages | None = None,
+    run_history: HistoryPages | None = None,
     audit: AuditPages | None = None,
     verify_audit: VerifyAudit | None = None,
     check_secret: Callable[[SecretCheckRequest], Awaitable[str | None]] | None = None,
@@ -126,7 +126,8 @@ def peer_routes(
     def are_deleted(keys: Sequence[LogKey]) -> list[bool]:
         """Also count logs without a run record: nodes do not apply retention at the same moment."""
         return [
-            logs.is_deleted(key) or (ledger is not None and ledger.get(key.run_id) is None)
+            logs.is_deleted(key)
+            or (run_history is not None and run_history.get(key.run_id) is None)
             for key in keys
         ]
 
@@ -150,12 +151,12 @@ def peer_routes(
     ]
     if freeze is not None:
         routes.append(calls.route(Peers.freeze, freeze))
-    if ledger is not None:
-        routes.append(calls.route(Peers.ledger_days, ledger.days))
-        routes.append(calls.route(Peers.ledger_parts, ledger.parts))
-        routes.append(calls.route(Peers.ledger_rows, ledger.rows_from))
-        routes.append(calls.route(Peers.totals_index, ledger.totals.index))
-        routes.append(calls.route(Peers.totals_page, ledger.totals.page))
+    if run_history is not None:
+        routes.append(calls.route(Peers.run_history_days, run_history.days))
+        routes.append(calls.route(Peers.run_history_parts, run_history.parts))
+        routes.append(calls.route(Peers.run_history_rows, run_history.rows_from))
+        routes.append(calls.route(Peers.totals_index, run_history.totals.index))
+        routes.append(calls.route(Peers.totals_page, run_history.totals.page))
     if audit is not None:
         routes.append(calls.route(Peers.audit_days, audit.days))
         routes.append(calls.route(Peers.audit_entries, audit.entries_of))

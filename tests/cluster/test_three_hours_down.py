@@ -107,7 +107,7 @@ def read(instant: str) -> datetime:
     return datetime.fromisoformat(instant)
 
 
-def ledger_of(node) -> list[dict]:
+def run_history_of(node) -> list[dict]:
     """Return every row that a node's own ledger has."""
     rows, cursor = [], ""
     while cursor is not None:
@@ -128,7 +128,7 @@ def wait_until_caught_up(fleet: Fleet, down: datetime, back: datetime) -> None:
 
     def is_settled() -> bool:
         catch_up = fleet.nodes[0].get("/api/v1/cluster")["catch_up"]
-        return not catch_up and all(is_complete(ledger_of(node)) for node in fleet.nodes)
+        return not catch_up and all(is_complete(run_history_of(node)) for node in fleet.nodes)
 
     wait_for(is_settled, what="everything to be caught up")
 
@@ -167,11 +167,11 @@ def test_after_three_hours_each_job_does_what_its_misfire_policy_says(tmp_path):
         wait_until_caught_up(fleet, down, back)
         fleet.leader().post("/api/v1/cluster/pause")
         settled = datetime.now(UTC) + outage
-        ledgers = {node.name: ledger_of(node) for node in fleet.nodes}
+        run_historys = {node.name: run_history_of(node) for node in fleet.nodes}
         first = OUTAGES[0].ticks(down + DECIDED_AHEAD, back)[0]
         told = fleet.leader().get(f"/api/v1/jobs/skips/why?at={first:%Y-%m-%dT%H:%M:%SZ}")
     ran = launches(witness)
-    for name, rows in ledgers.items():
+    for name, rows in run_historys.items():
         for job in OUTAGES:
             mine = [row for row in rows if row["job"] == job.name]
             judge(job, mine, ran[job.name], down=down, up=(back, settled), node=name)

@@ -130,11 +130,11 @@ def noon(team, sink):
     """A job fails, its team is told, looks why and pauses it in the browser."""
     team.croncord("job", "run", f"{team.name}-breaks", "--wait", status=1)
 
-    def notices():
+    def notifications():
         return [body for _, path, _, body in sink.requests if path.endswith(f"/{team.name}")]
 
-    wait_for(notices, what="the notice")
-    team.told += [body.decode() for body in notices()]
+    wait_for(notifications, what="the notice")
+    team.told += [body.decode() for body in notifications()]
     team.open("/login", name=f"{team.name}-ann", password=PASSWORD)
     job = f"/jobs/{team.name}-breaks"
     assert f"{team.name}-<mark>trouble" in team.open("/logs?q=trouble")

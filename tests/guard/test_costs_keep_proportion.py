@@ -17,8 +17,8 @@ from itertools import islice
 import pytest
 
 from benchmarks.cluster.harness import footprint
-from benchmarks.ledger.rows import rows
 from benchmarks.planner.decisions import NODES, NOON, Leader, state_of
+from benchmarks.run_history.rows import rows
 from croncord.domain.model import JobSpec, Target
 from croncord.domain.node_model import Node
 from croncord.logs.history.run_history import RunHistoryStore
@@ -146,15 +146,15 @@ def test_a_snapshot_costs_the_same_per_job_in_a_large_table(states):
 
 
 async def test_a_page_of_the_run_history_costs_the_same_in_an_old_one(tmp_path):
-    ledgers = []
+    run_historys = []
     for size in (FEW_ROWS, MANY_ROWS):
-        ledger = await RunHistoryStore.start(tmp_path / str(size))
+        run_history = await RunHistoryStore.start(tmp_path / str(size))
         coming = rows(size)
         while batch := list(islice(coming, 2000)):
-            ledger.put(batch)
-            await ledger.flush()
-        ledgers.append(ledger)
-    few, many = ledgers
+            run_history.put(batch)
+            await run_history.flush()
+        run_historys.append(run_history)
+    few, many = run_historys
     week = RunFilter(since=NOON - timedelta(days=7))
     for where in (RunFilter(), week, RunFilter(state="succeeded")):
         assert len(many.page(where, limit=40)) == len(few.page(where, limit=40)) == 40
@@ -166,8 +166,8 @@ async def test_a_page_of_the_run_history_costs_the_same_in_an_old_one(tmp_path):
             return old / young
 
         assert_at_most(2.5, ratio)
-    for ledger in ledgers:
-        await ledger.stop()
+    for run_history in run_historys:
+        await run_history.stop()
 
 
 def test_what_daemons_spend_on_a_run_is_in_proportion_to_a_bare_spawn(tmp_path):

@@ -19,7 +19,7 @@ class UncheckedCluster(Cluster):
 
     def run_assigned(self, job, state=RunState.SUCCEEDED):
         self.decide()
-        for run in [*self.state.active_runs(job.id)]:
+        for run in [*self.state.runs_with_node(job.id)]:
             self.claim(run)
             self.finish(run, state)
 
@@ -62,7 +62,7 @@ def test_a_large_group_is_assigned_in_several_short_steps():
         (command,) = commands
         sizes.append(len(cluster.do(command).value))
     assert max(sizes) <= 200
-    assert len(cluster.state.active_runs(job.id)) == ITEMS_MAX
+    assert len(cluster.state.runs_with_node(job.id)) == ITEMS_MAX
 
 
 def test_waiting_members_add_no_work_to_an_unrelated_run():

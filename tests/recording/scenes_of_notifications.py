@@ -1,7 +1,7 @@
 """Channels and notices: what is told of runs and of silence, and how it gets there."""
 
 from croncord.domain.model import Retries, Target
-from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
+from croncord.domain.notifications.model import Delivery, Notification, Notify, NotifySettings
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
@@ -144,8 +144,8 @@ def deliveries() -> Scene:
 @scene
 def more_deliveries_than_are_kept() -> Scene:
     told = listened("chat")
-    notice = Notice(kind="test", at=NOON)
-    fields = {"channel": "chat", "notice": notice, "created_at": NOON, "next_at": NOON}
+    notification = Notification(kind="test", at=NOON)
+    fields = {"channel": "chat", "notice": notification, "created_at": NOON, "next_at": NOON}
     told.begin_with(
         deliveries={f"w{number}": Delivery(id=f"w{number}", **fields) for number in range(5000)},
         delivered={f"d{number}": Delivery(id=f"d{number}", **fields) for number in range(500)},

@@ -17,8 +17,8 @@ def _miss_deadline(cluster: Scene, job_id: str, run: Run) -> bool:
 
 
 def _unmet(cluster: Scene, job: Job) -> list[str]:
-    watch = cluster.state.watches.get(job.id)
-    return [it.run_id for it in watch.unmet] if watch else []
+    alert_state = cluster.state.watches.get(job.id)
+    return [it.run_id for it in alert_state.unmet] if alert_state else []
 
 
 def _fail(cluster: Scene, job: Job) -> Run:

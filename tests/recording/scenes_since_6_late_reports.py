@@ -45,7 +45,7 @@ def a_backlog_sends_each_event_once() -> Scene:
         retries=Retries(count=1), pause_after_failures=1, must_end_by="10s"
     )
     _report(cluster, job, "started", "late", "started", "started")
-    for run in cluster.state.in_order(cluster.state.active_runs(job.id)):
+    for run in cluster.state.in_order(it for it in cluster.state.runs_of_job(job.id) if it.node):
         cluster.finish(run, RunState.FAILED if run.late_report == "older" else RunState.SUCCEEDED)
     cluster.do(RaiseAlarms, reported=((job.id, at(250)),))
     return cluster

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from croncord.domain.notifications.model import ClusterProblem, Notice, Notify, ProblemChange
+from croncord.domain.notifications.model import ClusterProblem, Notification, Notify, ProblemChange
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.channels import PutChannel
@@ -57,8 +57,10 @@ def the_incident_of_a_deleted_job_ends() -> Scene:
     cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
     deliver(cluster, "HTTP 404")
     deliver(cluster)
-    notice = Notice(kind="recovery", at=cluster.now, job_id=job.id, reason="deleted")
-    end = ProblemMessage(id="e", channel="program", notice=notice, incident=f"program/job/{job.id}")
+    notification = Notification(kind="recovery", at=cluster.now, job_id=job.id, reason="deleted")
+    end = ProblemMessage(
+        id="e", channel="program", notice=notification, incident=f"program/job/{job.id}"
+    )
     cluster.do(ReportProblems, messages=(end,))
     cluster.do(DeleteJob, job_id=job.id)
     cluster.do(ReportProblems, messages=(end,))

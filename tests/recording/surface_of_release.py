@@ -22,7 +22,7 @@ from croncord import __main__, errors
 from croncord.cli.main import noun_parser, root_parser
 from croncord.config.settings import Settings
 from croncord.domain.jobs.schema import file_schema
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.text import payload
 from croncord.features.web import ENDPOINTS
 from croncord.web.api.openapi import describe
@@ -43,7 +43,7 @@ def surface() -> Json:
         "shapes": document["components"]["schemas"],
         "job files": _without_talk(file_schema()),
         "settings": _without_talk(msgspec.json.schema(Settings, schema_hook=_path)),
-        "notice": _notice(),
+        "notice": _notification(),
         "problems": dict(sorted(_problems())),
         "python": _python_names(),
         "functions": {name: _parameters(name) for name in FUNCTIONS},
@@ -97,13 +97,13 @@ def _arguments(parser: argparse.ArgumentParser) -> Json:
     return {"options": options, "arguments": positional}
 
 
-def _notice() -> Json:
+def _notification() -> Json:
     """Return a notice as webhooks and commands get it."""
     noon = datetime(2026, 11, 24, 12, tzinfo=UTC)
-    notice = Notice(
+    notification = Notification(
         kind="failure", at=noon, job_id="j", job="a", run_id="r", state="failed", nominal_time=noon
     )
-    return payload("d", notice, cluster_id="c", url="http://n1")
+    return payload("d", notification, cluster_id="c", url="http://n1")
 
 
 def _problems() -> Iterator[tuple[str, Json]]:

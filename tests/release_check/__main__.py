@@ -116,7 +116,7 @@ STEPS = [
     *(Step(f"full/alone-{n}", f"{PYTEST} -m 'not slow' {it}") for n, it in enumerate(ALONE, 1)),
     *parts("future/gate", 3, FUTURE),
     Step("seeds/fresh", FRESH_SEEDS),
-    Step("soaks/ledger", f"{SOAK}.ledger_soak --minutes 5"),
+    Step("soaks/ledger", f"{SOAK}.run_history_soak --minutes 5"),
     Step("soaks/build", f"{PYTHON} -m tests.testbed.builds wheel"),
     Step("soaks/year", f"{SOAK}.year"),
     Step("slow/linearizability", f"CRONCORD_TEST_ROUNDS=1 {PYTEST} -m slow tests/linearizability"),

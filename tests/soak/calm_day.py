@@ -69,7 +69,7 @@ def objects(node: SimulatedNode, world: World) -> int:
     """Count what the node's parts reach, without the world around them and the ledger."""
     gc.collect()
     loop = asyncio.get_running_loop()
-    around = (world, world.network, world.account, world.nodes, loop, node.ledger, node.rows)
+    around = (world, world.network, world.account, world.nodes, loop, node.run_history, node.rows)
     seen = {id(each) for each in (*around, *world.nodes.values(), *vars(loop).values())}
     seen |= {id(other.member) for other in world.nodes.values() if other is not node}
     heap = [node.member, node.disk, node.book, node.dispatcher, node.agent, node.journal]

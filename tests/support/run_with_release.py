@@ -20,7 +20,15 @@ import croncord
 PACKAGE = Path(croncord.__file__).parent
 _DEFINITION = re.compile(r"^(?:class |def |async def )(\w+)|^(\w+) *[:=]", re.MULTILINE)
 _import = builtins.__import__
-RENAMED = {"Problem": "ProblemDetails", "seal": "wrap", "unseal": "unwrap"}
+RENAMED = {
+    "HANDOVERS": "FAN_OUT_DATA",
+    "Handover": "FanOutData",
+    "Notice": "Notification",
+    "Problem": "ProblemDetails",
+    "Watch": "AlertState",
+    "seal": "wrap",
+    "unseal": "unwrap",
+}
 """Today's names, by their names in earlier releases."""
 _OTHER_NAME = RENAMED | {new: old for old, new in RENAMED.items()}
 

@@ -48,8 +48,8 @@ class MemberStores:
             disk_bytes=self._settings.output_bytes,
         )
         self._on_stop(self.logs.stop)
-        self.ledger = await RunHistoryStore.start(data_dir / "ledger")
-        self._on_stop(self.ledger.stop)
+        self.run_history = await RunHistoryStore.start(data_dir / "ledger")
+        self._on_stop(self.run_history.stop)
         self.audit = await AuditLog.start(data_dir / "audit")
         self._on_stop(self.audit.stop)
         self.ages = AgeClock(self._clock, data_dir / "age")
@@ -58,7 +58,7 @@ class MemberStores:
     def follow(self, replica: RaftReplica) -> None:
         """Write the run records and audit entries of the commands that the replica will apply."""
         self._replica = replica
-        self._history = HistoryWriter(self.ledger, replica)
+        self._history = HistoryWriter(self.run_history, replica)
         self._in_background("history", self._history.run())
         replica.on_restored(self.audit.lacks_rows.set)
         prints = self._settings.log_audit_entries
@@ -70,7 +70,7 @@ class MemberStores:
             name=self._settings.name,
             replica=self._replica,
             store=self.logs,
-            ledger=self.ledger,
+            run_history=self.run_history,
             peers=self._peers,
             clock=self._clock,
             ages=self.ages,
@@ -99,7 +99,7 @@ class MemberStores:
         local = self.logs.local
         failures = {
             "run logs": lambda: local.failure,
-            "run history": lambda: self.ledger.failure,
+            "run history": lambda: self.run_history.failure,
             "audit log": lambda: self.audit.failure,
         }
         return DiskCheck(
@@ -110,7 +110,7 @@ class MemberStores:
         )
 
     def sole_copies(self) -> SoleCopyCheck:
-        stores = self.logs, self.ledger, self.audit, self._peers
+        stores = self.logs, self.run_history, self.audit, self._peers
         return SoleCopyCheck(self._replica, *stores, other_addresses=self.other_addresses)
 
     def other_addresses(self) -> dict[str, str]:

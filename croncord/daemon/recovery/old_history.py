@@ -39,7 +39,7 @@ async def keep_history(replaced: Path, data_dir: Path, backup: Backup) -> list[s
         try:
             _copy(source, target, reserved_bytes=backup.restored_bytes)
             if name == "ledger":
-                await _check_ledger(target, state)
+                await _check_run_history(target, state)
             else:
                 await _check_logs(target)
         except (OSError, StoreError) as error:
@@ -68,11 +68,11 @@ async def _add_journaled_records(replaced: Path, data_dir: Path, state: ClusterS
         if is_damaged(Path(scratch, "raft", "journal")):
             raise StoreError("it is corrupted")
         last_state(Path(scratch), lambda _index, _command, outcome: rows.extend(outcome.rows))
-    ledger = await RunHistoryStore.start(data_dir / "ledger")
+    run_history = await RunHistoryStore.start(data_dir / "ledger")
     try:
-        ledger.put([it for it in rows if it.job_id in state.versions])
+        run_history.put([it for it in rows if it.job_id in state.versions])
     finally:
-        await ledger.stop()
+        await run_history.stop()
 
 
 def _copy(source: Path, target: Path, *, reserved_bytes: int = 0) -> None:
@@ -94,13 +94,13 @@ async def _check_logs(path: Path) -> None:
     await (await LogStore.start(path)).stop()
 
 
-async def _check_ledger(path: Path, state: ClusterState) -> None:
+async def _check_run_history(path: Path, state: ClusterState) -> None:
     if is_damaged(path):
         raise StoreError("it is corrupted")
-    ledger = await RunHistoryStore.start(path)
+    run_history = await RunHistoryStore.start(path)
     try:
-        job_ids = ledger.job_ids()
+        job_ids = run_history.job_ids()
     finally:
-        await ledger.stop()
+        await run_history.stop()
     if job_ids and not any(it in state.jobs or it in state.versions for it in job_ids):
         raise StoreError("it has no runs of the backup's jobs")

@@ -119,24 +119,24 @@ class Unpacking:
     async def open(self) -> None:
         """Create the stores. Raises StoreError."""
         self._logs = await LogStore.start(self._data_dir / "logs", disk_bytes=self._output_bytes)
-        self._ledger = await RunHistoryStore.start(self._data_dir / "ledger")
+        self._run_history = await RunHistoryStore.start(self._data_dir / "ledger")
         self._audit = await AuditLog.start(self._data_dir / "audit")
 
     async def close(self) -> None:
         """Flush and close the stores."""
         await self._audit.stop()
-        await self._ledger.stop()
+        await self._run_history.stop()
         await self._logs.stop()
 
     # The `History` protocol, which `Restoring` uses
 
     def row(self, run_id: str) -> Run | None:
         """Return the record of a finished run."""
-        return self._ledger.get(run_id)
+        return self._run_history.get(run_id)
 
     def newest(self, job_id: str, since: datetime | None, limit: int) -> list[Run]:
         """Return the records of a job's latest scheduled times."""
-        return self._ledger.page(RunFilter(job_id=job_id, since=since), limit=limit)
+        return self._run_history.page(RunFilter(job_id=job_id, since=since), limit=limit)
 
     def holds(self, run_id: str, attempt: int) -> bool:
         """Return whether the attempt's complete log is stored."""
@@ -166,7 +166,7 @@ class Unpacking:
         The other nodes rejoin without their data, so the cluster would report those logs as lost.
         """
         count, before = 0, ""
-        while rows := self._ledger.page(RunFilter(), limit=1000, before=before):
+        while rows := self._run_history.page(RunFilter(), limit=1000, before=before):
             local = ((row, on_disk_of(row, self._name, self.holds)) for row in rows)
             changed = [new for old, new in local if _stored_logs(new) < _stored_logs(old)]
             await self.keep(changed)
@@ -179,9 +179,9 @@ class Unpacking:
 
     async def _write_totals(self, part: BackupTotals) -> None:
         if part.page is not None:
-            await self._ledger.totals.put(part.page)
+            await self._run_history.totals.put(part.page)
         if part.complete_since_ms is not None:
-            await self._ledger.totals.declare_complete(part.complete_since_ms)
+            await self._run_history.totals.declare_complete(part.complete_since_ms)
 
     async def _write_log_piece(self, piece: OutputPiece) -> None:
         key = LogKey(piece.run_id, piece.attempt)
@@ -216,8 +216,8 @@ class Unpacking:
     async def keep(self, rows: Sequence[Run]) -> None:
         """Write and flush run records."""
         if rows:
-            self._ledger.put(rows)
-            await self._ledger.flush()
+            self._run_history.put(rows)
+            await self._run_history.flush()
 
     async def transform(
         self, restoring: Restoring, state: ClusterState, header: Header, entry: AuditEntry
@@ -230,7 +230,7 @@ class Unpacking:
                 await self.keep(waiting)
                 waiting = []
         await self.keep(waiting)
-        await self._ledger.totals.mark_gap(state.jobs, header.at, entry.at)
+        await self._run_history.totals.mark_gap(state.jobs, header.at, entry.at)
         done = (
             f"backup of {header.node} at Raft entry {header.index}; {restoring.lost} runs lost, "
             f"{restoring.not_launched} not started, {restoring.ticks} scheduled runs skipped"

@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.jobs.failures import is_for_earlier_date
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import JobKind, Watch
+from croncord.domain.notifications.model import AlertState, JobKind
 from croncord.domain.notifications.routing import AlertDecision, alert_kind
 from croncord.domain.runs.gates import Gates, Source, gates_of, may_be_for_the_past, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -35,7 +35,7 @@ class Owed(NamedTuple):
 
 def judge_run(
     run: Run,
-    watch: Watch,
+    alert_state: AlertState,
     job: Job,
     *,
     wanted: Sequence[JobKind],
@@ -48,24 +48,26 @@ def judge_run(
     `others` are the job's active and recent runs. They are read only if the decision needs them.
     `owed` is None before `Rule.OPEN_FAILURES`, when each node has an alert of its own.
     """
-    watch = without_run(watch, run.id)
+    alert_state = without_run(alert_state, run.id)
     if run.state is RunState.SUCCEEDED:
-        return _judge_success(run, watch, job, wanted=wanted, others=others, at=at, owed=owed)
+        return _judge_success(run, alert_state, job, wanted=wanted, others=others, at=at, owed=owed)
     scope = overlap_scope(job.spec.target, run.target) if owed is None else ""
     kind = alert_kind(run)
     if kind is None:  # it was skipped or killed
         if status(run).alert == "none":
-            return AlertDecision((), watch)
+            return AlertDecision((), alert_state)
         if alerts_once(gates_of(run), run.reason):  # such as a lock that skips every scheduled run
-            if scope in watch.skipping or not _is_persistent(run, job, others, at):
-                return AlertDecision((), watch)
-            watch = msgspec.structs.replace(watch, skipping=(*watch.skipping, scope))
+            if scope in alert_state.skipping or not _is_persistent(run, job, others, at):
+                return AlertDecision((), alert_state)
+            alert_state = msgspec.structs.replace(
+                alert_state, skipping=(*alert_state.skipping, scope)
+            )
         kind = "missed"
     # The open failure knows better than a due time which success ends the alert.
     opens_failure = owed is not None and status(run).owed == "always"
     due = None if opens_failure else min(run.nominal_time, at)
-    watch = with_alert(watch, scope, kind, due=due, wanted=wanted)
-    return AlertDecision((kind,) if kind in wanted else (), watch)
+    alert_state = with_alert(alert_state, scope, kind, due=due, wanted=wanted)
+    return AlertDecision((kind,) if kind in wanted else (), alert_state)
 
 
 def is_reported_drop(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
@@ -75,24 +77,29 @@ def is_reported_drop(run: Run, job: Job, others: Iterable[Run], at: datetime) ->
     return not alerts_once(gates_of(run), run.reason) or _is_persistent(run, job, others, at)
 
 
-def without_run(watch: Watch, run_id: str) -> Watch:
+def without_run(alert_state: AlertState, run_id: str) -> AlertState:
     return msgspec.structs.replace(
-        watch,
-        long_runs=tuple(it for it in watch.long_runs if it != run_id),
-        deadlines={key: it for key, it in watch.deadlines.items() if key != run_id},
+        alert_state,
+        long_runs=tuple(it for it in alert_state.long_runs if it != run_id),
+        deadlines={key: it for key, it in alert_state.deadlines.items() if key != run_id},
     )
 
 
 def with_alert(
-    watch: Watch, scope: str, kind: JobKind, *, due: datetime | None, wanted: Sequence[JobKind]
-) -> Watch:
+    alert_state: AlertState,
+    scope: str,
+    kind: JobKind,
+    *,
+    due: datetime | None,
+    wanted: Sequence[JobKind],
+) -> AlertState:
     """Open an alert. With `due`, a step, rerun or backfill for an older due time does not end it."""
-    trouble, trouble_due = watch.trouble, watch.trouble_due
+    trouble, trouble_due = alert_state.trouble, alert_state.trouble_due
     if _replaces_alert(kind, trouble.get(scope), wanted):
         trouble = trouble | {scope: kind}
     if due is not None:
         trouble_due = trouble_due | {scope: max(due, trouble_due.get(scope, due))}
-    return msgspec.structs.replace(watch, trouble=trouble, trouble_due=trouble_due)
+    return msgspec.structs.replace(alert_state, trouble=trouble, trouble_due=trouble_due)
 
 
 def _replaces_alert(kind: JobKind, known: str | None, wanted: Sequence[JobKind]) -> bool:
@@ -109,20 +116,22 @@ def _replaces_alert(kind: JobKind, known: str | None, wanted: Sequence[JobKind])
     return kind != "too_long"
 
 
-def without_removed_nodes(watch: Watch, nodes: Container[str], wanted: Sequence[JobKind]) -> Watch:
+def without_removed_nodes(
+    alert_state: AlertState, nodes: Container[str], wanted: Sequence[JobKind]
+) -> AlertState:
     """Merge the alerts for removed nodes into the job's own, which a success on any node ends."""
-    gone = sorted(scope for scope in watch.trouble if scope and scope not in nodes)
+    gone = sorted(scope for scope in alert_state.trouble if scope and scope not in nodes)
     if not gone:
-        return watch
+        return alert_state
     for scope in gone:
-        kind, due = cast("JobKind", watch.trouble[scope]), watch.trouble_due.get(scope)
-        watch = with_alert(watch, "", kind, due=due, wanted=wanted)
-    kept = watch.trouble.keys() - gone
+        kind, due = cast("JobKind", alert_state.trouble[scope]), alert_state.trouble_due.get(scope)
+        alert_state = with_alert(alert_state, "", kind, due=due, wanted=wanted)
+    kept = alert_state.trouble.keys() - gone
     return msgspec.structs.replace(
-        watch,
-        trouble={scope: it for scope, it in watch.trouble.items() if scope in kept},
-        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope in kept},
-        skipping=tuple(scope for scope in watch.skipping if scope in kept),
+        alert_state,
+        trouble={scope: it for scope, it in alert_state.trouble.items() if scope in kept},
+        trouble_due={scope: it for scope, it in alert_state.trouble_due.items() if scope in kept},
+        skipping=tuple(scope for scope in alert_state.skipping if scope in kept),
     )
 
 
@@ -186,7 +195,7 @@ def _is_stuck(run: Run, at: datetime) -> bool:
 
 def _judge_success(
     run: Run,
-    watch: Watch,
+    alert_state: AlertState,
     job: Job,
     *,
     wanted: Sequence[JobKind],
@@ -195,62 +204,64 @@ def _judge_success(
     owed: Owed | None,
 ) -> AlertDecision:
     """End the alerts that a success resolves, and choose its notifications."""
-    scopes = cleared_scopes(job.spec, run.target) & watch.trouble.keys()
+    scopes = cleared_scopes(job.spec, run.target) & alert_state.trouble.keys()
     is_current = not is_outdated(run, others)
     resolved = {
         scope
         for scope in scopes
-        if _resolves(run, watch.trouble_due.get(scope), at, is_current=is_current, owed=owed)
+        if _resolves(run, alert_state.trouble_due.get(scope), at, is_current=is_current, owed=owed)
     }
-    resolves_alert = _has_alert(watch, resolved, wanted)
-    watch = _without_resolved(watch, resolved, wanted, owed)
+    resolves_alert = _has_alert(alert_state, resolved, wanted)
+    alert_state = _without_resolved(alert_state, resolved, wanted, owed)
     # A backfill, or a run that had nothing to do, leaves the job as late as it was.
     if is_current and run.did_work:
-        resolves_alert = resolves_alert or _has_late_alert(watch, wanted)
-        watch = _with_restarted_timer(watch, job, run)
+        resolves_alert = resolves_alert or _has_late_alert(alert_state, wanted)
+        alert_state = _with_restarted_timer(alert_state, job, run)
     if owed is not None:  # the alert for the whole job counts on every node
         scopes.add("")
-    is_open = _has_alert(watch, scopes, wanted) or _has_late_alert(watch, wanted)
+    is_open = _has_alert(alert_state, scopes, wanted) or _has_late_alert(alert_state, wanted)
     kinds = _kinds_for_success(run, wanted, resolves_alert=resolves_alert, is_open=is_open)
-    return AlertDecision(kinds, watch, leaves_alert_open=is_open)
+    return AlertDecision(kinds, alert_state, leaves_alert_open=is_open)
 
 
-def _has_alert(watch: Watch, scopes: Iterable[str], wanted: Sequence[JobKind]) -> bool:
+def _has_alert(alert_state: AlertState, scopes: Iterable[str], wanted: Sequence[JobKind]) -> bool:
     """Whether one of the scopes has an alert of a kind that the job sends."""
-    return any(watch.trouble.get(scope) in wanted for scope in scopes)
+    return any(alert_state.trouble.get(scope) in wanted for scope in scopes)
 
 
-def _has_late_alert(watch: Watch, wanted: Sequence[JobKind]) -> bool:
-    return watch.is_late and "late" in wanted
+def _has_late_alert(alert_state: AlertState, wanted: Sequence[JobKind]) -> bool:
+    return alert_state.is_late and "late" in wanted
 
 
 def _without_resolved(
-    watch: Watch, resolved: set[str], wanted: Sequence[JobKind], owed: Owed | None
-) -> Watch:
+    alert_state: AlertState, resolved: set[str], wanted: Sequence[JobKind], owed: Owed | None
+) -> AlertState:
     """Remove the alerts of these scopes. With open failures, they go on as the whole job's alert.
 
     If the runs for `a.csv` and `b.csv` have failed, a success for `b.csv` is no recovery.
     """
     after = msgspec.structs.replace(
-        watch,
-        trouble={scope: it for scope, it in watch.trouble.items() if scope not in resolved},
-        trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope not in resolved},
-        skipping=tuple(scope for scope in watch.skipping if scope not in resolved),
+        alert_state,
+        trouble={scope: it for scope, it in alert_state.trouble.items() if scope not in resolved},
+        trouble_due={
+            scope: it for scope, it in alert_state.trouble_due.items() if scope not in resolved
+        },
+        skipping=tuple(scope for scope in alert_state.skipping if scope not in resolved),
     )
     if owed is not None and owed.failures:
         for scope in sorted(resolved):
-            kind = cast("JobKind", watch.trouble[scope])
+            kind = cast("JobKind", alert_state.trouble[scope])
             after = with_alert(after, "", kind, due=None, wanted=wanted)
     return after
 
 
-def _with_restarted_timer(watch: Watch, job: Job, success: Run) -> Watch:
+def _with_restarted_timer(alert_state: AlertState, job: Job, success: Run) -> AlertState:
     """End the `late` alert, and count `late_after_seconds` from the end of this run."""
-    since = watch.since
+    since = alert_state.since
     if job.spec.late_after_seconds is not None:
         finished_at = success.finished_at or success.decided_at
         since = max(since or finished_at, finished_at)
-    return msgspec.structs.replace(watch, since=since, is_late=False)
+    return msgspec.structs.replace(alert_state, since=since, is_late=False)
 
 
 def _kinds_for_success(

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
-from croncord.domain.notifications.model import RESOLVING_KINDS, Kind, Notice
+from croncord.domain.notifications.model import RESOLVING_KINDS, Kind, Notification
 
 ENDED_BY: Final[Mapping[Kind, Kind]] = MappingProxyType(
     {
@@ -25,40 +25,46 @@ ENDED_BY: Final[Mapping[Kind, Kind]] = MappingProxyType(
 """The events that report an open problem, each with the event that reports its end."""
 
 
-def opens_incident(notice: Notice) -> bool:
+def opens_incident(notification: Notification) -> bool:
     """Whether it reports a condition that lasts. A rate limit leaves none in the state."""
-    return notice.kind in ENDED_BY and notice.reason != "rate_limit" and not ends_incident(notice)
+    return (
+        notification.kind in ENDED_BY
+        and notification.reason != "rate_limit"
+        and not ends_incident(notification)
+    )
 
 
-def ends_incident(notice: Notice) -> bool:
-    if notice.kind == "calendar":
-        return not notice.detail
-    return notice.kind in RESOLVING_KINDS and not (notice.still or notice.leaves_alert_open)
+def ends_incident(notification: Notification) -> bool:
+    if notification.kind == "calendar":
+        return not notification.detail
+    return notification.kind in RESOLVING_KINDS and not (
+        notification.still or notification.leaves_alert_open
+    )
 
 
-def incident_key(notice: Notice) -> str:
+def incident_key(notification: Notification) -> str:
     """Return what stays the same from an alert to its end. Incident tools rely on the values."""
-    if notice.outage is not None:
-        return f"nodes/{notice.outage.id}"
-    if notice.cluster_problem is not None:
-        return notice.cluster_problem.key
-    if notice.adoption:
-        return f"adoption/{notice.adoption}"
+    if notification.outage is not None:
+        return f"nodes/{notification.outage.id}"
+    if notification.cluster_problem is not None:
+        return notification.cluster_problem.key
+    if notification.adoption:
+        return f"adoption/{notification.adoption}"
     about = {
-        "no_quorum": f"quorum/{notice.node}",
-        "quorum": f"quorum/{notice.node}",
+        "no_quorum": f"quorum/{notification.node}",
+        "quorum": f"quorum/{notification.node}",
         "delayed": "delay",
         "on_time": "delay",
-        "clock": f"clock/{notice.node}",
-        "calendar": f"calendar/{notice.calendar}",
-        "source_failure": f"source/{notice.git_source}",
-        "source_recovery": f"source/{notice.git_source}",
-        "approval": f"approval/{notice.run_id}",
+        "clock": f"clock/{notification.node}",
+        "calendar": f"calendar/{notification.calendar}",
+        "source_failure": f"source/{notification.git_source}",
+        "source_recovery": f"source/{notification.git_source}",
+        "approval": f"approval/{notification.run_id}",
     }
-    return about.get(notice.kind) or f"job/{notice.job_id}"
+    return about.get(notification.kind) or f"job/{notification.job_id}"
 
 
-def problem_key(alert: Notice) -> str:
+def problem_key(alert: Notification) -> str:
     """Return the key of the problem that an alert reports. A job can have several."""
     if alert.kind in ("failure", "lost", "missed"):
         return f"failure/{alert.job_id}"

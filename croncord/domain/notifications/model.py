@@ -1,10 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Immutable notification values of the replicated state.
 
-- A `Notice` is a notification about an event.
+- A `Notification` is a notification about an event.
 - A `Channel` is a destination: a chat, a pager, email addresses or a program.
 - A `Delivery` is one notification for one channel. It stays pending until a leader confirms it.
-- A `Watch` is a job's alert state, which ensures that each alert and recovery is sent once.
+- An `AlertState` is a job's alert state, which ensures that each alert and recovery is sent once.
 """
 
 from collections.abc import Mapping
@@ -254,7 +254,7 @@ class NotifySettings(_Value, frozen=True, kw_only=True):
 
 
 AUTONOMOUS = "autonomous"
-"""As `Notice.reason` of `node_down` and `no_quorum`: some jobs continue without the cluster."""
+"""As `Notification.reason` of `node_down` and `no_quorum`: some jobs continue without the cluster."""
 
 
 class Outage(_Value, frozen=True, kw_only=True):
@@ -305,10 +305,10 @@ class ClusterProblem(_Value, frozen=True, kw_only=True):
     """The start and the end of what expires first."""
 
 
-class Notice(_Value, frozen=True, kw_only=True):
+class Notification(_Value, frozen=True, kw_only=True):
     """A notification about an event."""
 
-    # `level.since` here and in `Watch`: from Python 3.14 on, a plain `since` means the field.
+    # `level.since` here and in `AlertState`: from Python 3.14 on, a plain `since` means the field.
     kind: Annotated[
         Kind,
         feature_level.since(2, "unusual", "success", "approval", "clock", "calendar", "report"),
@@ -392,7 +392,7 @@ class Delivery(_Value, frozen=True, kw_only=True):
     id: str
     """Derived from the notification and the channel, so that receivers can detect duplicates."""
     channel: str
-    notice: Notice
+    notice: Notification
     state: Literal["pending", "delivered", "dropped"] = "pending"
     created_at: _Moment
     next_at: _Moment
@@ -428,7 +428,7 @@ class Unmet(_Value, frozen=True, kw_only=True):
     """The `Work.key` of the job's own run. A success of other work does not meet the deadline."""
 
 
-class Watch(_Value, frozen=True, kw_only=True):
+class AlertState(_Value, frozen=True, kw_only=True):
     """A job's alert state, which ensures that each alert and recovery is sent once."""
 
     trouble: dict[str, str] = {}

@@ -3,16 +3,16 @@
 from collections.abc import Sequence
 from typing import Final
 
-from croncord.domain.notifications.model import Notice, Outage
+from croncord.domain.notifications.model import Notification, Outage
 from croncord.text.format import plural
 
 _IN_HEADLINE: Final = 3
 _IN_BODY: Final = 50
 
 
-def outage_headline(notice: Notice, outage: Outage) -> str:
+def outage_headline(notification: Notification, outage: Outage) -> str:
     """Return the headline. It names no job, because the delivery history shows it."""
-    if notice.kind == "node_down":
+    if notification.kind == "node_down":
         return _nodes(outage.nodes, "is down", "are down")
     parts = []
     if outage.nodes:
@@ -20,17 +20,17 @@ def outage_headline(notice: Notice, outage: Outage) -> str:
     if outage.removed:
         parts.append(_nodes(outage.removed, "was removed", "were removed"))
     text = " and ".join(parts)
-    if notice.still:
-        verb = "is" if notice.still == 1 else "are"
-        text += f", but {plural(notice.still, 'other node')} {verb} still down"
+    if notification.still:
+        verb = "is" if notification.still == 1 else "are"
+        text += f", but {plural(notification.still, 'other node')} {verb} still down"
     return text
 
 
-def outage_lines(notice: Notice, outage: Outage) -> list[str]:
+def outage_lines(notification: Notification, outage: Outage) -> list[str]:
     """Return the lines below the headline."""
     lines = []
-    if notice.kind == "node_down" and notice.since is not None:
-        lines.append(f"Down since {notice.since:%Y-%m-%d %H:%M:%S} UTC.")
+    if notification.kind == "node_down" and notification.since is not None:
+        lines.append(f"Down since {notification.since:%Y-%m-%d %H:%M:%S} UTC.")
     if outage.jobs:
         more = f" and {outage.more_jobs} more" if outage.more_jobs else ""
         lines.append(f"Jobs that no other node can run: {', '.join(outage.jobs)}{more}.")

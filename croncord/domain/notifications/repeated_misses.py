@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.model import AlertState
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, RunState
 from croncord.domain.runs.record import Run
@@ -16,17 +16,17 @@ SERIES_GAP: Final = timedelta(hours=1)
 """Runs that are further apart each cause an alert, so a daily job reports every day that it misses."""
 
 
-def with_unreported(watch: Watch, run: Run, at: datetime) -> Watch:
-    last = watch.last_unreported if watch.trouble else None
+def with_unreported(alert_state: AlertState, run: Run, at: datetime) -> AlertState:
+    last = alert_state.last_unreported if alert_state.trouble else None
     if run.is_unreported:
         last = at
-    return replace(watch, last_unreported=last)
+    return replace(alert_state, last_unreported=last)
 
 
-def repeats_miss(run: Run, watch: Watch, recent: Mapping[str, Sequence[Run]]) -> bool:
+def repeats_miss(run: Run, alert_state: AlertState, recent: Mapping[str, Sequence[Run]]) -> bool:
     """Whether the job's open alert is about the run before this one, which lacked a node too."""
-    if run.is_unreported and watch.trouble and watch.last_unreported:
-        return run.nominal_time - watch.last_unreported <= SERIES_GAP
+    if run.is_unreported and alert_state.trouble and alert_state.last_unreported:
+        return run.nominal_time - alert_state.last_unreported <= SERIES_GAP
     if run.late_report:  # counted in one message
         return False
     if run.state is not RunState.MISSED or run.reason not in WITHOUT_NODE or not is_scheduled(run):
@@ -34,7 +34,7 @@ def repeats_miss(run: Run, watch: Watch, recent: Mapping[str, Sequence[Run]]) ->
     others = [
         it for it in recent.get(run.job_id, ()) if it.id != run.id and it.target == run.target
     ]
-    if not others or "missed" not in watch.trouble.values():
+    if not others or "missed" not in alert_state.trouble.values():
         return False
     last = others[-1]
     is_alike = (last.state, last.reason) == (run.state, run.reason) and is_scheduled(last)

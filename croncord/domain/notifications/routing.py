@@ -9,12 +9,12 @@ from croncord.domain.jobs.failures import Work
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import (
     INCIDENT_TOOLS,
+    AlertState,
     Channel,
     JobKind,
     NotifySettings,
     Route,
     Style,
-    Watch,
 )
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
@@ -38,7 +38,7 @@ class AlertDecision(msgspec.Struct, frozen=True):
     """The notifications and the new alert state that result from a finished run."""
 
     kinds: tuple[JobKind, ...]
-    watch: Watch
+    alert_state: AlertState
     leaves_alert_open: bool = False
     """Whether the run succeeded for an older due time than that of an open alert."""
 
@@ -81,13 +81,13 @@ def _fits(job: Job, route: Route) -> bool:
     return job.name.startswith(route.prefix)
 
 
-def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> AlertDecision:
+def judge(row: Run, before: AlertState, job: Job, settings: NotifySettings) -> AlertDecision:
     """Return the notifications and alert state for a finished run below feature level 4.
 
     Killed and skipped runs neither open nor end an alert. `judge_run` is the current rule.
     """
     wanted = kinds_of(job, settings)
-    watch = Watch(
+    alert_state = AlertState(
         trouble=dict(before.trouble),
         long_runs=tuple(run_id for run_id in before.long_runs if run_id != row.id),
         deadlines={run_id: it for run_id, it in before.deadlines.items() if run_id != row.id},
@@ -95,20 +95,20 @@ def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> AlertD
         is_late=before.is_late,
     )
     if row.state is RunState.SUCCEEDED:
-        return _judge_success_below_level_4(row, watch, job, wanted)
+        return _judge_success_below_level_4(row, alert_state, job, wanted)
     kind = alert_kind(row)
     if kind is None:
-        return AlertDecision((), watch)
+        return AlertDecision((), alert_state)
     scope = overlap_scope(job.spec.target, row.target)
-    watch = msgspec.structs.replace(watch, trouble=watch.trouble | {scope: kind})
-    return AlertDecision((kind,) if kind in wanted else (), watch)
+    alert_state = msgspec.structs.replace(alert_state, trouble=alert_state.trouble | {scope: kind})
+    return AlertDecision((kind,) if kind in wanted else (), alert_state)
 
 
 def _judge_success_below_level_4(
-    row: Run, watch: Watch, job: Job, wanted: tuple[JobKind, ...]
+    row: Run, alert_state: AlertState, job: Job, wanted: tuple[JobKind, ...]
 ) -> AlertDecision:
     """End the alert of the run's scope and, unless the run is a backfill, the `late` alert."""
-    trouble, since, is_late = dict(watch.trouble), watch.since, watch.is_late
+    trouble, since, is_late = dict(alert_state.trouble), alert_state.since, alert_state.is_late
     resolves_alert = trouble.pop(overlap_scope(job.spec.target, row.target), "") in wanted
     if row.trigger is not Trigger.BACKFILL:
         if is_late and "late" in wanted:
@@ -117,86 +117,94 @@ def _judge_success_below_level_4(
         if job.spec.expect_within_seconds is not None:
             ended = row.finished_at or row.decided_at
             since = max(since or ended, ended)
-    watch = msgspec.structs.replace(watch, trouble=trouble, since=since, is_late=is_late)
+    alert_state = msgspec.structs.replace(
+        alert_state, trouble=trouble, since=since, is_late=is_late
+    )
     if resolves_alert and "recovery" in wanted:
-        return AlertDecision(("recovery",), watch)
-    return AlertDecision(("success",) if "success" in wanted else (), watch)
+        return AlertDecision(("recovery",), alert_state)
+    return AlertDecision(("success",) if "success" in wanted else (), alert_state)
 
 
-def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:
+def is_overdue(job: Job, alert_state: AlertState, now: datetime) -> bool:
     """Return whether a job has exceeded `late_after_seconds` without an alert so far.
 
     A paused job is exempt. A cluster-wide pause is not, because this alert should reveal a
     forgotten one.
     """
     limit = job.spec.late_after_seconds
-    if limit is None or watch.since is None or watch.is_late or job.spec.paused:
+    if limit is None or alert_state.since is None or alert_state.is_late or job.spec.paused:
         return False
-    return now - watch.since > timedelta(seconds=limit)
+    return now - alert_state.since > timedelta(seconds=limit)
 
 
-def late_since(job: Job, watch: Watch, now: datetime) -> datetime | None:
+def late_since(job: Job, alert_state: AlertState, now: datetime) -> datetime | None:
     """Return when the job became late, unless it was paused or got a higher limit since."""
     limit = job.spec.late_after_seconds
-    if not watch.is_late or watch.since is None or limit is None or job.spec.paused:
+    if not alert_state.is_late or alert_state.since is None or limit is None or job.spec.paused:
         return None
-    since = watch.since + timedelta(seconds=limit)
+    since = alert_state.since + timedelta(seconds=limit)
     return since if since <= now else None
 
 
-def takes_too_long(job: Job, run: Run, watch: Watch, now: datetime) -> bool:
+def takes_too_long(job: Job, run: Run, alert_state: AlertState, now: datetime) -> bool:
     """Return whether a run has exceeded `notify.too_long_seconds` without an alert so far."""
     limit = job.spec.notify.too_long_seconds
     if limit is None or run.state is not RunState.RUNNING or run.claimed_at is None:
         return False
-    return run.id not in watch.long_runs and now - run.claimed_at > timedelta(seconds=limit)
+    return run.id not in alert_state.long_runs and now - run.claimed_at > timedelta(seconds=limit)
 
 
-def needs_deadline_alert(run_id: str, deadline: datetime, watch: Watch, now: datetime) -> bool:
+def needs_deadline_alert(
+    run_id: str, deadline: datetime, alert_state: AlertState, now: datetime
+) -> bool:
     """Return whether a deadline alert is due: once before the deadline, and once after it."""
-    reported_as_missed = watch.deadlines.get(run_id)
+    reported_as_missed = alert_state.deadlines.get(run_id)
     return reported_as_missed is None or (not reported_as_missed and now >= deadline)
 
 
-def deadline_in_alert(watch: Watch) -> datetime | None:
-    """Stand in for `Watch.missed_deadline` before `Rule.PROBLEM_REPORTS`."""
-    return watch.last_deadline if "too_long" in watch.trouble.values() else None
+def deadline_in_alert(alert_state: AlertState) -> datetime | None:
+    """Stand in for `AlertState.missed_deadline` before `Rule.PROBLEM_REPORTS`."""
+    return alert_state.last_deadline if "too_long" in alert_state.trouble.values() else None
 
 
-def with_long_run(job: Job, run: Run, watch: Watch) -> Watch:
+def with_long_run(job: Job, run: Run, alert_state: AlertState) -> AlertState:
     """Record that a run was reported as taking too long. Its success resolves the alert."""
-    watch = msgspec.structs.replace(watch, long_runs=(*watch.long_runs, run.id))
-    return with_too_long_alert(job, run, watch)
+    alert_state = msgspec.structs.replace(alert_state, long_runs=(*alert_state.long_runs, run.id))
+    return with_too_long_alert(job, run, alert_state)
 
 
-def with_too_long_alert(job: Job, run: Run, watch: Watch) -> Watch:
+def with_too_long_alert(job: Job, run: Run, alert_state: AlertState) -> AlertState:
     """Open an alert for an active run, so that its success counts as a recovery."""
-    trouble = {overlap_scope(job.spec.target, run.target): "too_long"} | watch.trouble
-    return msgspec.structs.replace(watch, trouble=trouble)
+    trouble = {overlap_scope(job.spec.target, run.target): "too_long"} | alert_state.trouble
+    return msgspec.structs.replace(alert_state, trouble=trouble)
 
 
-def watch_after_job_change(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watch:
+def alert_state_after_job_change(
+    job: Job, alert_state: AlertState, at: datetime, *, resumed: bool
+) -> AlertState:
     """Return the alert state of a job after it was saved, paused or resumed."""
     trouble = {
         place: kind
-        for place, kind in watch.trouble.items()
+        for place, kind in alert_state.trouble.items()
         if overlap_scope(job.spec.target, place) == place
     }
     has_deadline = bool(job.spec.must_end_by)
-    watch = msgspec.structs.replace(
-        watch,
-        trouble_due={scope: due for scope, due in watch.trouble_due.items() if scope in trouble},
-        skipping=tuple(scope for scope in watch.skipping if scope in trouble),
-        unmet=watch.unmet if has_deadline and not job.spec.paused else (),
-        last_deadline=watch.last_deadline if has_deadline else None,
-        missed_deadline=watch.missed_deadline if has_deadline else None,
-        recorded_until=watch.recorded_until if job.spec.heartbeat else None,
+    alert_state = msgspec.structs.replace(
+        alert_state,
+        trouble_due={
+            scope: due for scope, due in alert_state.trouble_due.items() if scope in trouble
+        },
+        skipping=tuple(scope for scope in alert_state.skipping if scope in trouble),
+        unmet=alert_state.unmet if has_deadline and not job.spec.paused else (),
+        last_deadline=alert_state.last_deadline if has_deadline else None,
+        missed_deadline=alert_state.missed_deadline if has_deadline else None,
+        recorded_until=alert_state.recorded_until if job.spec.heartbeat else None,
     )
     if job.spec.late_after_seconds is None:
-        return msgspec.structs.replace(watch, trouble=trouble, since=None, is_late=False)
-    if watch.since is None or resumed:
-        return msgspec.structs.replace(watch, trouble=trouble, since=at, is_late=False)
-    return msgspec.structs.replace(watch, trouble=trouble)
+        return msgspec.structs.replace(alert_state, trouble=trouble, since=None, is_late=False)
+    if alert_state.since is None or resumed:
+        return msgspec.structs.replace(alert_state, trouble=trouble, since=at, is_late=False)
+    return msgspec.structs.replace(alert_state, trouble=trouble)
 
 
 def next_try(at: datetime, tries: int, *, reached: bool) -> datetime:

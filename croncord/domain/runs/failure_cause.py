@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.error_pattern import (
     DIAGNOSED_STATES,
     cause_digest,
@@ -22,7 +22,7 @@ class Cause(NamedTuple):
     """See `error_of`."""
 
 
-def error_of(run: Run | Notice) -> str:
+def error_of(run: Run | Notification) -> str:
     """Return the one line that explains a failed or timed-out run; empty for other runs."""
     if run.state not in DIAGNOSED_STATES:
         return ""

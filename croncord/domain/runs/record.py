@@ -93,10 +93,10 @@ class Messages(Value, frozen=True, kw_only=True):
     """The values of its `::item` lines; empty if `items_error` says why the list is invalid."""
     items_error: Annotated[str, since(4)] = ""
     members: Annotated[tuple[str, ...], since(4)] = ()
-    """Only in the record that stands for a run group: see `Handover.members`."""
+    """Only in the record that stands for a run group: see `FanOutData.members`."""
 
 
-class Handover(Value, frozen=True, kw_only=True):
+class FanOutData(Value, frozen=True, kw_only=True):
     """The data that finished runs pass to the next step for fan-out."""
 
     items: tuple[str, ...] = ()
@@ -479,7 +479,7 @@ class Run(Value, frozen=True, kw_only=True):
         return self.kill is not None and self.kill.confirmed_at is None and not may_follow
 
     @property
-    def is_active(self) -> bool:
+    def has_node(self) -> bool:
         """Whether it is running, or assigned to a node and about to start."""
         return self.is_open and self.node is not None
 
@@ -551,7 +551,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
     """With `not_needed`, the step may have no run; `run` is then one further upstream."""
     generation: int = 0
     decided_at: datetime | None = None
-    handover: Handover | None = None
+    handover: FanOutData | None = None
 
 
 class UpstreamResult(Value, frozen=True, kw_only=True):

@@ -31,7 +31,7 @@ _MOMENT: Final = timedelta(milliseconds=1)
 class BackfillResults:
     def __init__(self, services: Services) -> None:
         self._services = services
-        self._history = services.ledger
+        self._history = services.run_history
 
     async def of(self, key: str, stored: BackfillResult) -> BackfillResult:
         """Return the derived result, or the stored one if records are missing."""
@@ -180,7 +180,7 @@ class _Successes:
 
     async def _read(self, job: Job) -> dict[datetime | date | None, list[list[Run]]]:
         where, by_flow = RunFilter(job_id=job.id, since=self._since), defaultdict(list)
-        for run in await self._services.ledger.paced_page(where, limit=ALL_ROWS):
+        for run in await self._services.run_history.paced_page(where, limit=ALL_ROWS):
             by_flow[run.flow_id].append(run)
         by_time = defaultdict(list)
         for runs in by_flow.values():

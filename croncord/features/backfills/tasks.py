@@ -22,7 +22,7 @@ class BackfillRecorder(LeaderTask):
 
     def __init__(self, services: Services) -> None:
         super().__init__(services.replica, services.clock)
-        self._history = services.ledger
+        self._history = services.run_history
         self._results = BackfillResults(services)
         self._succeeded: dict[str, BackfillResult] = {}
         """The successes that the records have confirmed, which need no further reading."""

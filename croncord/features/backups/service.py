@@ -47,7 +47,7 @@ class BackupService:
         self._vault = services.vault
         self._state_client = services.state_client
         self._name = services.name
-        self._ledger = services.ledger
+        self._run_history = services.run_history
         self._logs = services.logs
         self._audit = services.audit
         self._peers = services.peers
@@ -66,8 +66,8 @@ class BackupService:
             copy.header, ledger=order.ledger or order.output, output=order.output
         )
         if header.ledger:
-            await self._ledger.flush()
-            counts = await self._ledger.days()
+            await self._run_history.flush()
+            counts = await self._run_history.days()
             expected = sum(count for count, _ in counts.values())
             header = msgspec.structs.replace(header, rows_expected=expected)
         _log.info("backup started by %s at Raft log index %d", caller.name, header.index)
@@ -124,13 +124,13 @@ class BackupService:
     async def _pages(self) -> AsyncIterator[list[Run]]:
         """Yield the run records in pages, newest first."""
         before = ""
-        while rows := self._ledger.page(RunFilter(), limit=ROWS_AT_ONCE, before=before):
+        while rows := self._run_history.page(RunFilter(), limit=ROWS_AT_ONCE, before=before):
             yield rows
             before = rows[-1].id
             await asyncio.sleep(0)
 
     async def _totals(self) -> AsyncIterator[BackupTotals]:
-        totals = self._ledger.totals
+        totals = self._run_history.totals
         for day in (await totals.index()).checksums:
             after = ""
             while cells := (await totals.page((day, after))).cells:

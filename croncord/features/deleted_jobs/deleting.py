@@ -158,7 +158,7 @@ def _result(state: ClusterState, jobs: Sequence[Job], *, total: int) -> ops.Dele
 
 
 def _affected(state: ClusterState, job: Job) -> ops.AffectedJob:
-    running = sum(run.kill is None for run in state.active_runs(job.id))
+    running = sum(run.kill is None for run in state.runs_with_node(job.id))
     warnings = [f"{count(running, 'run is', 'runs are')} {ops.STILL_ACTIVE}"] if running else []
     warnings += deletion_warnings(state, job)
     warnings += contact_warnings(state, job)

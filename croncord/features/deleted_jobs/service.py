@@ -133,7 +133,7 @@ def deleted_view(state: ClusterState, deleted: DeletedJob) -> ops.DeletedJobView
         job,
         tags=list(job.spec.tags),
         paused=job.spec.paused,
-        active_runs=len(state.active_runs(job.id)),
+        active_runs=len(state.runs_with_node(job.id)),
         unconfirmed_nodes=state.delegations.unconfirmed_nodes(job.id),
         deletion=deleted.deletion,
         deleted_at=iso_utc(deleted.at),

@@ -16,7 +16,7 @@ from croncord.clock import Clock
 from croncord.clock.changes import wait_at_most
 from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule
-from croncord.domain.notifications.model import Channel, Delivery, Watch
+from croncord.domain.notifications.model import AlertState, Channel, Delivery
 from croncord.domain.notifications.routing import (
     LONGEST_DELAY_SECONDS,
     is_overdue,
@@ -42,7 +42,7 @@ from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
 
 BATCH = 500
-_NOTHING = Watch()
+_NOTHING = AlertState()
 
 
 def alarms(
@@ -90,13 +90,13 @@ def _late_jobs(
 ) -> list[str]:
     """Return the IDs of the jobs that need a `late` alert."""
     found = []
-    for job_id, watch in state.watches.items():
-        if watch.since is None:
+    for job_id, alert_state in state.watches.items():
+        if alert_state.since is None:
             continue
         job = state.jobs.get(job_id)
-        if job is None or not is_overdue(job, watch, now):
+        if job is None or not is_overdue(job, alert_state, now):
             continue
-        if expectations.is_late(state, job, watch.since, now) and not must_wait(job_id):
+        if expectations.is_late(state, job, alert_state.since, now) and not must_wait(job_id):
             found.append(job_id)
     return found
 
@@ -108,8 +108,8 @@ def _long_runs(state: ClusterState, now: datetime, must_wait: Callable[[str], bo
         job = state.jobs.get(run.job_id)
         if job is None or job.spec.notify.too_long_seconds is None:
             continue
-        watch = state.watches.get(job.id, _NOTHING)
-        if takes_too_long(job, run, watch, now) and not must_wait(job.id):
+        alert_state = state.watches.get(job.id, _NOTHING)
+        if takes_too_long(job, run, alert_state, now) and not must_wait(job.id):
             found.append(run.id)
     return found
 

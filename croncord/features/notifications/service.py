@@ -20,7 +20,7 @@ from croncord.domain.notifications.model import (
     ChannelName,
     Delivery,
     Heartbeat,
-    Notice,
+    Notification,
     NotifySettings,
     ReportPlan,
     Route,
@@ -345,20 +345,20 @@ def _hint(channel: Channel) -> str:
     )
 
 
-def _names_job(notice: Notice, job_id: str) -> bool:
-    return notice.job_id == job_id or any(it.job_id == job_id for it in notice.problems)
+def _names_job(notification: Notification, job_id: str) -> bool:
+    return notification.job_id == job_id or any(it.job_id == job_id for it in notification.problems)
 
 
 def _visible_part(state: ClusterState, caller: Caller, delivery: Delivery) -> Delivery | None:
     """Return the delivery, reduced to the caller's jobs if it is also about something else."""
-    notice = delivery.notice
-    own = tuple(it for it in notice.problems if sees_job_id(state, caller, it.job_id))
-    if sees_job_id(state, caller, notice.job_id) and own == notice.problems:
+    notification = delivery.notice
+    own = tuple(it for it in notification.problems if sees_job_id(state, caller, it.job_id))
+    if sees_job_id(state, caller, notification.job_id) and own == notification.problems:
         return delivery
     if not own:
         return None
     counts = Counter(it.status for it in own)
-    part = Notice(kind="problems", at=notice.at, problems=own, problem_counts=counts)
+    part = Notification(kind="problems", at=notification.at, problems=own, problem_counts=counts)
     return msgspec.structs.replace(delivery, notice=part)
 
 
@@ -374,14 +374,14 @@ def _without_responses(delivery: Delivery) -> Delivery:
 
 
 def _notification_view(delivery: Delivery) -> ops.NotificationView:
-    notice = delivery.notice
+    notification = delivery.notice
     return ops.NotificationView.of(
         delivery,
-        kind=notice.kind,
-        job=notice.job,
-        job_id=notice.job_id,
-        run=notice.run_id,
-        text=headline(notice),
+        kind=notification.kind,
+        job=notification.job,
+        job_id=notification.job_id,
+        run=notification.run_id,
+        text=headline(notification),
         awaits_confirmation=delivery.state == "pending" and bool(delivery.sent_by),
         next_at=iso_utc(delivery.next_at) if delivery.state == "pending" else None,
         attempts=[ops.DeliveryAttemptView.of(it) for it in delivery.attempts],

@@ -21,20 +21,20 @@ from croncord.features.notifications.problems.findings import Findings
 from croncord.features.notifications.problems.reporter import ProblemReporter
 from croncord.features.notifications.weekly_report import WeeklyReport
 from croncord.service import Services
-from croncord.service.problems.masking import masked_notice
+from croncord.service.problems.masking import masked_notification
 from croncord.service.supervisor import Tasks
 from croncord.state.state import ClusterState
 
 
 def tasks(services: Services, settings: Settings) -> Tasks:
     name, replica, clock = services.name, services.replica, services.clock
-    vault, ledger = services.vault, services.ledger
+    vault, run_history = services.vault, services.run_history
     assert vault is not None, "every member has a vault"
     sinks = Senders(
         node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy
     )
     alertmanagers = Alertmanagers(
-        replica=replica, clock=clock, address_of=sinks.address_of, record_of=ledger.get
+        replica=replica, clock=clock, address_of=sinks.address_of, record_of=run_history.get
     )
 
     async def send(
@@ -42,19 +42,19 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     ) -> Receipt:
         if channel.kind == "alertmanager":
             return await alertmanagers.send(state, channel, delivery)
-        delivery = await with_output(delivery, channel, ledger, services.logs)
-        notice = masked_notice(state, ledger.get, delivery.notice)
-        return await sinks.send(state, channel, replace(delivery, notice=notice), on_sent)
+        delivery = await with_output(delivery, channel, run_history, services.logs)
+        notification = masked_notification(state, run_history.get, delivery.notice)
+        return await sinks.send(state, channel, replace(delivery, notice=notification), on_sent)
 
     yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run
-    findings = Findings(services.state_client.problems, ledger.get)
+    findings = Findings(services.state_client.problems, run_history.get)
     reporter = ProblemReporter(name=name, replica=replica, clock=clock, findings=findings)
     yield "problem-reporter", reporter.run
     yield "alertmanager", alertmanagers.run
     yield "heartbeat", Heartbeat(replica=replica, clock=clock, beat=sinks.beat).run
-    report = WeeklyReport(name=name, replica=replica, clock=clock, ledger=ledger)
+    report = WeeklyReport(name=name, replica=replica, clock=clock, run_history=run_history)
     yield "weekly-report", report.run
-    unusual = UnusualRuns(name=name, replica=replica, clock=clock, ledger=ledger)
+    unusual = UnusualRuns(name=name, replica=replica, clock=clock, run_history=run_history)
     yield "unusual-runs", unusual.run
     yield "node-outages", NodeOutages(name=name, replica=replica, clock=clock).run
     reports, policy = services.state_client.node_reports, services.policy

@@ -175,10 +175,12 @@ def _time(instant: datetime) -> str:
 class WeeklyReport(LeaderTask):
     interval_seconds = 30.0
 
-    def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: RunHistory) -> None:
+    def __init__(
+        self, *, name: str, replica: Replica, clock: Clock, run_history: RunHistory
+    ) -> None:
         super().__init__(replica, clock)
         self._by = f"node:{name}"
-        self._ledger = ledger
+        self._run_history = run_history
 
     def log_failure(self, error: CronCordError) -> None:
         log.warning("the weekly report is postponed: %s", error)
@@ -189,10 +191,10 @@ class WeeklyReport(LeaderTask):
         if not rule.report.channels or rule.reported_at is None:
             return
         due = last_due(rule.report, self._clock.now())
-        totals, state = self._ledger.totals, self._replica.state
+        totals, state = self._run_history.totals, self._replica.state
         if due <= rule.reported_at or totals.is_counting:
             return
-        week = await tallies_of(state, self._ledger, due)
+        week = await tallies_of(state, self._run_history, due)
         before = await totals.by_job(due - 2 * WEEK, due - WEEK)
         problems = await other_problems(state, self._clock.now())
         text = report_text(week, before, due, not_recovered(state, due), problems)

@@ -81,7 +81,7 @@ class SearchService:
         self._logs = services.logs
         self._peers = services.peers
         self._name = services.name
-        self._ledger = services.ledger
+        self._run_history = services.run_history
         self._patterns = services.patterns
         self._slots = Slots("log searches", BATCHES_AT_ONCE)
 
@@ -108,7 +108,7 @@ class SearchService:
         give_up_at = self._state_client.clock.monotonic() + PAGE_SECONDS
         async with slot():
             await checkpoint()
-            scan = RunScan(state, self._ledger, caller, where, job=job, before=before)
+            scan = RunScan(state, self._run_history, caller, where, job=job, before=before)
         while True:
             async with slot():
                 await checkpoint()  # skipping runs without logs never yields to the event loop
@@ -120,12 +120,12 @@ class SearchService:
             if self._state_client.clock.monotonic() > give_up_at:
                 search.end = _Cursor(scan.before, 0, 0)
                 break
-        notice = None
+        notification = None
         if search.end is None:
-            notice = await retention_notice(
-                self._state_client, self._ledger, caller, selection, STARTED, since=query.since
+            notification = await retention_notice(
+                self._state_client, self._run_history, caller, selection, STARTED, since=query.since
             )
-        yield msgspec.structs.replace(search.summary(), retention=notice)
+        yield msgspec.structs.replace(search.summary(), retention=notification)
 
     def holders(self, state: ClusterState, key: LogKey, replicas: Sequence[str]) -> list[str]:
         """Return the nodes to query in order of preference, omitting those that are down."""

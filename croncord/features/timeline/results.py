@@ -43,7 +43,7 @@ class Results:
 
     def __init__(self, services: Services, window: Window, now: datetime) -> None:
         self._state = services.replica.state
-        self._history = services.ledger
+        self._history = services.run_history
         self._cache = services.cache
         self._window = window
         self._now = now
@@ -58,7 +58,7 @@ class Results:
 
         state, is_present = self._state, self._window.start <= self._now < self._window.end
         job_ids = state.jobs_with_runs() if is_present else ()
-        return {it for it in job_ids if any(map(is_running, state.active_runs(it)))}
+        return {it for it in job_ids if any(map(is_running, state.runs_with_node(it)))}
 
     async def last(self, job_id: str) -> datetime | None:
         """Return the scheduled time of the job's last run."""

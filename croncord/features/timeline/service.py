@@ -71,11 +71,11 @@ class JobTimelineService:
         )
 
     def _usual_seconds(self, job_id: str) -> float | None:
-        ledger = self._services.ledger
+        run_history = self._services.run_history
 
         def compute() -> float | None:
-            durations = work_durations_ms(ledger.newest(job_id, _RECENT_RUNS))
+            durations = work_durations_ms(run_history.newest(job_id, _RECENT_RUNS))
             return median(durations) / 1000 if durations else None
 
         key = ("usual seconds", job_id)
-        return self._services.cache.get(key, ledger.revision(job_id), compute, size=0)
+        return self._services.cache.get(key, run_history.revision(job_id), compute, size=0)

@@ -97,7 +97,7 @@ async def _totals(
 
 
 async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
-    history, page = frame.services.ledger, job_path(job.name, job.id)
+    history, page = frame.services.run_history, job_path(job.name, job.id)
     today = frame.services.clock.now().astimezone(zone_info(job.timezone)).date()
 
     async def inputs() -> Inputs:

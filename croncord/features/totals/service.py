@@ -25,7 +25,7 @@ _TOTAL_BYTES: Final = 400
 class TotalsService:
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._history = services.ledger
+        self._history = services.run_history
         self._cache = services.cache.small
 
     @implements(ops.GET_TOTALS)

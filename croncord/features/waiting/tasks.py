@@ -7,4 +7,4 @@ from croncord.service.supervisor import Tasks
 
 
 def tasks(services: Services, _settings: Settings) -> Tasks:
-    yield "wait-history", ResultSearch(services.replica, services.clock, services.ledger).run
+    yield "wait-history", ResultSearch(services.replica, services.clock, services.run_history).run

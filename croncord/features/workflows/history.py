@@ -52,7 +52,7 @@ class WorkflowHistory:
         """Return the workflow run of a visible run. Its outcome includes hidden steps."""
         services, cache = self._services, self._services.cache
         key = ("workflow run", run.flow_id, run.nominal_time, visibility_key(self._caller))
-        stamp = workflow_stamp(services.replica.state, services.ledger, run.flow_id)
+        stamp = workflow_stamp(services.replica.state, services.run_history, run.flow_id)
         found: WorkflowRun | None = cache.find(key, stamp)
         if found is None:
             whole = await services.flows.outcome_of(run)
@@ -97,20 +97,20 @@ class WorkflowHistory:
 
     def _stamp(self, job: Job) -> Hashable:
         """Return a value that changes with those runs of the job that count, also as time passes."""
-        state, ledger = self._services.replica.state, self._services.ledger
-        stamp = job_runs_stamp(state, ledger, job.id)
-        if has_records_since(self._services.cache, ledger, job.id, self._until):
+        state, run_history = self._services.replica.state, self._services.run_history
+        stamp = job_runs_stamp(state, run_history, job.id)
+        if has_records_since(self._services.cache, run_history, job.id, self._until):
             return stamp, self._until
         return stamp, sum(run.nominal_time < self._until for run in state.runs_of_job(job.id))
 
     async def _recent(self, jobs: Sequence[Job], limit: int) -> list[Run]:
         """Return one run for each of the newest workflow runs in which any of the jobs took part."""
-        state, ledger = self._services.replica.state, self._services.ledger
+        state, run_history = self._services.replica.state, self._services.run_history
         where = RunFilter(job_ids=frozenset(job.id for job in jobs), until=self._until)
         found: dict[str, Run] = {}
         before = ""
         for _ in range(0, limit * _RECORDS_PER_RUN, _BATCH):
-            batch = await run_page(state, ledger, where, limit=_BATCH, before=before)
+            batch = await run_page(state, run_history, where, limit=_BATCH, before=before)
             found |= {run.flow_id: run for run in batch}
             if len(batch) < _BATCH or len(found) > limit:
                 break
@@ -136,19 +136,19 @@ class WorkflowHistory:
                     starts.append(at)
             if starts:
                 restarted[job.name] = max(starts)
-            active = self._services.replica.state.active_runs(job.id)
+            active = self._services.replica.state.runs_with_node(job.id)
             by_job.append(current + [run for run in active if run.state is RunState.RUNNING][:1])
         return by_job
 
     async def _last_runs(self, job: Job) -> list[Run]:
         """Return a job's last run and, if that ran without downstream jobs, the last one with them."""
-        state, ledger = self._services.replica.state, self._services.ledger
+        state, run_history = self._services.replica.state, self._services.run_history
         where = RunFilter(job_id=job.id, until=self._until)
-        runs = await run_page(state, ledger, where, limit=2, before="")
+        runs = await run_page(state, run_history, where, limit=2, before="")
         if runs[1:] and (
             runs[0].nominal_time == runs[1].nominal_time or not runs[0].fire_dependents
         ):
-            runs = await run_page(state, ledger, where, limit=_LAST_RUNS_MAX, before="")
+            runs = await run_page(state, run_history, where, limit=_LAST_RUNS_MAX, before="")
         runs.sort(key=lambda run: (run.nominal_time, event_order(run)), reverse=True)
         if runs and not runs[0].fire_dependents:
             return [runs[0], *(run for run in runs if run.fire_dependents)][:2]
@@ -161,7 +161,7 @@ class WorkflowHistory:
             return []
         failures = still_failing(state, job, self._services.clock.now())
         run_id = worst_failure(failures).run.id if failures else ""
-        run = (self._services.ledger.get(run_id) or state.run(run_id)) if run_id else None
+        run = (self._services.run_history.get(run_id) or state.run(run_id)) if run_id else None
         return [run] if run else []
 
 

@@ -34,8 +34,8 @@ _TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NOD
 class RetractedRecords:
     """Removes retracted run records. Each node cleans its own run history."""
 
-    def __init__(self, ledger: RunHistoryStore, clock: Clock, replica: Replica) -> None:
-        self._ledger = ledger
+    def __init__(self, run_history: RunHistoryStore, clock: Clock, replica: Replica) -> None:
+        self._run_history = run_history
         self._clock = clock
         self._replica = replica
         self._done: dict[str, datetime] = {}
@@ -68,11 +68,11 @@ class RetractedRecords:
     async def _delete_retracted(self, job: Job, back: SetBack) -> None:
         where = RunFilter(job_id=job.id, since=back.at + _MOMENT, until=back.until + _MOMENT)
         before = ""
-        while rows := self._ledger.page(where, limit=_AT_ONCE, before=before):
+        while rows := self._run_history.page(where, limit=_AT_ONCE, before=before):
             before = rows[-1].id
             if retracted := [row for row in rows if _is_taken_back(job, row)]:
-                await self._ledger.totals.retract(retracted)
-                await self._ledger.delete([row.id for row in retracted])
+                await self._run_history.totals.retract(retracted)
+                await self._run_history.delete([row.id for row in retracted])
             await asyncio.sleep(0)
 
 

@@ -27,7 +27,7 @@ class RunHistorySync(PeerSync):
 
     def __init__(
         self,
-        ledger: RunHistoryStore,
+        run_history: RunHistoryStore,
         peers: Peers,
         *,
         clock: Clock,
@@ -37,18 +37,18 @@ class RunHistorySync(PeerSync):
     ) -> None:
         """`unexpired` selects the records to copy from those since `oldest`."""
         super().__init__(
-            ledger,
+            run_history,
             clock=clock,
             addresses=addresses,
             oldest=oldest,
             pause_seconds=PAUSE_SECONDS,
         )
-        self._ledger = ledger
+        self._run_history = run_history
         self._peers = peers
         self._unexpired = unexpired
 
     async def _days_at(self, address: str) -> dict[str, tuple[int, int]]:
-        return await self._peers.ledger_days(address)
+        return await self._peers.run_history_days(address)
 
     async def _fill_day(self, address: str, day: str) -> int:
         ranges = await self._differing_ranges(address, day)
@@ -58,28 +58,28 @@ class RunHistorySync(PeerSync):
         """Return the ranges of IDs in which the other node has different records."""
         first, last = day_ids(day)
         try:
-            theirs = await self._peers.ledger_parts(address, day)
+            theirs = await self._peers.run_history_parts(address, day)
         except NotFound:
             return [(first, last)]
-        ours = await self._ledger.parts(day)
+        ours = await self._run_history.parts(day)
         groups = groupby(sorted(theirs), key=lambda prefix: theirs[prefix] != ours.get(prefix))
         differing = [list(prefixes) for differs, prefixes in groups if differs]
         return [(max(first, group[0]), min(last, f"{group[-1]}~")) for group in differing]
 
     async def _fill_range(self, address: str, first: str, last: str) -> int:
         taken = 0
-        while rows := await self._peers.ledger_rows(address, first, last):
+        while rows := await self._peers.run_history_rows(address, first, last):
             wanted = await self._unexpired(rows) if self._unexpired else rows
             lacking = [run for run in wanted if self._is_newer(run)]
-            self._ledger.put(lacking)
-            self._ledger.copied_count += len(lacking)
-            await self._ledger.flush()
+            self._run_history.put(lacking)
+            self._run_history.copied_count += len(lacking)
+            await self._run_history.flush()
             taken += len(lacking)
             first = rows[-1].id + "0"
         return taken
 
     def _is_newer(self, run: Run) -> bool:
-        held = self._ledger.get(run.id)
+        held = self._run_history.get(run.id)
         if held is not None and held.is_unreported != run.is_unreported:
             return held.is_unreported
         if held is None or (held.state is RunState.LOST and run.state is not RunState.LOST):

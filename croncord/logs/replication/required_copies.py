@@ -94,13 +94,13 @@ class RequiredCopies:
         *,
         name: str,
         replica: Replica,
-        ledger: RunHistory,
+        run_history: RunHistory,
         follower: Follower,
         held: StoredLogs,
     ) -> None:
         self._name = name
         self._replica = replica
-        self._ledger = ledger
+        self._run_history = run_history
         self._follower = follower
         self._held = held
 
@@ -124,7 +124,7 @@ class RequiredCopies:
             self._consider((*touched, *outcome.rows), at=command.at)
 
     def _on_damage(self, key: LogKey) -> None:
-        run = self._replica.state.open_runs.get(key.run_id) or self._ledger.get(key.run_id)
+        run = self._replica.state.open_runs.get(key.run_id) or self._run_history.get(key.run_id)
         if run is not None:
             self._consider([run])
 

@@ -52,7 +52,7 @@ class Survey:
         *,
         name: str,
         replica: Replica,
-        ledger: RunHistoryStore,
+        run_history: RunHistoryStore,
         local: LocalLogs,
         keeper: RequiredCopies,
         replicator: Replicator,
@@ -61,7 +61,7 @@ class Survey:
     ) -> None:
         self._name = name
         self._replica = replica
-        self._ledger = ledger
+        self._run_history = run_history
         self._local = local
         self._gaps = local.gaps
         self._keeper = keeper
@@ -103,14 +103,14 @@ class Survey:
         members = frozenset(members_of(self._replica.state))
         if progress is None or progress.members - members:
             return await self._begin_scan(members), True
-        changes = self._ledger.changes.after(progress.position, enough=RUNS_AT_ONCE)
+        changes = self._run_history.changes.after(progress.position, enough=RUNS_AT_ONCE)
         if changes is None:
             return await self._begin_scan(members), True
         run_ids, position = changes
         await self._check_ids(run_ids)
         before = progress.scan_before
         if before is not None:
-            runs = self._ledger.page(RunFilter(), limit=RUNS_AT_ONCE, before=before)
+            runs = self._run_history.page(RunFilter(), limit=RUNS_AT_ONCE, before=before)
             open_runs = self._replica.state.open_runs
             await self._check({run.id: open_runs.get(run.id, run) for run in runs})
             before = runs[-1].id if runs else None
@@ -120,7 +120,7 @@ class Survey:
 
     async def _begin_scan(self, members: frozenset[str]) -> Progress:
         _log.info("checking all run records for missing log replicas")
-        position = self._ledger.changes.end()
+        position = self._run_history.changes.end()
         for reason in Absence:  # the scan does not visit the gaps of records that were deleted
             await self._check_gaps(reason, ask_again=False)
         return Progress(position=position, members=members, scan_before="")
@@ -130,7 +130,7 @@ class Survey:
         progress = replace(progress, unfinished=frozenset(self._unfinished))
         if progress != self._saved:
             await self._local.in_thread(partial(self._gaps.save, {}, progress))
-            self._ledger.changes.release(progress.position)
+            self._run_history.changes.release(progress.position)
         self._saved, self._saved_at = progress, self._clock.monotonic()
 
     def _note_copies(self) -> None:
@@ -185,12 +185,12 @@ class Survey:
         ordered = sorted(set(run_ids))
         for first in range(0, len(ordered), RUNS_AT_ONCE):
             batch, open_runs = ordered[first : first + RUNS_AT_ONCE], self._replica.state.open_runs
-            stored = zip(batch, self._ledger.get_many(batch), strict=True)
+            stored = zip(batch, self._run_history.get_many(batch), strict=True)
             records = {run_id: open_runs.get(run_id, run) for run_id, run in stored}
             await self._check(records, ask_again=ask_again)
 
     def _record(self, run_id: str) -> Run | None:
-        return self._replica.state.open_runs.get(run_id) or self._ledger.get(run_id)
+        return self._replica.state.open_runs.get(run_id) or self._run_history.get(run_id)
 
     async def _check(self, records: _Records, *, ask_again: Absence | None = None) -> None:
         """Request the logs that these runs lack, and record those that no source has."""

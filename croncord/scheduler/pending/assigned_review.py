@@ -58,7 +58,7 @@ def _take_unread(state: ClusterState) -> Iterable[Run]:
     notes = state.queues.assigned
     runs, notes.unread = notes.unread, {}
     for scope in filter(None, {_scope_blocked_by(state, it) for it in runs.values()}):
-        runs.update((it.id, it) for it in state.active_runs(*scope))
+        runs.update((it.id, it) for it in state.runs_with_node(*scope))
     return runs.values()
 
 

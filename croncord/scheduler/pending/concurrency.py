@@ -18,8 +18,8 @@ from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.runs.concurrency import (
-    overlapping_active_runs,
     overlapping_runs,
+    overlapping_with_node,
     running_beside,
 )
 from croncord.state.runs.kills import RequestKill
@@ -35,11 +35,11 @@ class Turn(Enum):
 
 
 class BackfillTurns:
-    """Counts the active runs of each backfill, including those that this plan assigns."""
+    """Counts each backfill's runs that have a node, including those that this plan assigns."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
-        self._active: dict[tuple[str, str], set[str]] = {}
+        self._assigned: dict[tuple[str, str], set[str]] = {}
         """Keyed by job and backfill, because two jobs can use the same backfill name."""
 
     def has_turn(self, run: Run) -> bool:
@@ -52,10 +52,10 @@ class BackfillTurns:
 
     def _of(self, run: Run) -> set[str]:
         key = (run.job_id, run.backfill)
-        if key not in self._active:
-            active = self._state.active_runs(run.job_id)
-            self._active[key] = {other.id for other in active if other.backfill == run.backfill}
-        return self._active[key]
+        if key not in self._assigned:
+            assigned = self._state.runs_with_node(run.job_id)
+            self._assigned[key] = {other.id for other in assigned if other.backfill == run.backfill}
+        return self._assigned[key]
 
 
 class ConcurrencyPolicy:
@@ -86,13 +86,13 @@ class ConcurrencyPolicy:
             return self._turn_in_backfill(run)
         if job.spec.overlap == "allow":
             return Turn.START
-        active = self._overlapping_active(run, job)
+        assigned = self._overlapping_assigned(run, job)
         if job.spec.overlap == "replace" and overlap != "always_queue" and not run.group:
-            if skip := self._replace(run, job, active):
+            if skip := self._replace(run, job, assigned):
                 return skip
-        elif active and self._is_skipped(run, job, active[0]):
-            return self._skip_beside(run, job, active[0])
-        return Turn.WAIT if active else Turn.START
+        elif assigned and self._is_skipped(run, job, assigned[0]):
+            return self._skip_beside(run, job, assigned[0])
+        return Turn.WAIT if assigned else Turn.START
 
     def skip_of_assigned(self, run: Run) -> Skip | None:
         """Skip a run that was assigned before a lost run of the same job reconnected."""
@@ -120,17 +120,17 @@ class ConcurrencyPolicy:
             return Turn.WAIT
         return Turn.START if run.group or self._backfills.has_turn(run) else Turn.WAIT
 
-    def _overlapping_active(self, run: Run, job: Job) -> list[Run]:
+    def _overlapping_assigned(self, run: Run, job: Job) -> list[Run]:
         """Return the runs that a queued run has to wait for, with those that this plan starts."""
         scope = overlap_scope(job.spec.target, run.target)
-        active = [*overlapping_active_runs(self._state, job, run.id, run.target)]
-        active += self._started_in(job, scope, in_group=False)
+        assigned = [*overlapping_with_node(self._state, job, run.id, run.target)]
+        assigned += self._started_in(job, scope, in_group=False)
         if not run.group:  # the members of a group do not wait for each other
-            active += self._started_in(job, scope, in_group=True)
+            assigned += self._started_in(job, scope, in_group=True)
         by_node = self._in_other_scope(run, job)
         if by_node and self._placer.has_only(job, run.required_node, frozenset(by_node)):
-            active.append(by_node.get(run.required_node) or by_node[min(by_node)])
-        return active
+            assigned.append(by_node.get(run.required_node) or by_node[min(by_node)])
+        return assigned
 
     def _started_in(self, job: Job, scope: str, *, in_group: bool) -> list[Run]:
         """Return the job's queued runs in that scope that this plan assigns."""
@@ -138,7 +138,7 @@ class ConcurrencyPolicy:
         return [it for it in runs if is_in_scope(it, job, scope)]
 
     def _in_other_scope(self, run: Run, job: Job) -> dict[str, Run]:
-        """Return, by node, the job's active runs with which this one must not share a node.
+        """Return, by node, the job's assigned runs with which this one must not share a node.
 
         The scope of a boot or join run is its node, whereas that of a run for any node is the job.
         """
@@ -149,49 +149,53 @@ class ConcurrencyPolicy:
             return {}
         state = self._state
         # A fleet that boots has a run for each node, so these must not all read each other.
-        active = state.runs_of_node(run.target) if run.target else state.active_runs(job.id)
+        assigned = state.runs_of_node(run.target) if run.target else state.runs_with_node(job.id)
         return {
             self._started.get(it.id) or it.node or "": it
-            for it in (*active, *self._dequeued.get((job.id, "", False), ()))
+            for it in (*assigned, *self._dequeued.get((job.id, "", False), ()))
             if it.job_id == job.id
             and bool(it.target) != bool(run.target)
             and is_in_scope(it, job, it.target)
         }
 
-    def _is_skipped(self, run: Run, job: Job, active: Run) -> bool:
-        """Whether the run is skipped instead of waiting for the job's active run."""
+    def _is_skipped(self, run: Run, job: Job, assigned: Run) -> bool:
+        """Whether the run is skipped instead of waiting for the job's assigned run."""
         if job.spec.overlap != "skip" or run.attempt > 1 or queues(run):
             return False
-        if is_for_boot_or_join(run) and active.claimed_at and active.claimed_at < run.decided_at:
+        if (
+            is_for_boot_or_join(run)
+            and assigned.claimed_at
+            and assigned.claimed_at < run.decided_at
+        ):
             return False  # the reboot has ended it, and its result follows
-        if is_for_boot_or_join(run) and not active.target and not active.claimed_at:
+        if is_for_boot_or_join(run) and not assigned.target and not assigned.claimed_at:
             return False  # it may be from before the reboot, and too late to start
-        node = self._state.nodes.get(active.delegated_to)
-        if node and (active.late_report or run.decided_at < node.changed_at):
+        node = self._state.nodes.get(assigned.delegated_to)
+        if node and (assigned.late_report or run.decided_at < node.changed_at):
             return False  # a run that is reported after an outage may have ended long ago
         return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
-    def _skip_beside(self, run: Run, job: Job, active: Run) -> Skip:
-        """Return an overlap, unless the active run overtook this one while it lacked a node."""
-        if active.decided_at > run.decided_at:
+    def _skip_beside(self, run: Run, job: Job, assigned: Run) -> Skip:
+        """Return an overlap, unless the assigned run overtook this one while it lacked a node."""
+        if assigned.decided_at > run.decided_at:
             if run.reason in WITHOUT_NODE:
                 return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
             if self._placer.is_passed_over(run, job) and (found := self._placer.obstacle_of(run)):
                 return without_node(self._state, found, Reason.OVERLAP)
-        return overlap_with(active.id)
+        return overlap_with(assigned.id)
 
-    def _replace(self, run: Run, job: Job, active: list[Run]) -> Skip | None:
-        """Apply the `replace` policy: the newest queued run kills active runs; others are skipped."""
+    def _replace(self, run: Run, job: Job, assigned: list[Run]) -> Skip | None:
+        """Apply the `replace` policy: the newest queued run kills assigned runs; others are skipped."""
         if self._placer.is_passed_over(run, job):  # it would kill a run, and then not start
-            newer = [it for it in active if it.decided_at > run.decided_at]
+            newer = [it for it in assigned if it.decided_at > run.decided_at]
             return self._skip_beside(run, job, newer[0]) if newer else None
         if self._newest_of(run, job) != run.id:
-            if is_scheduled(run) and (obstacle := self._obstacle_before(run, active)):
+            if is_scheduled(run) and (obstacle := self._obstacle_before(run, assigned)):
                 return without_node(self._state, obstacle, Reason.REPLACED)
             return Skip(Reason.REPLACED, "")
         at, by = self._facts.now, self._facts.by
-        for other in active:
-            if other.is_active and other.kill is None and gates_of(other).overlap != "always_queue":
+        for other in assigned:
+            if other.has_node and other.kill is None and gates_of(other).overlap != "always_queue":
                 self.kills.append(
                     RequestKill(at=at, by=by, run_id=other.id, reason=Reason.REPLACED)
                 )
@@ -206,9 +210,9 @@ class ConcurrencyPolicy:
             self._newest[key] = _newest_queued([run, *others])
         return self._newest[key]
 
-    def _obstacle_before(self, run: Run, active: list[Run]) -> Obstacle | None:
+    def _obstacle_before(self, run: Run, assigned: list[Run]) -> Obstacle | None:
         """Return the obstacle of the run that this one waits for, or else its own."""
-        first = min(active, key=event_order, default=run)
+        first = min(assigned, key=event_order, default=run)
         return None if first.id in self._started else self._placer.obstacle_of(first)
 
 

@@ -92,25 +92,25 @@ def _redact_condition(state: ClusterState, caller: Caller, condition: Condition)
     return condition
 
 
-def redact_run(state: ClusterState, ledger: RunHistory, caller: Caller, run: Run) -> Run:
+def redact_run(state: ClusterState, run_history: RunHistory, caller: Caller, run: Run) -> Run:
     """Return the run without references to hidden upstream runs and lock holders."""
     if sees_all(caller):
         return run
     run = redact_wait(state, caller, run)
     upstream, detail = run.upstream, run.detail
     if run.reason is Reason.LOCK_HELD:
-        detail = redact_text(state, ledger, caller, detail)
-    if upstream and not _sees_run(state, ledger, caller, upstream):
+        detail = redact_text(state, run_history, caller, detail)
+    if upstream and not _sees_run(state, run_history, caller, upstream):
         detail = "" if detail.startswith(f"run {upstream} of ") else detail
         upstream = ""
-    joined = tuple(each for each in run.joined if _sees_run(state, ledger, caller, each))
-    flow = run.flow if run.flow and _sees_run(state, ledger, caller, run.flow) else ""
+    joined = tuple(each for each in run.joined if _sees_run(state, run_history, caller, each))
+    flow = run.flow if run.flow and _sees_run(state, run_history, caller, run.flow) else ""
     visible = msgspec.structs.replace(
         run, upstream=upstream, joined=joined, flow=flow, detail=detail
     )
     has_failed_start = Reason.START_FAILED in (run.reason, *(it.reason for it in run.attempts))
     if not has_failed_start or all(
-        _sees_run(state, ledger, caller, it) for it in upstream_ids(run)
+        _sees_run(state, run_history, caller, it) for it in upstream_ids(run)
     ):
         return visible
     return _without_missing_inputs(visible)
@@ -135,18 +135,18 @@ def _without_missing_inputs(run: Run) -> Run:
     )
 
 
-def redact_text(state: ClusterState, ledger: RunHistory, caller: Caller, text: str) -> str:
+def redact_text(state: ClusterState, run_history: RunHistory, caller: Caller, text: str) -> str:
     """Return the text without the IDs of runs that the caller cannot see."""
 
     def redact(found: re.Match[str]) -> str:
-        seen = _sees_run(state, ledger, caller, found[1])
+        seen = _sees_run(state, run_history, caller, found[1])
         return found[0] if seen else f"a run of {_HIDDEN}"
 
     return text if sees_all(caller) else _RUN.sub(redact, text)
 
 
-def _sees_run(state: ClusterState, ledger: RunHistory, caller: Caller, run_id: str) -> bool:
-    run = state.run(run_id) or ledger.get(run_id)
+def _sees_run(state: ClusterState, run_history: RunHistory, caller: Caller, run_id: str) -> bool:
+    run = state.run(run_id) or run_history.get(run_id)
     return run is not None and sees_job_id(state, caller, run.job_id)
 
 

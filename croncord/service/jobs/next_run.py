@@ -116,7 +116,7 @@ def node_obstacle(
         return None
     admission = Admission.from_reports(state, node_reports, leader or "")
     obstacle = obstacle_for(admission, Requirements.of(state, job))
-    if obstacle and obstacle.reason is Reason.NO_CAPACITY and state.active_runs(job.id):
+    if obstacle and obstacle.reason is Reason.NO_CAPACITY and state.runs_with_node(job.id):
         return None
     return obstacle
 

@@ -72,7 +72,7 @@ class TimelineService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._ledger = services.ledger
+        self._run_history = services.run_history
         self._open_ticks = OpenTicks()
         self._cache = services.cache
         self._planned: PlannedRuns | None = None
@@ -87,7 +87,9 @@ class TimelineService:
         """Return the failures of the last 24 hours by job ID, latest first."""
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
-        revision = self._ledger.totals.failure_revision if len(state.jobs) <= _FEW_JOBS else None
+        revision = (
+            self._run_history.totals.failure_revision if len(state.jobs) <= _FEW_JOBS else None
+        )
         stamp = (job_ids_with_tags(state, caller, tags), _floor(now, 15), revision)
         return await self._counted(self._count_failed, caller, ops.TimelineQuery(tag=tags), stamp)
 
@@ -135,8 +137,8 @@ class TimelineService:
         since = end - timedelta(hours=PAST_HOURS)
         edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
         job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
-        totals, is_partial = [Total() for _ in edges[1:]], self._ledger.totals.is_counting
-        await self._ledger.totals.sum_into(totals, edges, job_ids)
+        totals, is_partial = [Total() for _ in edges[1:]], self._run_history.totals.is_counting
+        await self._run_history.totals.sum_into(totals, edges, job_ids)
         steps = [
             ops.TimelineStep(at=iso_utc(since + index * step), states=dict(total.states))
             for index, total in enumerate(totals)
@@ -149,7 +151,7 @@ class TimelineService:
         now = self._state_client.now()
         job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
         since, until = now - timedelta(hours=24), now + timedelta(minutes=STEP_MINUTES)
-        found = await self._ledger.totals.by_job(since, until, job_ids, only_failures=True)
+        found = await self._run_history.totals.by_job(since, until, job_ids, only_failures=True)
         return dict(sorted(found.items(), key=lambda it: it[1].last_failure, reverse=True))
 
     async def _count_ahead(self, caller: Caller, tags: tuple[str, ...]) -> ops.AheadAnswer:

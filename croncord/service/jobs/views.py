@@ -74,7 +74,7 @@ def busy_state(state: ClusterState, job_id: str) -> str:
         return "lost"
     if state.count_runs(job_id) == len(state.later_runs(job_id)):
         return ""
-    is_running = any(run.state is RunState.RUNNING for run in state.active_runs(job_id))
+    is_running = any(run.state is RunState.RUNNING for run in state.runs_with_node(job_id))
     return "running" if is_running else "waiting"
 
 

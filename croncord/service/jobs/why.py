@@ -56,11 +56,11 @@ class Nearest(msgspec.Struct, frozen=True, kw_only=True):
     after: datetime | None
 
 
-def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> Nearest:
+def nearest(state: ClusterState, run_history: RunHistory, job: Job, at: datetime) -> Nearest:
     """Search the active runs, the run history and the schedule around `at`."""
-    around = _runs_around(state, ledger, job, at)
+    around = _runs_around(state, run_history, job, at)
     run_time = min((run.nominal_time for run in around), key=lambda t: abs(t - at), default=None)
-    runs = [] if run_time is None else _runs_at(ledger, job, run_time, around)
+    runs = [] if run_time is None else _runs_at(run_history, job, run_time, around)
     then = _timetable_at(state, job, at)
     if after_end_delay(then.job.spec):
         before, after = _times_after_end(job, at, around)
@@ -77,9 +77,9 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
     )
 
 
-def _runs_around(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> list[Run]:
+def _runs_around(state: ClusterState, run_history: RunHistory, job: Job, at: datetime) -> list[Run]:
     """Return the candidates for the nearest run. The replicated state overrides the run history."""
-    runs = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
+    runs = {run.id: run for run in _run_history_rows(run_history, job.id, at)}
     runs |= {run.id: run for run in state.recent.get(job.id, ())}
     runs |= {run.id: run for run in state.runs_of_job(job.id)}
     if unrecorded := backlog_record(state, job.id, at):
@@ -87,14 +87,14 @@ def _runs_around(state: ClusterState, ledger: RunHistory, job: Job, at: datetime
     return list(runs.values())
 
 
-def _runs_at(ledger: RunHistory, job: Job, time: datetime, known: Iterable[Run]) -> list[Run]:
+def _runs_at(run_history: RunHistory, job: Job, time: datetime, known: Iterable[Run]) -> list[Run]:
     """Return all runs of one scheduled time. Of a group, omit those that a rerun has superseded."""
     where = RunFilter(job_id=job.id, since=time, until=time + _MILLISECOND)
-    runs = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
+    runs = {run.id: run for run in run_history.page(where, limit=_ROWS_MAX)}
     runs |= {run.id: run for run in known if run.nominal_time == time}
     if not any(run.group for run in runs.values()):
         return list(runs.values())
-    whole_group = {run.id: run for run in ledger.page(where, limit=QUEUE_MAX)} | runs
+    whole_group = {run.id: run for run in run_history.page(where, limit=QUEUE_MAX)} | runs
     return current_runs(whole_group.values())
 
 
@@ -119,11 +119,11 @@ def _timetable_at(state: ClusterState, job: Job, at: datetime) -> Timetable:
     ).with_external_runs()
 
 
-def _ledger_rows(ledger: RunHistory, job_id: str, at: datetime) -> list[Run]:
-    rows = ledger.page(RunFilter(job_id=job_id, until=at + _MILLISECOND), limit=1)
+def _run_history_rows(run_history: RunHistory, job_id: str, at: datetime) -> list[Run]:
+    rows = run_history.page(RunFilter(job_id=job_id, until=at + _MILLISECOND), limit=1)
     for seconds in _SPANS:
         until = at + timedelta(seconds=seconds)
-        later = ledger.page(RunFilter(job_id=job_id, since=at, until=until), limit=_ROWS_MAX)
+        later = run_history.page(RunFilter(job_id=job_id, since=at, until=until), limit=_ROWS_MAX)
         if later:
             return rows + later
     return rows
@@ -138,7 +138,7 @@ class WhyService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._ledger = services.ledger
+        self._run_history = services.run_history
         self._node_reports = services.state_client.node_reports
 
     @implements(EXPLAIN_JOB)
@@ -154,10 +154,10 @@ class WhyService:
         job = redact_job(state, caller, find_job(state, caller, query.job))
         now = self._state_client.now()
         requested_time, wall = _read_time(at, job, now)
-        near = nearest(state, self._ledger, job, requested_time)
+        near = nearest(state, self._run_history, job, requested_time)
 
         def seen(runs: Iterable[Run]) -> tuple[Run, ...]:
-            return tuple(redact_run(state, self._ledger, caller, run) for run in runs)
+            return tuple(redact_run(state, self._run_history, caller, run) for run in runs)
 
         near = msgspec.structs.replace(near, rows=seen(near.rows))
         open_runs = seen(state.runs_of_job(job.id))
@@ -178,7 +178,9 @@ class WhyService:
         problems = self._state_client.problems.of_job(state, state.jobs[job.id], now)
         steps += (_problem_step(it) for it in problems if it.kind not in ("failure", "auto_pause"))
         visible_steps = [
-            msgspec.structs.replace(step, text=redact_text(state, self._ledger, caller, step.text))
+            msgspec.structs.replace(
+                step, text=redact_text(state, self._run_history, caller, step.text)
+            )
             for step in steps
         ]
         summary = _summary(explanation.steps, explanation.runs)

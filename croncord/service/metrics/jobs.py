@@ -48,8 +48,8 @@ class _Samples(NamedTuple):
 class JobMetrics:
     """Per-job metrics. A job's samples are computed once for each change of it."""
 
-    def __init__(self, ledger: RunHistory, cache: Cache) -> None:
-        self._ledger = ledger
+    def __init__(self, run_history: RunHistory, cache: Cache) -> None:
+        self._run_history = run_history
         self._cache = cache
         self._alerting_rows: dict[str, _Alerting] = {}
 
@@ -129,7 +129,7 @@ class JobMetrics:
             state.results.stamp(job.id),
             state.recent.stamp(job.id),
             state.watches.stamp(job.id),
-            self._ledger.revision(job.id),
+            self._run_history.revision(job.id),
         )
 
     def _kept(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
@@ -153,11 +153,11 @@ class JobMetrics:
     def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:
         """Return a last success from before feature level 4, which the job's result may lack."""
         run = self._last_successful_run(job_id, state.recent.get(job_id, ()))
-        watch = state.watches.get(job_id)
+        alert_state = state.watches.get(job_id)
         if (
             run is None
             or run.group
-            or (run.shard_count > 1 and watch is not None and watch.trouble)
+            or (run.shard_count > 1 and alert_state is not None and alert_state.trouble)
         ):
             return None  # it says nothing about the other nodes
         return run.finished_at
@@ -165,7 +165,9 @@ class JobMetrics:
     def _last_successful_run(self, job_id: str, rows: Sequence[Run]) -> Run | None:
         good = [row for row in rows if row.state is RunState.SUCCEEDED]
         if rows and not good:
-            good = self._ledger.page(RunFilter(job_id=job_id, state=RunState.SUCCEEDED), limit=1)
+            good = self._run_history.page(
+                RunFilter(job_id=job_id, state=RunState.SUCCEEDED), limit=1
+            )
         return good[-1] if good else None
 
 

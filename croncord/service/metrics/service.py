@@ -28,13 +28,13 @@ class MetricsService:
     """Collects metrics from the replicated state, the Raft status and node reports."""
 
     def __init__(
-        self, state_client: StateClient, cluster: ClusterService, ledger: RunHistory, name: str
+        self, state_client: StateClient, cluster: ClusterService, run_history: RunHistory, name: str
     ) -> None:
         self._state_client = state_client
         self._cluster = cluster
         self._name = name
         self._tally = RunTally(state_client.replica)
-        self._jobs = JobMetrics(ledger, state_client.cache)
+        self._jobs = JobMetrics(run_history, state_client.cache)
 
     async def families(self, caller: Caller) -> list[Family]:
         """Return all metrics, restricted to the jobs that the caller can see.

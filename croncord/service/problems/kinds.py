@@ -16,7 +16,7 @@ from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import JobKind, Notice, Watch
+from croncord.domain.notifications.model import AlertState, JobKind, Notification
 from croncord.domain.notifications.routing import (
     deadline_in_alert,
     is_below_threshold,
@@ -46,7 +46,7 @@ from croncord.state.state import ClusterState
 
 CHANNEL_FAILS_AFTER: Final = 3
 """Consecutive failed attempts, which take about a minute."""
-_NOTHING: Final = Watch()
+_NOTHING: Final = AlertState()
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -159,11 +159,15 @@ def _late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
 
 
 def _deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
-    watch = state.watches.get(job.id, _NOTHING)
-    missed = watch.missed_deadline if state.has(Rule.PROBLEM_REPORTS) else deadline_in_alert(watch)
-    if not job.spec.must_end_by or not (missed or watch.deadlines):
+    alert_state = state.watches.get(job.id, _NOTHING)
+    missed = (
+        alert_state.missed_deadline
+        if state.has(Rule.PROBLEM_REPORTS)
+        else deadline_in_alert(alert_state)
+    )
+    if not job.spec.must_end_by or not (missed or alert_state.deadlines):
         return None
-    is_missed = bool(missed) or any(watch.deadlines.values())
+    is_missed = bool(missed) or any(alert_state.deadlines.values())
     summary = "missed its deadline" if is_missed else "is likely to miss its deadline"
     problem = _of_job(state, job, "deadline", "too_long", summary)
     label = "Missed deadline" if is_missed else "Deadline at risk"
@@ -221,7 +225,7 @@ def _redact_channel(_state: ClusterState, caller: Caller, problem: Problem) -> P
     return msgspec.structs.replace(problem, detail="", advice="") if sees_all(caller) else None
 
 
-def _source(alert: Notice) -> Problem:
+def _source(alert: Notification) -> Problem:
     return Problem(
         key=problem_key(alert),
         name=f"the git source {alert.git_source}",
@@ -236,7 +240,9 @@ def _source(alert: Notice) -> Problem:
 def _sources_before_alert(state: ClusterState, now: datetime) -> Iterator[Problem]:
     for name, it in SOURCES.of(state).items():
         if it.fetch_error and not it.alert:
-            alert = Notice(kind="source_failure", at=now, git_source=name, detail=it.fetch_error)
+            alert = Notification(
+                kind="source_failure", at=now, git_source=name, detail=it.fetch_error
+            )
             yield msgspec.structs.replace(_source(alert), is_silent=True)
 
 
@@ -251,7 +257,7 @@ def _without_cause(problem: Problem, path: str) -> Problem:
     return msgspec.structs.replace(problem, detail=detail, advice="", path=path)
 
 
-def _calendar(alert: Notice) -> Problem:
+def _calendar(alert: Notification) -> Problem:
     return Problem(
         key=problem_key(alert),
         name=f"the calendar {alert.calendar}",
@@ -262,7 +268,7 @@ def _calendar(alert: Notice) -> Problem:
     )
 
 
-def _adoption(alert: Notice) -> Problem:
+def _adoption(alert: Notification) -> Problem:
     if alert.reason == "changed":
         return Problem(
             key=problem_key(alert),
@@ -349,7 +355,7 @@ def _redact_adoption(state: ClusterState, caller: Caller, problem: Problem) -> P
     return problem if problem.is_silent else _without_cause(problem, path)
 
 
-def _delay(alert: Notice) -> Problem:
+def _delay(alert: Notification) -> Problem:
     return Problem(
         key=problem_key(alert),
         name="the cluster",
@@ -360,7 +366,7 @@ def _delay(alert: Notice) -> Problem:
     )
 
 
-def cluster_problem(alert: Notice) -> Problem:
+def cluster_problem(alert: Notification) -> Problem:
     """Describe an expiry, or a problem from `Vitals.problems`."""
     it = alert.cluster_problem
     assert it is not None, "the alert's key comes from it"
@@ -402,7 +408,7 @@ class ProblemKind(NamedTuple):
     of_job: Callable[[ClusterState, Job, datetime], Problem | None] | None = None
     """Called for the jobs with an open failure, an open alert or an automatic pause."""
     of_cluster: Callable[[ClusterState, datetime], Iterator[Problem]] | None = None
-    of_alert: Callable[[Notice], Problem] | None = None
+    of_alert: Callable[[Notification], Problem] | None = None
     """Describes one of `standing_alerts`."""
     redact: Callable[[ClusterState, Caller, Problem], Problem | None] | None = None
     """Returns what a caller may know. The problems from `of_job` are visible with their jobs."""

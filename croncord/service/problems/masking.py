@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK
 from croncord.domain.runs.failure_cause import Cause, cause_of, error_of
 from croncord.domain.runs.record import Run
@@ -104,22 +104,26 @@ def masked_cause(mask: JobMask, run: Run) -> Cause:
     return Cause(cause.id, error_of(shown))
 
 
-def masked_notice(state: ClusterState, record_of: FindRun, notice: Notice) -> Notice:
+def masked_notification(
+    state: ClusterState, record_of: FindRun, notification: Notification
+) -> Notification:
     """Return a notification as every channel must get it."""
-    if notice.problems:
-        notice = replace(
-            notice, problems=tuple(_masked_change(state, it) for it in notice.problems)
+    if notification.problems:
+        notification = replace(
+            notification, problems=tuple(_masked_change(state, it) for it in notification.problems)
         )
-    if not notice.job_id or not (notice.excerpt or notice.error or notice.detail or notice.work):
-        return notice
-    run = state.run(notice.run_id) or record_of(notice.run_id)
-    mask = mask_of_run(state, record_of, run) if run else mask_of_job(state, notice.job_id)
+    if not notification.job_id or not (
+        notification.excerpt or notification.error or notification.detail or notification.work
+    ):
+        return notification
+    run = state.run(notification.run_id) or record_of(notification.run_id)
+    mask = mask_of_run(state, record_of, run) if run else mask_of_job(state, notification.job_id)
     return replace(
-        notice,
-        excerpt=mask.printed(notice.excerpt),
-        error=mask.printed(notice.error),
-        detail=mask.detail(notice.detail),
-        work=mask.work(notice.work),
+        notification,
+        excerpt=mask.printed(notification.excerpt),
+        error=mask.printed(notification.error),
+        detail=mask.detail(notification.detail),
+        work=mask.work(notification.work),
     )
 
 

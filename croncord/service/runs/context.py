@@ -39,7 +39,7 @@ class RunContextService:
 
         def runs(result: str = "") -> Neighbors:
             where = RunFilter(job_id=run.job_id, node=node, state=result, skipped=False)
-            return Neighbors(self._services.state_client, self._services.ledger, where)
+            return Neighbors(self._services.state_client, self._services.run_history, where)
 
         context = RunContext(
             node=node,

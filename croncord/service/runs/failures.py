@@ -87,9 +87,9 @@ def _was_stopped(failure: CurrentFailure) -> bool:
 class FailureService:
     """Lists failures. Their causes are cached, so that a refresh reads only new run records."""
 
-    def __init__(self, state_client: StateClient, ledger: RunHistory) -> None:
+    def __init__(self, state_client: StateClient, run_history: RunHistory) -> None:
         self._state_client = state_client
-        self._ledger = ledger
+        self._run_history = run_history
 
     @implements(ops.LIST_FAILURES)
     async def list(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailurePage:
@@ -211,7 +211,7 @@ class FailureService:
         run = self._record(run_id)
         if run is None or not run.detail:
             return ""
-        return self._mask(run).detail(redact_run(state, self._ledger, caller, run).detail)
+        return self._mask(run).detail(redact_run(state, self._run_history, caller, run).detail)
 
     def _work(self, failure: OpenFailure) -> str:
         text, run_id = failure.work.text, failure.run.id
@@ -222,10 +222,10 @@ class FailureService:
         return mask.work(text)
 
     def _record(self, run_id: str) -> Run | None:
-        return self._state_client.state.run(run_id) or self._ledger.get(run_id)
+        return self._state_client.state.run(run_id) or self._run_history.get(run_id)
 
     def _mask(self, run: Run) -> JobMask:
-        return mask_of_run(self._state_client.state, self._ledger.get, run)
+        return mask_of_run(self._state_client.state, self._run_history.get, run)
 
     def cannot_rerun(self, failure: OpenFailure, *, is_by_id: bool = False) -> str:
         """Return why a failure cannot be rerun; empty if it can."""
@@ -257,14 +257,16 @@ class FailureService:
                 ("cause", entry.id), entry.state, partial(self._read_cause, entry.id), _CAUSE_BYTES
             )
             if may_name_upstream and not sees_all(caller):
-                run = run_record(state, self._ledger, entry.id)
-                cause = masked_cause(self._mask(run), redact_run(state, self._ledger, caller, run))
+                run = run_record(state, self._run_history, entry.id)
+                cause = masked_cause(
+                    self._mask(run), redact_run(state, self._run_history, caller, run)
+                )
         except NotFound:
             return unknown_cause(failure.job_id, entry.state)
         return cause
 
     def _read_cause(self, run_id: str) -> tuple[Cause, bool]:
         state = self._state_client.state
-        run = run_record(state, self._ledger, run_id)
+        run = run_record(state, self._run_history, run_id)
         cause = masked_cause(self._mask(run), run)
         return cause, run.reason is Reason.START_FAILED and bool(run.upstream)

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.group_verdict import has_changed_node, member_result, tally_of
-from croncord.domain.runs.record import Handover, Run
+from croncord.domain.runs.record import FanOutData, Run
 from croncord.domain.runs.status import counted_runs, status
 from croncord.domain.runs.superseding import current_runs
 from croncord.errors import Conflict
-from croncord.state.groups.handover import combined, handover_of, member_handover
+from croncord.state.groups.fan_out_data import combined, fan_out_data_of, member_fan_out_data
 from croncord.state.groups.repeating import STILL_ACTIVE, GroupRepetition, RepeatedMember
 from croncord.state.groups.results import with_group_results
 from croncord.state.state import ClusterState
@@ -100,14 +100,14 @@ def _repetition(current: list[Run], first: Run, repeated: list[Run]) -> GroupRep
         handovers=tuple(
             (it.shard_index, found)
             for it in current
-            if it.shard_index not in positions and (found := member_handover(it))
+            if it.shard_index not in positions and (found := member_fan_out_data(it))
         ),
     )
 
 
-def upstream_handover(
+def upstream_fan_out_data(
     state: ClusterState, run: Run, rows: Collection[Run]
-) -> tuple[Handover | None, tuple[str, ...]]:
+) -> tuple[FanOutData | None, tuple[str, ...]]:
     """Return the item list and the `upstream_members` for a repetition of a step.
 
     There is no list if its source did not succeed, or if retention has deleted a part of it.
@@ -117,7 +117,7 @@ def upstream_handover(
     results = sorted(with_group_results(upstream), key=lambda it: it.slot)
     known = {it.id for it in rows}
     deleted = [it for it in run.upstream_members if it not in known]  # the node reports these
-    members = (*deleted, *combined(map(handover_of, results)).members)
+    members = (*deleted, *combined(map(fan_out_data_of, results)).members)
     job = state.jobs.get(run.job_id)
     source = state.job_named(job.spec.for_each.from_job) if job else None
     if source is None or run.group or not direct <= known:
@@ -126,7 +126,7 @@ def upstream_handover(
     lists = [it for it in results if it.job_id == source.id]
     if not lists or _lacks_members(runs) or not _all_succeeded(lists):
         return None, members
-    return combined(map(handover_of, lists)), members
+    return combined(map(fan_out_data_of, lists)), members
 
 
 def _with_their_groups(run_ids: Collection[str], rows: Collection[Run]) -> list[Run]:

@@ -23,7 +23,7 @@ _KEPT_RECORDS_MAX: Final = 250
 
 async def run_page(
     state: ClusterState,
-    ledger: RunHistory,
+    run_history: RunHistory,
     where: RunFilter,
     *,
     limit: int,
@@ -43,30 +43,32 @@ async def run_page(
         # A lost run that reconnects is active again, while its record still says `lost`.
         again = sum(run.reconnected is not None for run in active)
         if cache is None or before:
-            rows = await ledger.paced_page(where, limit=limit + again, before=before)
+            rows = await run_history.paced_page(where, limit=limit + again, before=before)
         else:
-            rows = await _first_page(cache, ledger, where, limit + again)
+            rows = await _first_page(cache, run_history, where, limit + again)
         found |= {run.id: run for run in rows if run.id not in state.open_runs}
     return [found[run_id] for run_id in sorted(found, reverse=True)[:limit]]
 
 
-async def _first_page(cache: Cache, ledger: RunHistory, where: RunFilter, limit: int) -> list[Run]:
+async def _first_page(
+    cache: Cache, run_history: RunHistory, where: RunFilter, limit: int
+) -> list[Run]:
     # A period such as "the last hour" moves, so it replaces its entry instead of adding one.
     key = ("run records", msgspec.structs.replace(where, since=None, until=None), limit)
-    stamp = (_revision(ledger, where), where.since, where.until)
+    stamp = (_revision(run_history, where), where.since, where.until)
     rows: list[Run] | None = cache.find(key, stamp)
     if rows is None:
-        rows = await ledger.paced_page(where, limit=limit)
+        rows = await run_history.paced_page(where, limit=limit)
         if len(rows) <= _KEPT_RECORDS_MAX or limit >= SAME_TIME_MAX:  # a whole run group
             cache.put(key, stamp, rows, size_of(rows) + sys.getsizeof(where.job_ids))
     return rows
 
 
-def _revision(ledger: RunHistory, where: RunFilter) -> int:
+def _revision(run_history: RunHistory, where: RunFilter) -> int:
     """Return a number that changes with the records of the filter's jobs."""
     if where.job_id or where.job_ids is None:
-        return ledger.revision(where.job_id)
-    return max(map(ledger.revision, where.job_ids), default=0)
+        return run_history.revision(where.job_id)
+    return max(map(run_history.revision, where.job_ids), default=0)
 
 
 def list_order(run: Run) -> tuple[datetime, datetime, str]:
@@ -107,7 +109,7 @@ class RunScan:
     def __init__(
         self,
         state: ClusterState,
-        ledger: RunHistory,
+        run_history: RunHistory,
         caller: Caller,
         where: RunFilter,
         *,
@@ -115,7 +117,7 @@ class RunScan:
         before: str,
     ) -> None:
         self._state = state
-        self._ledger = ledger
+        self._run_history = run_history
         self._caller = caller
         job_ids = frozenset(job_ids_of(state, job)) if job else visible_job_ids(state, caller)
         self._where = within(where, job_ids)
@@ -127,14 +129,16 @@ class RunScan:
         """Return the matching runs among the next `size`, possibly none; None at the end."""
         state, active = self._state, self._active
         end = bisect_left(active, self.before) if self.before else len(active)
-        page = await self._ledger.paced_page(self._where, limit=size, before=self.before)
+        page = await self._run_history.paced_page(self._where, limit=size, before=self.before)
         stored = {run.id: run for run in page}
         ids = sorted({*stored, *active[max(0, end - size) : end]}, reverse=True)[:size]
         if not ids:
             return None
         self.before = ids[-1]
         # A run that was active at the start may have finished since.
-        runs = (state.open_runs.get(it) or stored.get(it) or self._ledger.get(it) for it in ids)
+        runs = (
+            state.open_runs.get(it) or stored.get(it) or self._run_history.get(it) for it in ids
+        )
         wanted = (run for run in runs if run is not None and _matches(run, self._where))
         return [run for run in wanted if sees_job_id(state, self._caller, run.job_id)]
 

@@ -26,11 +26,13 @@ def earliest(runs: Iterable[Run | None]) -> Run | None:
 class Neighbors:
     """Searches the active and finished runs that match a filter."""
 
-    def __init__(self, state_client: StateClient, ledger: RunHistory, where: RunFilter) -> None:
+    def __init__(
+        self, state_client: StateClient, run_history: RunHistory, where: RunFilter
+    ) -> None:
         """`where` names one job."""
         self._state = state_client.state
         self._cache = state_client.cache
-        self._ledger = ledger
+        self._run_history = run_history
         self._where = where
 
     async def before(self, run: Run) -> Run | None:
@@ -65,7 +67,7 @@ class Neighbors:
     async def _at(self, time: datetime) -> list[_Position]:
         """Return the runs of one scheduled time in order. A run group can have thousands."""
         key = ("run positions", self._where, time)
-        stamp = job_runs_stamp(self._state, self._ledger, self._where.job_id)
+        stamp = job_runs_stamp(self._state, self._run_history, self._where.job_id)
         found: list[_Position] | None = self._cache.find(key, stamp)
         if found is None:
             runs = await self._read(time, time + _MILLISECOND, SAME_TIME_MAX)
@@ -75,9 +77,11 @@ class Neighbors:
         return found
 
     def _first(self, positions: Iterable[_Position]) -> Run | None:
-        runs = (self._state.open_runs.get(it) or self._ledger.get(it) for _, _, it in positions)
+        runs = (
+            self._state.open_runs.get(it) or self._run_history.get(it) for _, _, it in positions
+        )
         return next(filter(None, runs), None)
 
     async def _read(self, since: datetime | None, until: datetime | None, limit: int) -> list[Run]:
         where = replace(self._where, since=since, until=until)
-        return await run_page(self._state, self._ledger, where, limit=limit, before="")
+        return await run_page(self._state, self._run_history, where, limit=limit, before="")

@@ -25,7 +25,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.runs.waits import obstacle
 from croncord.state.groups.group import group_of
 from croncord.state.groups.overlap import groups_ahead
-from croncord.state.runs.concurrency import active_in_backfill, overlapping_active_runs
+from croncord.state.runs.concurrency import backfill_runs_with_node, overlapping_with_node
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
@@ -131,7 +131,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
         text = f"is waiting for run {earlier}, because a backfill starts its times in order"
         return _step(run, text, rule="wait_for")
     if run.trigger is Trigger.BACKFILL:
-        active = len(active_in_backfill(state, run))
+        active = len(backfill_runs_with_node(state, run))
         if active < run.max_parallel:
             return None
         of = f"{active} of {run.max_parallel} allowed runs"
@@ -142,7 +142,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
         )
     if job.spec.overlap == "allow":
         return None
-    ahead = overlapping_active_runs(state, job, run.id, run.target)
+    ahead = overlapping_with_node(state, job, run.id, run.target)
     if not ahead:
         return None
     first = min(ahead, key=event_order)

@@ -36,7 +36,7 @@ from croncord.service.auth.variable_permissions import (
     require_variables,
 )
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs.group_history import GroupHistory, upstream_handover
+from croncord.service.runs.group_history import GroupHistory, upstream_fan_out_data
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, named_inputs, run_values
 from croncord.service.runs.service import RunService
@@ -44,7 +44,7 @@ from croncord.service.runs.views import with_business_date
 from croncord.service.runs.workflow_records import workflow_records, workflow_runs
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
-from croncord.state.groups.handover import has_handovers
+from croncord.state.groups.fan_out_data import has_fan_out_data
 from croncord.state.groups.repeating import GroupRepetition
 from croncord.state.groups.results import with_group_results
 from croncord.state.runs.manual import TriggerRun
@@ -60,7 +60,7 @@ class RerunService:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: RunHistory,
+        run_history: RunHistory,
         runs: RunService,
         vault: Vault | None,
         *,
@@ -68,7 +68,7 @@ class RerunService:
         patterns: PatternChecker,
     ) -> None:
         self._state_client = state_client
-        self._ledger = ledger
+        self._run_history = run_history
         self._runs = runs
         self._vault = vault
         self._given_files = given_files
@@ -191,21 +191,23 @@ class RerunService:
 
     def last_try(self, run_id: str) -> Run:
         """Return the run from which to resume an open failure, or raise Conflict. Checks no permission."""
-        run = run_record(self._state_client.state, self._ledger, run_id)
-        records = workflow_records(self._state_client, self._ledger, run)
+        run = run_record(self._state_client.state, self._run_history, run_id)
+        records = workflow_records(self._state_client, self._run_history, run)
         run = records.last_try(run)
         if run.id in records.outdated and self._state_client.state.has(Rule.STEP_INHERITANCE):
             raise _superseded(records.runs)
         # Retries from below feature level 4 are linked only by their IDs.
-        while retry := self._ledger.get(_retry_id(run)):
+        while retry := self._run_history.get(_retry_id(run)):
             run = retry
         return run
 
     def _known_retry(self, run: Run) -> Run | None:
-        if retry := self._ledger.get(_retry_id(run)):  # the record outlasts the idempotency key
+        if retry := self._run_history.get(
+            _retry_id(run)
+        ):  # the record outlasts the idempotency key
             return retry
         # A user opens an old alert, and retries a run that *Run again* has repaired since.
-        records = workflow_records(self._state_client, self._ledger, run)
+        records = workflow_records(self._state_client, self._run_history, run)
         last = records.last_try(run)
         is_repair = last.slot == run.slot and (last.is_open or last.did_work)
         is_other = last.id != _retry_id(run) and run.id not in records.outdated
@@ -214,18 +216,18 @@ class RerunService:
     def group_action(self, run_id: str) -> str:
         """Return "kill", "continue" or nothing for the run's group. Checks no permission."""
         state = self._state_client.state
-        run = run_record(state, self._ledger, run_id)
+        run = run_record(state, self._run_history, run_id)
         if run.group in state.group_index.members:
             return "kill"
         return "continue" if run.group and self._history(run).can_resume(run) else ""
 
     def _history(self, run: Run) -> GroupHistory:
-        return workflow_records(self._state_client, self._ledger, run).group_history(run)
+        return workflow_records(self._state_client, self._run_history, run).group_history(run)
 
     async def _repeatable(self, caller: Caller, run_id: str) -> tuple[Run, Job]:
         """Return a run that the caller may repeat, with its hidden upstream runs, and its job."""
         state = await self._state_client.read()
-        run = run_record(state, self._ledger, self._runs.row(state, caller, run_id, "run").id)
+        run = run_record(state, self._run_history, self._runs.row(state, caller, run_id, "run").id)
         job = state.jobs.get(run.job_id)
         if job is None:
             raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
@@ -274,7 +276,7 @@ class RerunService:
         if job := state.jobs.get(run.job_id):
             run, group = _on_current_target(state, job, run, group)
         if state.has(Rule.STEP_INHERITANCE):
-            rows = workflow_runs(state, self._ledger, run.flow_id)
+            rows = workflow_runs(state, self._run_history, run.flow_id)
             new_files = _new_files(run, group, rows)
             generation = 1 + max(it.inherited.generation for it in (run, *rows))
             inherited = _inherited(state, run, values, generation)
@@ -286,8 +288,8 @@ class RerunService:
                 raise _superseded(rows)
             fruitless = fruitless_reruns(run, rows)
             rows = [it for it in rows if it.id not in fruitless]
-            listed, members = upstream_handover(state, run, rows)
-            if fruitless or run.flow_id not in state.flows or has_handovers(state, run.flow_id):
+            listed, members = upstream_fan_out_data(state, run, rows)
+            if fruitless or run.flow_id not in state.flows or has_fan_out_data(state, run.flow_id):
                 ends = _ends(state, rows)
         value = await self._state_client.propose(
             lambda at: ContinueFlow(
@@ -320,7 +322,7 @@ class RerunService:
             )
         )
         started = (
-            value if isinstance(value, str) else redact_run(state, self._ledger, caller, value)
+            value if isinstance(value, str) else redact_run(state, self._run_history, caller, value)
         )
         return self._runs.started(caller, started)
 

@@ -78,7 +78,7 @@ class RunService:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: RunHistory,
+        run_history: RunHistory,
         logs: RunLogs,
         peers: Peers | None,
         *,
@@ -87,9 +87,9 @@ class RunService:
     ) -> None:
         self._state_client = state_client
         self._cache = state_client.cache
-        self._ledger = ledger
+        self._run_history = run_history
         self._logs = logs
-        self._copies = LogCopies(state_client, ledger, logs, peers, name)
+        self._copies = LogCopies(state_client, run_history, logs, peers, name)
         self._node_reports = node_reports
 
     # Reading
@@ -139,9 +139,9 @@ class RunService:
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
         listed = FINISHED.intersection(states or FINISHED)
-        notice = await retention_notice(
+        notification = await retention_notice(
             self._state_client,
-            self._ledger,
+            self._run_history,
             caller,
             selection,
             listed - {RunState.SKIPPED} if skipped == "none" else listed,
@@ -155,7 +155,7 @@ class RunService:
             ],
             next_cursor=next_cursor,
             skipped=[series_view(each) for each in series],
-            retention=notice,
+            retention=notification,
         )
 
     async def _page_of_job(
@@ -168,7 +168,7 @@ class RunService:
         """Return one job's runs in event order, or by ID if the cursor names no retained run."""
         if not cursor:
             return await page_in_event_order(read, limit, None)
-        if last := state.open_runs.get(cursor) or self._ledger.get(cursor):
+        if last := state.open_runs.get(cursor) or self._run_history.get(cursor):
             return await page_in_event_order(read, limit, last)
         return await read(limit, cursor)
 
@@ -194,7 +194,7 @@ class RunService:
                 self._node_reports(),
                 caller=caller,
             )
-            waits = redact_text(state, self._ledger, caller, step.text)
+            waits = redact_text(state, self._run_history, caller, step.text)
         holders = self._copies.holders(run.id, run.replicas)
         held, earlier = await asyncio.gather(
             self._copies.statuses(LogKey(run.id, run.attempt), holders),
@@ -283,7 +283,7 @@ class RunService:
         return Counter(run.state for run in open_runs_of(state, job_ids) if not run.is_unreported)
 
     def _newest(self, state: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
-        rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
+        rows = {row["id"]: row for row in self._run_history.newest(job_id, n)}
         open_runs = sorted(state.runs_of_job(job_id), key=lambda run: run.id)[-n:]
         rows |= {run.id: summary_of(run) for run in open_runs}  # a lost run may be active again
         return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]
@@ -292,7 +292,7 @@ class RunService:
         """Raise NotFound if the caller has lost access to a run that was found earlier."""
         state = self._state_client.state
         if not sees_job_id(state, caller, job_id):
-            run = state.run(run_id) or self._ledger.get(run_id)
+            run = state.run(run_id) or self._run_history.get(run_id)
             if run is None or not is_own_test_run(caller, run):
                 raise _no_run(run_id)
 
@@ -322,7 +322,7 @@ class RunService:
         state = self._state_client.state
         if run_id in state.open_runs:
             return False
-        return (state.run(run_id) or self._ledger.get(run_id)) is not None
+        return (state.run(run_id) or self._run_history.get(run_id)) is not None
 
     def started(self, caller: Caller, value: Run | str) -> RunView:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
@@ -452,12 +452,12 @@ class RunService:
         for job_id in job_ids:
             of_job = msgspec.structs.replace(where, job_id=job_id)
             found += await run_page(
-                state, self._ledger, of_job, limit=limit, before=before, cache=cache
+                state, self._run_history, of_job, limit=limit, before=before, cache=cache
             )
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
         if sees_all(caller):
             return shown
-        return [redact_run(state, self._ledger, caller, run) async for run in paced(shown)]
+        return [redact_run(state, self._run_history, caller, run) async for run in paced(shown)]
 
     def row(self, state: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
         """Return a run if the caller may perform `act` on it. Raises NotFound, Forbidden."""
@@ -465,14 +465,14 @@ class RunService:
 
     def _find(self, state: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
         caller.require_some_job(act)
-        run = state.open_runs.get(wanted) or self._ledger.get(wanted) or state.run(wanted)
+        run = state.open_runs.get(wanted) or self._run_history.get(wanted) or state.run(wanted)
         if run is not None and is_own_test_run(caller, run):
             return run
         if run is None or not sees_job_id(state, caller, run.job_id):
             raise _no_run(wanted)
         if caller.grants and act != "read":
             caller.require_job(act, tags_of(state, run.job_id))
-        return redact_run(state, self._ledger, caller, run)
+        return redact_run(state, self._run_history, caller, run)
 
 
 def _kept_view(cache: Cache, state: ClusterState, run: Run) -> RunView:

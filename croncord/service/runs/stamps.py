@@ -15,15 +15,15 @@ _RUN_BYTES: Final = 1200
 """A decoded run without its texts."""
 
 
-def job_runs_stamp(state: ClusterState, ledger: RunHistory, job_id: str) -> Hashable:
+def job_runs_stamp(state: ClusterState, run_history: RunHistory, job_id: str) -> Hashable:
     """Return a value that changes with a job's active runs and its records."""
-    return ledger.revision(job_id), _active_stamp(state, state.runs_of_job(job_id))
+    return run_history.revision(job_id), _active_stamp(state, state.runs_of_job(job_id))
 
 
-def workflow_stamp(state: ClusterState, ledger: RunHistory, flow_id: str) -> Hashable:
+def workflow_stamp(state: ClusterState, run_history: RunHistory, flow_id: str) -> Hashable:
     """Return a value that changes with the runs of a workflow run, its failures and its jobs."""
     return (
-        ledger.revision(flow_id),
+        run_history.revision(flow_id),
         _active_stamp(state, state.runs_of_flow(flow_id)),
         state.has_finished_run(flow_id),  # the state can have a first run that the history lacks
         state.failures.owed_in(flow_id),
@@ -32,12 +32,12 @@ def workflow_stamp(state: ClusterState, ledger: RunHistory, flow_id: str) -> Has
     )
 
 
-def has_records_since(cache: Cache, ledger: RunHistory, job_id: str, at: datetime) -> bool:
+def has_records_since(cache: Cache, run_history: RunHistory, job_id: str, at: datetime) -> bool:
     """Whether a record of the job is scheduled for that time or later. If not, time changes nothing."""
     newest = cache.get(
         ("newest record", job_id),
-        ledger.revision(job_id),
-        lambda: [run.nominal_time for run in ledger.page(RunFilter(job_id=job_id), limit=1)],
+        run_history.revision(job_id),
+        lambda: [run.nominal_time for run in run_history.page(RunFilter(job_id=job_id), limit=1)],
         size=0,
     )
     return bool(newest) and newest[0] >= at

@@ -71,13 +71,15 @@ class WorkflowRecords:
         return self._histories[run.group]
 
 
-def workflow_records(state_client: StateClient, ledger: RunHistory, run: Run) -> WorkflowRecords:
+def workflow_records(
+    state_client: StateClient, run_history: RunHistory, run: Run
+) -> WorkflowRecords:
     """Return the records of the workflow run that a run belongs to. Checks no permission."""
     state, key = state_client.state, ("workflow records", run.flow_id)
-    stamp = workflow_stamp(state, ledger, run.flow_id)
+    stamp = workflow_stamp(state, run_history, run.flow_id)
     records: WorkflowRecords | None = state_client.cache.find(key, stamp)
     if records is None:
-        runs = workflow_runs(state, ledger, run.flow_id)
+        runs = workflow_runs(state, run_history, run.flow_id)
         records = WorkflowRecords(state, runs or [run])
         if len(runs) > 1:
             state_client.cache.put(key, stamp, records, runs_bytes(runs))
@@ -85,12 +87,12 @@ def workflow_records(state_client: StateClient, ledger: RunHistory, run: Run) ->
 
 
 def workflow_runs(
-    state: ClusterState, ledger: RunHistory, flow_id: str, job_id: str = ""
+    state: ClusterState, run_history: RunHistory, flow_id: str, job_id: str = ""
 ) -> list[Run]:
     """Return the runs of a workflow run, or those of one job in it, the newest first."""
     where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
-    found = {run.id: run for run in ledger.page(where, limit=ALL_ROWS)}
-    if first := ledger.get(flow_id) or state.run(flow_id):
+    found = {run.id: run for run in run_history.page(where, limit=ALL_ROWS)}
+    if first := run_history.get(flow_id) or state.run(flow_id):
         found[first.id] = first
     found |= {run.id: run for run in state.runs_of_flow(flow_id)}
     rows = (run for run in found.values() if job_id in ("", run.job_id))

@@ -63,12 +63,12 @@ class WorkflowService:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: RunHistory,
+        run_history: RunHistory,
         runs: RunService,
         node_reports: Callable[[], Sequence[NodeReport]],
     ) -> None:
         self._state_client = state_client
-        self._ledger = ledger
+        self._run_history = run_history
         self._runs = runs
         self._node_reports = node_reports
 
@@ -79,12 +79,12 @@ class WorkflowService:
         """
         state = await self._state_client.read(stale=stale)
         requested = self._runs.row(state, caller, run_id)
-        outline = await self._outline(caller, run_record(state, self._ledger, requested.id))
+        outline = await self._outline(caller, run_record(state, self._run_history, requested.id))
         usual = await self._usual(caller, outline.job_ids)
         parts = []
         async for part in paced(outline.view.parts):
             runs = [
-                redact_run(self._state_client.state, self._ledger, caller, run)
+                redact_run(self._state_client.state, self._run_history, caller, run)
                 async for run in paced(outline.listed.get(part.job_id, ()))
             ]
             views = [self._runs.list_item(state, run) async for run in paced(runs)]
@@ -98,20 +98,26 @@ class WorkflowService:
     def group(self, run_id: str) -> GroupOutcome:
         """Return the outcome of a run's job in its workflow run, on all nodes. Checks no permission."""
         state = self._state_client.state
-        run = run_record(state, self._ledger, run_id)
+        run = run_record(state, self._run_history, run_id)
         if run.shard_count > 1:
             return self._records(run).group(run)
-        return group_outcome(workflow_runs(state, self._ledger, run.flow_id, run.job_id) or [run])
+        return group_outcome(
+            workflow_runs(state, self._run_history, run.flow_id, run.job_id) or [run]
+        )
 
     def workflow(self, run_id: str) -> WorkflowOutcome:
         """Return the outcome of the workflow run that a run belongs to. Checks no permission."""
-        return self._records(run_record(self._state_client.state, self._ledger, run_id)).outcome
+        return self._records(
+            run_record(self._state_client.state, self._run_history, run_id)
+        ).outcome
 
     async def outcome_of(self, run: Run) -> WorkflowOutcome:
         """Like `workflow`, for callers that read many: it has checkpoints and keeps no records."""
         await checkpoint()
         state = self._state_client.state
-        records = WorkflowRecords(state, workflow_runs(state, self._ledger, run.flow_id) or [run])
+        records = WorkflowRecords(
+            state, workflow_runs(state, self._run_history, run.flow_id) or [run]
+        )
         await checkpoint()
         return records.outcome
 
@@ -127,12 +133,12 @@ class WorkflowService:
         return any(seen is None or job_id in seen for job_id in others)
 
     def _records(self, run: Run) -> WorkflowRecords:
-        return workflow_records(self._state_client, self._ledger, run)
+        return workflow_records(self._state_client, self._run_history, run)
 
     async def _outline(self, caller: Caller, run: Run) -> _Outline:
         state, cache = self._state_client.state, self._state_client.cache
         key = ("workflow outline", run.flow_id, visibility_key(caller))
-        stamp = workflow_stamp(state, self._ledger, run.flow_id)
+        stamp = workflow_stamp(state, self._run_history, run.flow_id)
         outline: _Outline | None = cache.find(key, stamp)
         if outline is None:
             outline = await self._outline_of(caller, self._records(run))
@@ -184,8 +190,8 @@ class WorkflowService:
     def _usual_of_history(self, job_id: str) -> int | None:
         return self._state_client.cache.get(
             ("usual of history", job_id),
-            self._ledger.revision(job_id),
-            lambda: _usual_ms(self._ledger.newest(job_id, _DURATION_SAMPLES_MAX)),
+            self._run_history.revision(job_id),
+            lambda: _usual_ms(self._run_history.newest(job_id, _DURATION_SAMPLES_MAX)),
             size=0,
         )
 
@@ -202,12 +208,12 @@ class WorkflowService:
         now, leader = self._state_client.now(), self._state_client.leader()
         shown = redact_wait(state, caller, run)
         step = waits_for(state, shown, now, leader, self._node_reports(), caller=caller)
-        return redact_text(state, self._ledger, caller, step.text)
+        return redact_text(state, self._run_history, caller, step.text)
 
 
-def run_record(state: ClusterState, ledger: RunHistory, run_id: str) -> Run:
+def run_record(state: ClusterState, run_history: RunHistory, run_id: str) -> Run:
     """Return a run without a permission check. Raises NotFound."""
-    run = state.open_runs.get(run_id) or ledger.get(run_id) or state.run(run_id)
+    run = state.open_runs.get(run_id) or run_history.get(run_id) or state.run(run_id)
     if run is None:
         raise NotFound(f"run {run_id[:64]!r} not found")
     return run

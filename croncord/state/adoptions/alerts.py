@@ -6,7 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.state.adoptions.table import Adoption
 from croncord.state.notifications.outbox import notify_cluster, notify_job
 from croncord.state.state import ClusterState
@@ -17,11 +17,11 @@ def notified_job(state: ClusterState, key: str) -> Job | None:
     return state.job_or_deleted(key)
 
 
-def alert_notice(state: ClusterState, adoption: Adoption, at: datetime) -> Notice:
+def alert_notification(state: ClusterState, adoption: Adoption, at: datetime) -> Notification:
     """Describe an adoption's open alert."""
     job = notified_job(state, adoption.key)
     conflict = "changed" if adoption.is_changed else "conflict"
-    return Notice(
+    return Notification(
         kind="adoption_problem",
         at=at,
         adoption=adoption.key,
@@ -36,17 +36,17 @@ def alert_notice(state: ClusterState, adoption: Adoption, at: datetime) -> Notic
 def notify_adoption(state: ClusterState, old: Adoption | None, new: Adoption, at: datetime) -> None:
     """Queue a notification if the change opens or ends the adoption's alert."""
     if new.alert and not (old and old.alert):
-        notice = alert_notice(state, new, at)
+        notification = alert_notification(state, new, at)
     elif old and old.alert and not new.alert:
-        ended = alert_notice(state, old, at)
-        notice = replace(ended, kind="adoption_recovery", detail=_outcome(state, old, new))
+        ended = alert_notification(state, old, at)
+        notification = replace(ended, kind="adoption_recovery", detail=_outcome(state, old, new))
     else:
         return
     job = notified_job(state, new.key)
     if job is None:
-        notify_cluster(state, notice, f"{notice.kind}:{new.key}", at)
+        notify_cluster(state, notification, f"{notification.kind}:{new.key}", at)
     elif not job.spec.notify.muted:
-        notify_job(state, job, notice, at)
+        notify_job(state, job, notification, at)
 
 
 def _outcome(state: ClusterState, old: Adoption, adoption: Adoption) -> str:

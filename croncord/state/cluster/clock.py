@@ -13,7 +13,7 @@ import msgspec
 from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import AHEAD, Instant, Job, ScheduleState, SetBack, script_sha256
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.adoptions.table import put_rescheduled
@@ -21,7 +21,7 @@ from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.zone_rules import REPLACED_RULES, end_replaced_rules
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.delegations.expecting import RECLAIMED, set_aside
-from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.alerts import store_alert_state
 from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.runs.backlog import drop_backlog_after
 from croncord.state.runs.endings import end_run, skip_pending
@@ -40,7 +40,7 @@ def is_ahead(job: Job, at: datetime) -> bool:
 
 def has_future_timers(state: ClusterState, at: datetime) -> bool:
     """Check whether a run, an alert timer or a time zone update counts from a time in the future."""
-    since = [watch.since for watch in state.watches.values()]
+    since = [alert_state.since for alert_state in state.watches.values()]
     since += (it.until for it in REPLACED_RULES.of(state).values())
     return any(_counted_from(run) > at + AHEAD for run in state.open_runs.values()) or any(
         instant is not None and instant > at + AHEAD for instant in since
@@ -101,19 +101,19 @@ class RescheduleJobs(
 
 def _rewind_alert_timers(state: ClusterState, at: datetime) -> None:
     """Let the alert timers that count from a future time count from `at`."""
-    for job_id, watch in [*state.watches.items()]:
+    for job_id, alert_state in [*state.watches.items()]:
         rewound = msgspec.structs.replace(
-            watch,
-            since=watch.since and min(watch.since, at),
-            recorded_until=watch.recorded_until and min(watch.recorded_until, at),
+            alert_state,
+            since=alert_state.since and min(alert_state.since, at),
+            recorded_until=alert_state.recorded_until and min(alert_state.recorded_until, at),
         )
-        if watch.since and watch.since > at and state.has(Rule.RESUMED_TIMERS):
+        if alert_state.since and alert_state.since > at and state.has(Rule.RESUMED_TIMERS):
             # The timer continues from `true_since` if the clock returns. After two steps back in
             # a row, as from 12:00 to 11:00 to 10:00, that is still its start before the first.
-            before, after = watch.set_back or (watch.since, watch.since)
-            true_since = before if after == watch.since else watch.since
+            before, after = alert_state.set_back or (alert_state.since, alert_state.since)
+            true_since = before if after == alert_state.since else alert_state.since
             rewound = msgspec.structs.replace(rewound, set_back=(true_since, at))
-        store_watch(state, job_id, watch, rewound)
+        store_alert_state(state, job_id, alert_state, rewound)
 
 
 def _restart_timers(run: Run, at: datetime) -> Run:
@@ -205,5 +205,5 @@ def _set_back_record(state: ClusterState, job: Job, command: RescheduleJobs) -> 
 
 def _notify_clock_set_back(state: ClusterState, command: RescheduleJobs) -> None:
     """Notify the default channels, once per clock correction."""
-    notice = Notice(kind="clock", at=command.at, node=command.by.partition(":")[2])
-    notify_cluster(state, notice, "clock", command.noticed_at)
+    notification = Notification(kind="clock", at=command.at, node=command.by.partition(":")[2])
+    notify_cluster(state, notification, "clock", command.noticed_at)

@@ -17,7 +17,7 @@ from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import DelegationNews, Orders
 from croncord.state.adoptions.table import is_adopted_on
 from croncord.state.cluster.reservations import is_accepted
-from croncord.state.runs.concurrency import overlapping_active_runs, running_beside
+from croncord.state.runs.concurrency import overlapping_with_node, running_beside
 from croncord.state.runs.reconnecting import lost_attempt
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import cause_chain, upstream_ids
@@ -257,7 +257,7 @@ def _nodes_blocked_by(state: ClusterState, run: Run) -> Iterator[str]:
         for version in state.versions_in_use(run.job_id):  # each has its own concurrency scope
             job = state.job_version(run.job_id, version)
             if job is not None and job.spec.overlap != "allow":
-                others = overlapping_active_runs(state, job, run.id, run.target)
+                others = overlapping_with_node(state, job, run.id, run.target)
                 yield from (it.node for it in others if it.node)
 
 

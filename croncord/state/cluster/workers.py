@@ -309,7 +309,7 @@ def _may_pass_secrets(state: ClusterState, upstream: Run | None) -> bool:
 
 def note_secrets_of_active_runs(state: ClusterState) -> None:
     """Record what release 0.6.0 has sent for the active runs that workers reported or reconnected."""
-    for run in state.in_order(it for it in state.open_runs.values() if it.is_active):
+    for run in state.in_order(it for it in state.open_runs.values() if it.has_node):
         note_secrets(state, run)
 
 

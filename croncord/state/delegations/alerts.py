@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.model import Instant, Job, Value
-from croncord.domain.notifications.model import Notice, Watch
+from croncord.domain.notifications.model import AlertState, Notification
 from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.record import Run
 from croncord.state.notifications.open_alerts import has_open_alert
@@ -32,7 +32,7 @@ class SlowRun(Value, frozen=True, kw_only=True):
 class LateReports(Value, frozen=True, kw_only=True):
     since: Instant
     changed_at: Instant
-    notices: dict[str, Notice] = {}  # noqa: RUF012  # msgspec copies it
+    notices: dict[str, Notification] = {}  # noqa: RUF012  # msgspec copies it
     """The last one of each kind."""
     slowest_runs: dict[str, SlowRun] = {}  # noqa: RUF012  # msgspec copies it
     """The successes that may have missed a deadline, which only the leader can compute."""
@@ -49,18 +49,20 @@ def extend_hold(state: ClusterState, job_id: str, at: datetime) -> LateReports:
     return table[job_id]
 
 
-def hold(state: ClusterState, run: Run, notice: Notice) -> bool:
+def hold(state: ClusterState, run: Run, notification: Notification) -> bool:
     """Keep a notification for later if it must wait, and return whether it must."""
     if run.late_report:
-        extend_hold(state, run.job_id, notice.at)
+        extend_hold(state, run.job_id, notification.at)
     held = LATE_REPORTS.of(state).get(run.job_id)
     # The last runs of a backlog are not late, and a recovery must not overtake its failure.
     is_reported = bool(run.delegated_to) and not run.is_unreported
-    if held is None or not (is_reported or notice.kind == "recovery"):
+    if held is None or not (is_reported or notification.kind == "recovery"):
         return False
-    if (earlier := held.notices.get(notice.kind)) and notice.kind != "recovery":
-        notice = replace(notice, more=earlier.more + 1)
-    LATE_REPORTS.of(state)[run.job_id] = replace(held, notices=held.notices | {notice.kind: notice})
+    if (earlier := held.notices.get(notification.kind)) and notification.kind != "recovery":
+        notification = replace(notification, more=earlier.more + 1)
+    LATE_REPORTS.of(state)[run.job_id] = replace(
+        held, notices=held.notices | {notification.kind: notification}
+    )
     return True
 
 
@@ -85,7 +87,7 @@ def is_arriving(state: ClusterState, job_id: str, now: datetime) -> bool:
         or any(
             it.has_backlog and it.node in state.nodes and state.nodes[it.node].up for it in owners
         )
-        or any(it.late_report == "older" for it in state.active_runs(job_id))
+        or any(it.late_report == "older" for it in state.runs_with_node(job_id))
     )
 
 
@@ -97,23 +99,23 @@ def release(state: ClusterState, job_id: str, deadline: datetime | None, at: dat
     if deadline is not None:
         _notify_deadline(state, job, held, deadline, at)
     is_open = has_open_alert(state, job, at)
-    notices = [held.notices[it] for it in _ORDER if it in held.notices]
+    notifications = [held.notices[it] for it in _ORDER if it in held.notices]
     if success := held.notices.get("success"):
-        notices.append(replace(success, leaves_alert_open=is_open, still=0, open_failures=0))
+        notifications.append(replace(success, leaves_alert_open=is_open, still=0, open_failures=0))
     if "recovery" in held.notices and not is_open:
-        notices.append(held.notices["recovery"])
-    for notice in notices:
-        notify_job(state, job, replace(notice, at=at, is_late_report=True), at)
+        notifications.append(held.notices["recovery"])
+    for notification in notifications:
+        notify_job(state, job, replace(notification, at=at, is_late_report=True), at)
 
 
 def _notify_deadline(
     state: ClusterState, job: Job, held: LateReports, deadline: datetime, at: datetime
 ) -> None:
-    known = state.watches.get(job.id, Watch()).last_deadline
+    known = state.watches.get(job.id, AlertState()).last_deadline
     times = [it.due for it in held.slowest_runs.values() if it.due < deadline < it.finished_at]
     is_new = times and (known is None or known < deadline)
     if is_new and "too_long" in kinds_of(job, state.notify_rule):
-        notice = Notice(
+        notification = Notification(
             kind="too_long",
             at=at,
             job_id=job.id,
@@ -123,4 +125,4 @@ def _notify_deadline(
             detail="The run succeeded after that time, and its node has now reported it.",
             is_late_report=True,
         )
-        notify_job(state, job, notice, at)
+        notify_job(state, job, notification, at)

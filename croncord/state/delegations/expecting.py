@@ -147,6 +147,6 @@ class ExpireReports(LeaderCommand[None], frozen=True, kw_only=True, tag="ExpireR
 
     def _was_busy(self, state: ClusterState, run: Run) -> bool:
         """Whether the node runs the job, or has stopped too recently to report the next start."""
-        others = (*state.active_runs(run.job_id, run.target), *state.recent.get(run.job_id, ()))
+        others = (*state.runs_with_node(run.job_id, run.target), *state.recent.get(run.job_id, ()))
         ran = (it for it in others if it.node == run.delegated_to and it.claimed_at)
         return any(self.at - (it.finished_at or self.at) < REPORT_WITHIN for it in ran)

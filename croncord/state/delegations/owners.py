@@ -128,7 +128,7 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
         return True
     if state.delegations.of_job(job.id):
         return False
-    runs = () if job.spec.overlap == "allow" else state.active_runs(job.id)
+    runs = () if job.spec.overlap == "allow" else state.runs_with_node(job.id)
     return all(it.node == node.name for it in runs)
 
 

@@ -166,12 +166,12 @@ def _steps_skipped_in_vain(state: ClusterState, result: JobResult) -> Sequence[R
 
 def _dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
     """Return the unintended skips that caused an alert. A paused job has none."""
-    watch = state.watches.get(job.id)
-    if watch is None or job.spec.paused or not state.has(Rule.MISSED_RUN_ALERTS):
+    alert_state = state.watches.get(job.id)
+    if alert_state is None or job.spec.paused or not state.has(Rule.MISSED_RUN_ALERTS):
         return []
     return [
         entry
         for scope, entry in result.dropped.items()
-        if (watch.trouble.get(scope) == "missed" or scope in watch.skipping)
+        if (alert_state.trouble.get(scope) == "missed" or scope in alert_state.skipping)
         and is_current_scope(scope, job, state)
     ]

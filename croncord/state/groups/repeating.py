@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import since
 from croncord.domain.runs.group_verdict import Tally
-from croncord.domain.runs.record import Handover, Run, run_id
+from croncord.domain.runs.record import FanOutData, Run, run_id
 from croncord.state.command import Part
+from croncord.state.groups.fan_out_data import store_fan_out_data
 from croncord.state.groups.group import GROUPS, new_group
-from croncord.state.groups.handover import store_handover
 from croncord.state.state import ClusterState
 
 STILL_ACTIVE = "the run's group is still active"
@@ -32,7 +32,7 @@ class GroupRepetition(Part, frozen=True, kw_only=True):
     """The members to repeat besides the one that the command names."""
     kept: Tally = Tally()
     """The results of the members that are not repeated."""
-    handovers: tuple[tuple[int, Handover], ...] = ()
+    handovers: tuple[tuple[int, FanOutData], ...] = ()
     """What those members pass on, each with its position."""
     failed: tuple[int, ...] = ()
     """The positions of the repeated members whose last execution failed or was killed."""
@@ -47,8 +47,8 @@ def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -
     GROUPS.of(state)[first.group] = replace(
         new_group(state, first), size=size, tally=kept, changed_nodes=repetition.changed_nodes
     )
-    for index, handover in repetition.handovers:
-        store_handover(state, first.group, index, handover)
+    for index, data in repetition.handovers:
+        store_fan_out_data(state, first.group, index, data)
     members, failed = [first, *(_like(first, it) for it in others)], set(repetition.failed)
     return [replace(it, repeats_failure=it.shard_index in failed) for it in members]
 

@@ -18,14 +18,14 @@ from croncord.domain.runs.group_verdict import counts_as_failure, has_changed_no
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import MEMBER_RESULTS_WORST_FIRST
-from croncord.state.groups.group import GROUPS, Group, group_of, retract_loss
-from croncord.state.groups.handover import (
-    drop_handovers,
-    member_handover,
-    store_handover,
-    stored_handovers,
-    with_handovers,
+from croncord.state.groups.fan_out_data import (
+    drop_fan_out_data,
+    member_fan_out_data,
+    store_fan_out_data,
+    stored_fan_out_data,
+    with_fan_out_data,
 )
+from croncord.state.groups.group import GROUPS, Group, group_of, retract_loss
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
@@ -51,7 +51,7 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
     if is_correction and (run.group not in groups or before.generation != run.inherited.generation):
         return Ending()  # a late result for a group that was forgotten or continued since
     state.group_index.mark(run)  # a late result can stop the rollout too
-    store_handover(state, run.group, run.shard_index, member_handover(run))
+    store_fan_out_data(state, run.group, run.shard_index, member_fan_out_data(run))
     group = _with_evidence(state, _with_result(before, run), run)
     if had_place and group.pause_seconds:
         group = _with_pause(group, run, at)
@@ -75,15 +75,15 @@ def _end_group(state: ClusterState, group: Group, run: Run) -> Ending:
     """Give a group its result, because `run` was the last member without one."""
     groups = GROUPS.of(state)
     groups.pop(run.group, None)
-    handovers = stored_handovers(state, run.group, group.size)
+    member_data = stored_fan_out_data(state, run.group, group.size)
     if group.lost:  # keep the group, because a returning node can still change its result
         _forget_settled(state)
         groups[run.group] = replace(group, has_ended=True)
     else:
-        drop_handovers(state, run.group, group.size)
+        drop_fan_out_data(state, run.group, group.size)
     result = _result(group, run)
     if result is not None:
-        result = with_handovers(result, handovers)
+        result = with_fan_out_data(result, member_data)
         state.add_group_result(result)
     was_notified = (group.stop_cause or group.has_ended) and group.tally.verdict == "failure"
     return Ending(
@@ -108,7 +108,7 @@ def with_group_results(runs: Iterable[Run]) -> Iterator[Run]:
             reduce(_with_result, members, empty), members[-1]
         ):
             ordered = sorted(members, key=lambda it: it.shard_index)
-            yield with_handovers(found, map(member_handover, ordered))
+            yield with_fan_out_data(found, map(member_fan_out_data, ordered))
 
 
 def _with_result(group: Group, run: Run) -> Group:
@@ -213,4 +213,4 @@ def _forget_settled(state: ClusterState) -> None:
     groups = GROUPS.of(state)
     needed = {run.group for run in state.lost.values()} | state.group_index.members.keys()
     for group_id in [key for key, it in groups.items() if it.has_ended and key not in needed]:
-        drop_handovers(state, group_id, groups.pop(group_id).size)
+        drop_fan_out_data(state, group_id, groups.pop(group_id).size)

@@ -24,16 +24,16 @@ from croncord.domain.notifications.alert_rules import (
     without_run,
 )
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import Delivery, JobKind, Kind, Notice, Watch
+from croncord.domain.notifications.model import AlertState, Delivery, JobKind, Kind, Notification
 from croncord.domain.notifications.repeated_misses import repeats_miss, with_unreported
 from croncord.domain.notifications.routing import (
     AlertDecision,
     alert_kind,
+    alert_state_after_job_change,
     channels_of,
     is_below_threshold,
     judge,
     kinds_of,
-    watch_after_job_change,
 )
 from croncord.domain.runs.gates import Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import RunState
@@ -59,7 +59,7 @@ from croncord.state.state import ClusterState
 
 EXCERPT_CHARACTERS = 1000
 DETAIL_CHARACTERS = 500
-_EMPTY_WATCH = Watch()
+_NO_ALERTS = AlertState()
 
 
 def notify_run_finished(
@@ -91,34 +91,36 @@ def notify_run_finished(
     hides_failure = is_tolerated or status(row).alert == "warning"
     wanted = _wanted_kinds(state, job, hides_failure=hides_failure)
     owed = _owed(state, row, is_tolerated=is_tolerated, repairs=repairs)
-    before = state.watches.get(job.id, _EMPTY_WATCH)
+    before = state.watches.get(job.id, _NO_ALERTS)
     # A group's result covers all of its nodes, so their alerts are merged like those of removed ones.
     current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
     others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
     judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
     if state.has(Rule.PROBLEM_REPORTS):
         judged = _as_problems_require(state, job, row, current, judged)
-    store_watch(state, job.id, before, with_unreported(judged.watch, row, at))
+    store_alert_state(state, job.id, before, with_unreported(judged.alert_state, row, at))
 
     if state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent):
         return
     for kind in judged.kinds:
-        notice = result_notice(state, job, row, at, kind)
-        notice = _with_what_remains(notice, judged, wanted, owed)
+        notification = result_notification(state, job, row, at, kind)
+        notification = _with_what_remains(notification, judged, wanted, owed)
         if kind == "warning" and not hides_failure:
-            notice = _with_warnings(state, job, row, notice)
-        notify_result(state, job, row, notice, may_merge=bool(before.trouble))
+            notification = _with_warnings(state, job, row, notification)
+        notify_result(state, job, row, notification, may_merge=bool(before.trouble))
 
 
 def _notify_below_level_4(state: ClusterState, job: Job, row: Run, at: datetime) -> None:
-    before = state.watches.get(job.id, _EMPTY_WATCH)
+    before = state.watches.get(job.id, _NO_ALERTS)
     judged = judge(row, before, job, state.notify_rule)
-    store_watch(state, job.id, before, judged.watch)
+    store_alert_state(state, job.id, before, judged.alert_state)
     for kind in judged.kinds:
-        notice = result_notice(state, job, row, at, kind)
+        notification = result_notification(state, job, row, at, kind)
         if state.has(Rule.REMAINING_ALERTS):
-            notice = _with_what_remains(notice, judged, kinds_of(job, state.notify_rule), owed=None)
-        notify_job(state, job, notice, at)
+            notification = _with_what_remains(
+                notification, judged, kinds_of(job, state.notify_rule), owed=None
+            )
+        notify_job(state, job, notification, at)
 
 
 def _may_have_missed_deadline(job: Job, row: Run) -> bool:
@@ -137,8 +139,10 @@ def _is_unwatched_success(state: ClusterState, job: Job, row: Run) -> bool:
 def _store_unmet(state: ClusterState, job: Job, row: Run) -> None:
     """Update the due times that lack a success, for the job and for the jobs downstream of it."""
     for job_id, unmet in unmet_after(state, job, row):
-        watch = state.watches.get(job_id, _EMPTY_WATCH)
-        store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
+        alert_state = state.watches.get(job_id, _NO_ALERTS)
+        store_alert_state(
+            state, job_id, alert_state, msgspec.structs.replace(alert_state, unmet=unmet)
+        )
 
 
 def _wanted_kinds(state: ClusterState, job: Job, *, hides_failure: bool) -> tuple[JobKind, ...]:
@@ -160,7 +164,7 @@ def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -
 
 
 def _as_problems_require(
-    state: ClusterState, job: Job, row: Run, before: Watch, judged: AlertDecision
+    state: ClusterState, job: Job, row: Run, before: AlertState, judged: AlertDecision
 ) -> AlertDecision:
     """Apply `notify.after_failures`, end a missed deadline, and let no paused job recover."""
     is_counted_failure = status(row).broke != "no" and not is_uncounted(job, row)
@@ -168,15 +172,15 @@ def _as_problems_require(
         return AlertDecision((), without_run(before, row.id))
     if status(row).job != "success":
         return judged
-    if _ends_missed_deadline(state, row, judged.watch):
-        watch = msgspec.structs.replace(judged.watch, missed_deadline=None)
-        judged = msgspec.structs.replace(judged, watch=watch)
+    if _ends_missed_deadline(state, row, judged.alert_state):
+        alert_state = msgspec.structs.replace(judged.alert_state, missed_deadline=None)
+        judged = msgspec.structs.replace(judged, alert_state=alert_state)
     if job.is_auto_paused:
         return _without_recovery(state, job, judged)
     return judged
 
 
-def _ends_missed_deadline(state: ClusterState, success: Run, after: Watch) -> bool:
+def _ends_missed_deadline(state: ClusterState, success: Run, after: AlertState) -> bool:
     """Whether a success ends the problem of a missed deadline. `after` is the state that it leaves.
 
     It does not while an alert waits for the success of a later due time, or if the run is outdated,
@@ -192,42 +196,46 @@ def _without_recovery(state: ClusterState, job: Job, judged: AlertDecision) -> A
     kinds = tuple(it for it in judged.kinds if it != "recovery")
     if "recovery" in judged.kinds and "success" in kinds_of(job, state.notify_rule):
         kinds = ("success", *kinds)
-    return AlertDecision(kinds, judged.watch, leaves_alert_open=True)
+    return AlertDecision(kinds, judged.alert_state, leaves_alert_open=True)
 
 
 def _with_what_remains(
-    notice: Notice, judged: AlertDecision, wanted: Sequence[JobKind], owed: Owed | None
-) -> Notice:
+    notification: Notification, judged: AlertDecision, wanted: Sequence[JobKind], owed: Owed | None
+) -> Notification:
     """Add how many failures and alerts are still open after a success."""
     if owed is not None and judged.leaves_alert_open:
-        notice = msgspec.structs.replace(notice, open_failures=owed.failures)
-    if notice.kind not in ("recovery", "success"):
-        return notice
-    still = sum(kind in wanted for kind in judged.watch.trouble.values())
-    return msgspec.structs.replace(notice, still=still, leaves_alert_open=judged.leaves_alert_open)
+        notification = msgspec.structs.replace(notification, open_failures=owed.failures)
+    if notification.kind not in ("recovery", "success"):
+        return notification
+    still = sum(kind in wanted for kind in judged.alert_state.trouble.values())
+    return msgspec.structs.replace(
+        notification, still=still, leaves_alert_open=judged.leaves_alert_open
+    )
 
 
-def _with_warnings(state: ClusterState, job: Job, row: Run, notice: Notice) -> Notice:
+def _with_warnings(
+    state: ClusterState, job: Job, row: Run, notification: Notification
+) -> Notification:
     """Show the script's warnings as the detail, after a warning about the run's wait."""
     warnings = row.messages.warnings
     if not warnings:
-        return notice
+        return notification
     if row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS):
         warnings = (_without_foreign_names(state, job, row).detail, *warnings)
-    return msgspec.structs.replace(notice, detail="; ".join(warnings)[:DETAIL_CHARACTERS])
+    return msgspec.structs.replace(notification, detail="; ".join(warnings)[:DETAIL_CHARACTERS])
 
 
 def notify_result(
-    state: ClusterState, job: Job, row: Run, notice: Notice, *, may_merge: bool = False
+    state: ClusterState, job: Job, row: Run, notification: Notification, *, may_merge: bool = False
 ) -> None:
-    if hold(state, row, notice):
+    if hold(state, row, notification):
         return
-    if notice.kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
+    if notification.kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
         is_listed = status(row).owed in ("always", "if_lost") or state.failures.of_run(row.id)
-        channels = route_event(state, job, notice, is_listed=bool(is_listed))
-        _notify_dropped(state, channels, notice, may_merge=may_merge)
+        channels = route_event(state, job, notification, is_listed=bool(is_listed))
+        _notify_dropped(state, channels, notification, may_merge=may_merge)
     else:
-        notify_job(state, job, notice, notice.at)
+        notify_job(state, job, notification, notification.at)
 
 
 def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> None:
@@ -236,11 +244,13 @@ def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> No
     if not (is_listed and state.has(Rule.OWED_STEP_ALERTS)):
         return
     job, run = state.jobs[step.job_id], step.run
-    before, wanted = state.watches.get(job.id, _EMPTY_WATCH), kinds_of(job, state.notify_rule)
-    store_watch(state, job.id, before, with_alert(before, "", "missed", due=None, wanted=wanted))
+    before, wanted = state.watches.get(job.id, _NO_ALERTS), kinds_of(job, state.notify_rule)
+    store_alert_state(
+        state, job.id, before, with_alert(before, "", "missed", due=None, wanted=wanted)
+    )
     if "missed" not in wanted:
         return
-    notice = Notice(
+    notification = Notification(
         kind="missed",
         at=at,
         job_id=job.id,
@@ -253,34 +263,42 @@ def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> No
         work=step.work.text[:DETAIL_CHARACTERS],
         source=str(Source.BACKFILL_STEP if step.backfill else Source.DEPENDENCY),
     )
-    channels = route_event(state, job, notice)
-    _notify_dropped(state, channels, notice, may_merge=bool(before.trouble))
+    channels = route_event(state, job, notification)
+    _notify_dropped(state, channels, notification, may_merge=bool(before.trouble))
 
 
-def result_notice(state: ClusterState, job: Job, row: Run, at: datetime, kind: Kind) -> Notice:
+def result_notification(
+    state: ClusterState, job: Job, row: Run, at: datetime, kind: Kind
+) -> Notification:
     """Describe a finished run for the job's channels."""
-    notice = run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
+    notification = run_notification(_without_foreign_names(state, job, row), job, at, kind=kind)
     if state.has(Rule.OPEN_FAILURES):
-        notice = msgspec.structs.replace(
-            notice,
+        notification = msgspec.structs.replace(
+            notification,
             business_date=row.business_date,
             work=work_of_run(state, job, row).text[:DETAIL_CHARACTERS],
             is_paused=job.is_auto_paused and state.has(Rule.PROBLEM_REPORTS),
         )
     if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
         # The upstream job may belong to a team that this job's channels are not for.
-        detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
-        notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
+        detail = (
+            "" if notification.detail.startswith(f"run {row.upstream} of ") else notification.detail
+        )
+        notification = msgspec.structs.replace(
+            notification, source=str(source_of(row)), detail=detail
+        )
     if silence := silence_of(state, row):
-        notice = msgspec.structs.replace(notice, since=silence.since)
-    return notice
+        notification = msgspec.structs.replace(notification, since=silence.since)
+    return notification
 
 
 def withdraw_unmet(state: ClusterState, run: Run) -> None:
     """Let a reported run decide about its deadline, in place of its unreported record."""
-    if (watch := state.watches.get(run.job_id)) and watch.unmet:
-        unmet = tuple(it for it in watch.unmet if it.run_id != run.id)
-        store_watch(state, run.job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
+    if (alert_state := state.watches.get(run.job_id)) and alert_state.unmet:
+        unmet = tuple(it for it in alert_state.unmet if it.run_id != run.id)
+        store_alert_state(
+            state, run.job_id, alert_state, msgspec.structs.replace(alert_state, unmet=unmet)
+        )
 
 
 def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
@@ -303,8 +321,8 @@ def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
 
 def end_run_alerts(state: ClusterState, row: Run) -> None:
     """End the alerts about the duration of a finished group member."""
-    if watch := state.watches.get(row.job_id):
-        store_watch(state, row.job_id, watch, without_run(watch, row.id))
+    if alert_state := state.watches.get(row.job_id):
+        store_alert_state(state, row.job_id, alert_state, without_run(alert_state, row.id))
 
 
 def blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
@@ -315,45 +333,47 @@ def blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
     if not row.delegated_to:
         return state.runs_of_job(job.id, scope)
     # Reported runs are active until their results arrive, however long ago they have ended.
-    runs = [it for it in state.active_runs(job.id, scope) if it.nominal_time < row.nominal_time]
+    runs = [it for it in state.runs_with_node(job.id, scope) if it.nominal_time < row.nominal_time]
     return runs if all(row.nominal_time - it.nominal_time > STUCK_AFTER for it in runs) else []
 
 
 def _notify_dropped(
-    state: ClusterState, channels: Iterable[str], notice: Notice, *, may_merge: bool
+    state: ClusterState, channels: Iterable[str], notification: Notification, *, may_merge: bool
 ) -> None:
     """Queue a `missed` notification, or merge it into an unsent one.
 
     Only notifications with the same minute and cause are merged. The first one after a recovery is
     never merged, so that it arrives after the recovery.
     """
-    for channel, key, unsent in _missed_deliveries(state, channels, notice):
+    for channel, key, unsent in _missed_deliveries(state, channels, notification):
         if may_merge and unsent is not None:
             _add_more(state, unsent, 1)
         else:
-            post(state, key, channel, notice, notice.at)
+            post(state, key, channel, notification, notification.at)
 
 
 def count_more_missed(state: ClusterState, job: Job, row: Run, more: int, first: datetime) -> None:
     """Add further runs to the notifications that a missed run has just queued."""
-    notice = run_notice(row, job, row.decided_at, kind="missed")
-    notice = msgspec.structs.replace(notice, source=str(source_of(row)))
-    note_missed_time(state, problem_key(notice), first)
-    for _, _, unsent in _missed_deliveries(state, channels_of(job, state.notify_rule), notice):
+    notification = run_notification(row, job, row.decided_at, kind="missed")
+    notification = msgspec.structs.replace(notification, source=str(source_of(row)))
+    note_missed_time(state, problem_key(notification), first)
+    for _, _, unsent in _missed_deliveries(
+        state, channels_of(job, state.notify_rule), notification
+    ):
         if unsent is not None:
             _add_more(state, unsent, more)
 
 
 def _missed_deliveries(
-    state: ClusterState, channels: Iterable[str], notice: Notice
+    state: ClusterState, channels: Iterable[str], notification: Notification
 ) -> Iterator[tuple[str, str, Delivery | None]]:
     """Yield each channel, its next free key, and its unsent delivery of this minute and cause."""
-    minute = notice.at.replace(second=0, microsecond=0)
-    cause = f"missed:{notice.source}:{notice.state}:{notice.reason}"
+    minute = notification.at.replace(second=0, microsecond=0)
+    cause = f"missed:{notification.source}:{notification.state}:{notification.reason}"
     for channel in channels:
         last = None
         for number in count():
-            key = run_id(notice.job_id, minute, f"{cause}:{number}", channel)
+            key = run_id(notification.job_id, minute, f"{cause}:{number}", channel)
             if key not in state.deliveries and key not in state.delivered:
                 break
             last = state.deliveries.get(key)
@@ -365,10 +385,10 @@ def _add_more(state: ClusterState, delivery: Delivery, more: int) -> None:
     state.deliveries[delivery.id] = msgspec.structs.replace(delivery, notice=grown)
 
 
-def run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
+def run_notification(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notification:
     """Return a notification with the fields that every event about a run has."""
     files = [f"file: {it.met_by}" for it in row.wait.files if it.met_by] if row.wait else []
-    return Notice(
+    return Notification(
         kind=kind,
         at=at,
         job_id=job.id,
@@ -388,11 +408,13 @@ def run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
     )
 
 
-def store_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -> None:
+def store_alert_state(
+    state: ClusterState, job_id: str, before: AlertState, after: AlertState
+) -> None:
     """Store a job's alert state if it changed. An empty state is removed."""
     if after == before:
         return
-    if after == _EMPTY_WATCH:
+    if after == _NO_ALERTS:
         state.watches.pop(job_id, None)
     else:
         state.watches[job_id] = after
@@ -400,11 +422,13 @@ def store_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -
 
 def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -> None:
     """Update missed-run monitoring after a job was saved, paused or resumed."""
-    before = state.watches.get(job.id, _EMPTY_WATCH)
+    before = state.watches.get(job.id, _NO_ALERTS)
     resumed = old is not None and old.spec.paused and not job.spec.paused
     if old is not None and job.spec.has_ping_schedule and timing(old.spec) != timing(job.spec):
         resumed = True  # the past times of a new schedule were never expected
-    store_watch(state, job.id, before, watch_after_job_change(job, before, at, resumed=resumed))
+    store_alert_state(
+        state, job.id, before, alert_state_after_job_change(job, before, at, resumed=resumed)
+    )
 
 
 def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
@@ -412,34 +436,36 @@ def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
     for delivery in [*state.deliveries.values()]:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
     LATE_REPORTS.of(state).clear()
-    for job_id, watch in [*state.watches.items()]:
-        restart_watch(state, job_id, watch, at)
+    for job_id, alert_state in [*state.watches.items()]:
+        restart_alert_state(state, job_id, alert_state, at)
 
 
-def restart_watch(state: ClusterState, job_id: str, watch: Watch, at: datetime) -> None:
+def restart_alert_state(
+    state: ClusterState, job_id: str, alert_state: AlertState, at: datetime
+) -> None:
     """Store an earlier alert state of a job, with timers that start now."""
-    since = at if watch.since is not None else None
-    fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
+    since = at if alert_state.since is not None else None
+    fresh = msgspec.structs.replace(alert_state, since=since, long_runs=(), deadlines={}, unmet=())
     if state.has(Rule.PROBLEM_REPORTS):  # so that it alerts when the new timer expires
         fresh = msgspec.structs.replace(fresh, is_late=False)
-    store_watch(state, job_id, state.watches.get(job_id, _EMPTY_WATCH), fresh)
+    store_alert_state(state, job_id, state.watches.get(job_id, _NO_ALERTS), fresh)
 
 
 def reopen_incidents(state: ClusterState, job: Job, at: datetime) -> None:
     """Repeat the alert of a restored job that still fails, because its deletion ended that."""
     if not state.has(Rule.PROBLEM_REPORTS) or is_muted(state, job):
         return
-    alert = open_failure_notice(state, job, at)
+    alert = open_failure_notification(state, job, at)
     if alert and alert.kind in kinds_of(job, state.notify_rule) and has_open_alert(state, job, at):
         for channel in event_channels(state, job):
             post_still_open(state, channel, alert, at)
 
 
-def open_failure_notice(state: ClusterState, job: Job, at: datetime) -> Notice | None:
+def open_failure_notification(state: ClusterState, job: Job, at: datetime) -> Notification | None:
     """Describe the newest of the job's recent runs that is an open failure."""
     for run in reversed(state.recent.get(job.id, ())):
         if (kind := alert_kind(run)) and state.failures.of_run(run.id):
-            return result_notice(state, job, run, at, kind)
+            return result_notification(state, job, run, at, kind)
     return None
 
 

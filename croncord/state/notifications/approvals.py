@@ -9,7 +9,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.domain.runs.record import Run
-from croncord.state.notifications.alerts import DETAIL_CHARACTERS, run_notice
+from croncord.state.notifications.alerts import DETAIL_CHARACTERS, run_notification
 from croncord.state.notifications.outbox import notify_job
 from croncord.state.state import ClusterState
 
@@ -23,8 +23,8 @@ def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime
         return
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
     describe = _approval_request if state.has(Rule.APPROVAL_PER_REQUEST) else _old_approval_request
-    notice = run_notice(run, job, at, kind="approval")
-    notify_job(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
+    notification = run_notification(run, job, at, kind="approval")
+    notify_job(state, job, msgspec.structs.replace(notification, detail=describe(run, until)), at)
 
 
 def _approval_request(run: Run, until: str) -> str:

@@ -8,12 +8,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from croncord.domain.notifications.model import ClusterProblem, Notice
+from croncord.domain.notifications.model import ClusterProblem, Notification
 from croncord.state.command import Event, LeaderCommand
 from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
-CLUSTER_ALERTS = FeatureTable("cluster_alerts", Notice)
+CLUSTER_ALERTS = FeatureTable("cluster_alerts", Notification)
 """By problem key."""
 
 
@@ -36,7 +36,9 @@ class SetClusterProblem(LeaderCommand[None], frozen=True, kw_only=True, tag="Set
         alerts, problem = CLUSTER_ALERTS.of(state), self.problem
         known = alerts.get(problem.key)
         since = known.since if known else self.at
-        alert = Notice(kind="cluster_problem", at=self.at, since=since, cluster_problem=problem)
+        alert = Notification(
+            kind="cluster_problem", at=self.at, since=since, cluster_problem=problem
+        )
         if self.has_ended:
             if alerts.pop(problem.key, None):
                 end = replace(alert, kind="cluster_recovery")

@@ -14,7 +14,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import covered_keys, is_for_earlier_date
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import is_outdated
-from croncord.domain.notifications.model import Unmet, Watch
+from croncord.domain.notifications.model import AlertState, Unmet
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
@@ -25,7 +25,7 @@ from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20
 """Entries per job. Beyond it, the oldest ones and the newest one are kept."""
-_EMPTY_WATCH: Final = Watch()
+_NO_ALERTS: Final = AlertState()
 
 
 def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
@@ -42,7 +42,7 @@ def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, 
 
 
 def _entries(state: ClusterState, job: Job) -> tuple[Unmet, ...]:
-    return state.watches.get(job.id, _EMPTY_WATCH).unmet
+    return state.watches.get(job.id, _NO_ALERTS).unmet
 
 
 def _excuse_downstream_jobs(
@@ -73,7 +73,7 @@ def _add_entries(
     if run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED:
         at_risk += [(it, "") for it in required_after(state, job, _is_paused)]
     # Its missed deadline may have been reported below feature level 4, while it was active.
-    was_reported = state.watches.get(job.id, _EMPTY_WATCH).deadlines.get(run.id)
+    was_reported = state.watches.get(job.id, _NO_ALERTS).deadlines.get(run.id)
     if not was_reported:
         at_risk.append((job, overlap_scope(job.spec.target, run.target)))
     for each, scope in at_risk:

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.delay_alert import delayed_at
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.record import Run
 from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.state import ClusterState
@@ -23,7 +23,7 @@ def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
         state.delays[NOTIFY_KEY] = after
     if after.alerted_at != before.alerted_at:
         notify_cluster(
-            state, Notice(kind="delayed", at=now, since=after.minutes[0]), "delayed", now
+            state, Notification(kind="delayed", at=now, since=after.minutes[0]), "delayed", now
         )
 
 
@@ -39,4 +39,4 @@ def end_delay_alert(state: ClusterState, now: datetime) -> None:
     """End the alert, unless another run was delayed since the leader decided that."""
     if state.cluster_delays.has_ended(now):
         del state.delays[NOTIFY_KEY]
-        notify_cluster(state, Notice(kind="on_time", at=now), "on_time", now)
+        notify_cluster(state, Notification(kind="on_time", at=now), "on_time", now)

@@ -13,7 +13,7 @@ from croncord.domain.notifications.model import (
     INCIDENT_TOOLS,
     Delivery,
     DeliveryAttempt,
-    Notice,
+    Notification,
     NotifySettings,
 )
 from croncord.domain.notifications.routing import (
@@ -64,11 +64,15 @@ class SendReport(LeaderCommand[NotifySettings], frozen=True, kw_only=True, tag="
                 "the weekly report was already sent or is turned off",
                 before="this report was sent, or nobody wishes it any more",
             )
-        notice = Notice(kind="report", at=self.at, detail=self.text[:_REPORT_CHARACTERS])
+        notification = Notification(
+            kind="report", at=self.at, detail=self.text[:_REPORT_CHARACTERS]
+        )
         for name in rule.report.channels:
             channel = state.channels.get(name)
             if channel is not None and channel.kind == "email":
-                post(state, run_id("cluster", self.due, "report", name), name, notice, self.at)
+                post(
+                    state, run_id("cluster", self.due, "report", name), name, notification, self.at
+                )
         reported = msgspec.structs.replace(rule, reported_at=self.due)
         state.notify_settings[NOTIFY_KEY] = reported
         return Outcome(reported)
@@ -84,8 +88,8 @@ class SendTest(Command[Delivery], frozen=True, kw_only=True, tag="SendTest"):
         """Queue a test notification; the value is its delivery."""
         if self.channel not in state.channels:
             return refuse("not_found", f"no channel is named {self.channel!r}")
-        notice = Notice(kind="test", at=self.at, detail=self.by)
-        return Outcome(post(state, self.delivery_id, self.channel, notice, self.at))
+        notification = Notification(kind="test", at=self.at, detail=self.by)
+        return Outcome(post(state, self.delivery_id, self.channel, notification, self.at))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return AuditText("channel.test", f"channel:{self.channel}")
@@ -136,8 +140,8 @@ class RecordDeliveries(
 
 
 def _count_attempt(state: ClusterState, delivery: Delivery, attempt: DeliveryAttempt) -> None:
-    table, channel, notice = CHANNEL_ERRORS.of(state), delivery.channel, delivery.notice
-    is_about_incident = opens_incident(notice) or ends_incident(notice)
+    table, channel, notification = CHANNEL_ERRORS.of(state), delivery.channel, delivery.notice
+    is_about_incident = opens_incident(notification) or ends_incident(notification)
     if state.channels[channel].kind in INCIDENT_TOOLS and not (attempt.error or is_about_incident):
         return  # it may not have been sent, so it proves nothing
     known = table.pop(channel, None) or ChannelErrors(since=attempt.at)

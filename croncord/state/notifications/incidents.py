@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import ends_incident, incident_key, opens_incident
-from croncord.domain.notifications.model import INCIDENT_TOOLS, Delivery, Notice, Watch
+from croncord.domain.notifications.model import INCIDENT_TOOLS, AlertState, Delivery, Notification
 from croncord.domain.notifications.routing import channels_of, deadline_in_alert, late_since
-from croncord.state.adoptions.alerts import alert_notice, notified_job
+from croncord.state.adoptions.alerts import alert_notification, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.calendars import ALERT_AFTER_FAILURES
 from croncord.state.delegations.alerts import LATE_REPORTS
-from croncord.state.notifications.alerts import store_watch
+from croncord.state.notifications.alerts import store_alert_state
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.node_alerts import NODE_ALERTS
 from croncord.state.notifications.open_alerts import has_open_alert
@@ -39,16 +39,20 @@ def wants_recovery(state: ClusterState, job: Job | None) -> bool:
 
 
 def note_received(state: ClusterState, delivery: Delivery, at: datetime) -> None:
-    channel, notice = state.channels[delivery.channel], delivery.notice
-    if ends_incident(notice):
-        INCIDENTS.of(state).pop(f"{channel.name}/{incident_key(notice)}", None)
-    elif opens_incident(notice) and not notice.problems and not gets_changes(state, channel.name):
-        _open(state, channel.name, notice)
+    channel, notification = state.channels[delivery.channel], delivery.notice
+    if ends_incident(notification):
+        INCIDENTS.of(state).pop(f"{channel.name}/{incident_key(notification)}", None)
+    elif (
+        opens_incident(notification)
+        and not notification.problems
+        and not gets_changes(state, channel.name)
+    ):
+        _open(state, channel.name, notification)
         if channel.kind in INCIDENT_TOOLS:
             _drop_overtaken_ends(state, delivery, at)
 
 
-def _open(state: ClusterState, channel: str, alert: Notice) -> None:
+def _open(state: ClusterState, channel: str, alert: Notification) -> None:
     if state.channels[channel].kind == "alertmanager":  # it is kept in sync with the state
         return
     wants_end = alert.adoption or wants_recovery(state, notified_job(state, alert.job_id))
@@ -57,7 +61,7 @@ def _open(state: ClusterState, channel: str, alert: Notice) -> None:
         INCIDENTS.of(state)[f"{channel}/{incident_key(alert)}"] = brief
 
 
-def has_received(state: ClusterState, channel: str, alert: Notice) -> bool:
+def has_received(state: ClusterState, channel: str, alert: Notification) -> bool:
     """Whether the channel is known to have an open alert about the same subject."""
     known = INCIDENTS.of(state).get(f"{channel}/{incident_key(alert)}")
     return known is not None and known.reason != _MAYBE_WITHHELD
@@ -76,7 +80,7 @@ def _drop_overtaken_ends(state: ClusterState, alert: Delivery, at: datetime) -> 
             finish(state, it, at, dropped="a later alert was delivered first")
 
 
-def has_ended(state: ClusterState, alert: Notice, now: datetime) -> bool:
+def has_ended(state: ClusterState, alert: Notification, now: datetime) -> bool:
     if alert.job_id and not alert.adoption:
         job = state.jobs.get(alert.job_id)
         is_held = alert.job_id in LATE_REPORTS.of(state)
@@ -84,52 +88,59 @@ def has_ended(state: ClusterState, alert: Notice, now: datetime) -> bool:
     return incident_key(alert) not in map(incident_key, standing_alerts(state, now))
 
 
-def forget_alerts(state: ClusterState, end: Notice) -> None:
+def forget_alerts(state: ClusterState, end: Notification) -> None:
     """Clear a job's ended alerts, so that it sends no second recovery and can be late again."""
-    if end.kind == "recovery" and (watch := state.watches.get(end.job_id)):
-        cleared = replace(watch, trouble={}, trouble_due={}, skipping=(), is_late=False)
-        store_watch(state, end.job_id, watch, cleared)
+    if end.kind == "recovery" and (alert_state := state.watches.get(end.job_id)):
+        cleared = replace(alert_state, trouble={}, trouble_due={}, skipping=(), is_late=False)
+        store_alert_state(state, end.job_id, alert_state, cleared)
 
 
-def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
+def standing_alerts(state: ClusterState, now: datetime) -> Iterator[Notification]:
     """Yield the open alerts that are not about runs. A loss of quorum cannot be in the state."""
     if (alerted_at := state.cluster_delays.alerted_at) is not None:
-        yield Notice(kind="delayed", at=alerted_at)
+        yield Notification(kind="delayed", at=alerted_at)
     yield from NODE_ALERTS.of(state).values()
     yield from CLUSTER_ALERTS.of(state).values()
     for name, calendar in state.calendars.items():
         if calendar.source is not None and calendar.source.failures >= ALERT_AFTER_FAILURES:
-            yield Notice(kind="calendar", at=now, calendar=name, detail=calendar.source.error)
+            yield Notification(kind="calendar", at=now, calendar=name, detail=calendar.source.error)
     for name, source in SOURCES.of(state).items():
         if source.alert:
-            yield Notice(kind="source_failure", at=now, git_source=name, detail=source.alert)
+            yield Notification(kind="source_failure", at=now, git_source=name, detail=source.alert)
     for adoption in ADOPTIONS.of(state).values():
         if adoption.alert:
-            yield alert_notice(state, adoption, now)
+            yield alert_notification(state, adoption, now)
 
 
-def _alerted_since(state: ClusterState, job: Job, watch: Watch, now: datetime) -> datetime:
+def _alerted_since(
+    state: ClusterState, job: Job, alert_state: AlertState, now: datetime
+) -> datetime:
     """Return when a job's problem began, which its recovery reports; `now` if that is unknown."""
     failed = (it.since for it in state.failures.of_job(job.id))
     # Not before the first failure, or the reporter could take that failure for a new problem.
-    return min(failed, default=late_since(job, watch, now) or now)
+    return min(failed, default=late_since(job, alert_state, now) or now)
 
 
 def start_from_alerts(state: ClusterState, at: datetime) -> None:
     """Take the open alerts as received, just before the cluster reaches `Rule.PROBLEM_REPORTS`."""
     rule, alerts = state.notify_rule, [*standing_alerts(state, at)]
-    for job_id, watch in [*state.watches.items()]:
-        store_watch(state, job_id, watch, replace(watch, missed_deadline=deadline_in_alert(watch)))
-        kinds = {*watch.trouble.values(), "late" if watch.is_late else ""}
+    for job_id, alert_state in [*state.watches.items()]:
+        store_alert_state(
+            state,
+            job_id,
+            alert_state,
+            replace(alert_state, missed_deadline=deadline_in_alert(alert_state)),
+        )
+        kinds = {*alert_state.trouble.values(), "late" if alert_state.is_late else ""}
         if job := state.jobs.get(job_id):
             sent = (it for it in job.spec.notify.on or rule.on if it in kinds)
-            since = _alerted_since(state, job, watch, at)
-            alerts += [Notice(kind=it, at=since, job_id=job.id, job=job.name) for it in sent]
+            since = _alerted_since(state, job, alert_state, at)
+            alerts += [Notification(kind=it, at=since, job_id=job.id, job=job.name) for it in sent]
     for alert in alerts:
         _take_as_received(state, alert)
 
 
-def _take_as_received(state: ClusterState, alert: Notice) -> None:
+def _take_as_received(state: ClusterState, alert: Notification) -> None:
     """Record the alert for its job's channels or, without a job, for the default channels."""
     job = notified_job(state, alert.job_id)
     if job is None:

@@ -8,15 +8,15 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Notice, Watch
+from croncord.domain.notifications.model import AlertState, Notification
 from croncord.domain.notifications.routing import kinds_of, late_since
-from croncord.state.adoptions.alerts import alert_notice
+from croncord.state.adoptions.alerts import alert_notification
 from croncord.state.adoptions.table import ADOPTIONS
-from croncord.state.notifications.alerts import open_failure_notice
+from croncord.state.notifications.alerts import open_failure_notification
 from croncord.state.notifications.incidents import has_received
 from croncord.state.notifications.open_alerts import has_open_alert, overdue_run
 from croncord.state.notifications.outbox import MUTES, event_channels, is_muted, post_still_open
-from croncord.state.notifications.timed_alerts import overdue_notice
+from croncord.state.notifications.timed_alerts import overdue_notification
 from croncord.state.state import ClusterState
 
 
@@ -32,7 +32,9 @@ def end_mute_by_edit(state: ClusterState, job: Job, old: Job | None, at: datetim
         _send_open_alerts(state, job, at, None)
 
 
-def _send_open_alerts(state: ClusterState, job: Job, at: datetime, withheld: Notice | None) -> None:
+def _send_open_alerts(
+    state: ClusterState, job: Job, at: datetime, withheld: Notification | None
+) -> None:
     """Queue a job's open alerts for the channels that lack them, or have missed `withheld`."""
     if not state.has(Rule.PROBLEM_REPORTS) or is_muted(state, job):
         return
@@ -40,7 +42,7 @@ def _send_open_alerts(state: ClusterState, job: Job, at: datetime, withheld: Not
     if has_open_alert(state, job, at):
         alerts = [it for it in _run_alerts(state, job, at, withheld) if it.kind in wanted][:1]
     if (adoption := ADOPTIONS.of(state).get(job.id)) and adoption.alert:
-        alerts.append(alert_notice(state, adoption, at))
+        alerts.append(alert_notification(state, adoption, at))
     for alert in alerts:
         is_news = withheld is not None and not alert.adoption
         for channel in event_channels(state, job):
@@ -49,20 +51,20 @@ def _send_open_alerts(state: ClusterState, job: Job, at: datetime, withheld: Not
 
 
 def _run_alerts(
-    state: ClusterState, job: Job, at: datetime, withheld: Notice | None
-) -> Iterator[Notice]:
+    state: ClusterState, job: Job, at: datetime, withheld: Notification | None
+) -> Iterator[Notification]:
     """Yield the descriptions of a job's open alert, the most serious first."""
-    watch = state.watches.get(job.id, Watch())
-    failure = open_failure_notice(state, job, at)
-    if failure and watch.trouble:  # otherwise `notify.after_failures` holds it back
+    alert_state = state.watches.get(job.id, AlertState())
+    failure = open_failure_notification(state, job, at)
+    if failure and alert_state.trouble:  # otherwise `notify.after_failures` holds it back
         yield failure
-    if late_since(job, watch, at):
-        yield overdue_notice(state, job, at, None)
+    if late_since(job, alert_state, at):
+        yield overdue_notification(state, job, at, None)
     if withheld is not None:
         yield withheld
-    slow = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
-    if job.spec.must_end_by and watch.missed_deadline:
-        yield replace(slow, must_end_by=watch.missed_deadline)
+    slow = Notification(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
+    if job.spec.must_end_by and alert_state.missed_deadline:
+        yield replace(slow, must_end_by=alert_state.missed_deadline)
     if overdue := overdue_run(state, job, at):
         run = state.open_runs.get(overdue[1])
-        yield overdue_notice(state, job, at, run) if run else slow
+        yield overdue_notification(state, job, at, run) if run else slow

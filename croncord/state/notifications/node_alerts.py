@@ -8,13 +8,13 @@ sure that a node is in at most one open alert, whatever leaders repeat.
 from msgspec.structs import replace
 
 from croncord.domain.node_model import Node
-from croncord.domain.notifications.model import AUTONOMOUS, Notice, Outage
+from croncord.domain.notifications.model import AUTONOMOUS, Notification, Outage
 from croncord.domain.runs.record import run_id
 from croncord.state.command import LeaderCommand
 from croncord.state.notifications.outbox import notify_cluster
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
-NODE_ALERTS = FeatureTable("node_alerts", Notice)
+NODE_ALERTS = FeatureTable("node_alerts", Notification)
 """The open alerts by `Outage.id`, each with the nodes that have had no recovery yet."""
 
 
@@ -62,7 +62,7 @@ class RaiseNodeAlert(LeaderCommand[None], frozen=True, kw_only=True, tag="RaiseN
             jobs=self.jobs,
             more_jobs=self.more_jobs,
         )
-        alert = NODE_ALERTS.of(state)[outage.id] = Notice(
+        alert = NODE_ALERTS.of(state)[outage.id] = Notification(
             kind="node_down",
             at=self.at,
             node=names[0] if len(names) == 1 else "",

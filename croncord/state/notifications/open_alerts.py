@@ -1,25 +1,27 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Whether a job's alerts still apply. Its `Watch` keeps them until a run succeeds."""
+"""Whether a job's alerts still apply. Its `AlertState` keeps them until a run succeeds."""
 
 from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.model import AlertState
 from croncord.domain.notifications.routing import late_since
 from croncord.state.state import ClusterState
 
-_NOTHING: Final = Watch()
+_NOTHING: Final = AlertState()
 
 
 def has_open_alert(state: ClusterState, job: Job, now: datetime) -> bool:
-    watch = state.watches.get(job.id, _NOTHING)
-    if job.is_auto_paused or late_since(job, watch, now) or overdue_run(state, job, now):
+    alert_state = state.watches.get(job.id, _NOTHING)
+    if job.is_auto_paused or late_since(job, alert_state, now) or overdue_run(state, job, now):
         return True
-    if job.spec.must_end_by and (watch.missed_deadline or watch.deadlines):
+    if job.spec.must_end_by and (alert_state.missed_deadline or alert_state.deadlines):
         return True
     # Programs expect the alert about a finished run to last until a success.
-    return any(it != "too_long" or job.id in state.failures.counts for it in watch.trouble.values())
+    return any(
+        it != "too_long" or job.id in state.failures.counts for it in alert_state.trouble.values()
+    )
 
 
 def jobs_that_may_have_alerts(state: ClusterState) -> list[str]:
@@ -33,33 +35,33 @@ def jobs_that_may_have_alerts(state: ClusterState) -> list[str]:
 
 
 def _auto_paused_jobs(state: ClusterState) -> list[str]:
-    """Return their IDs. A successful manual run clears the `Watch`, but the job stays paused."""
+    """Return their IDs. A successful manual run clears the `AlertState`, but the job stays paused."""
     found = {it for it in state.paused_jobs if state.jobs[it].is_auto_paused}
     if not found:
         return []
     return [it for it in state.jobs if it in found]  # the order of a set differs between nodes
 
 
-def recorded_alerts(job: Job, watch: Watch) -> set[str]:
+def recorded_alerts(job: Job, alert_state: AlertState) -> set[str]:
     """Return the kinds of the job's alerts, also of those that no longer apply."""
-    kinds = set(watch.trouble.values())
+    kinds = set(alert_state.trouble.values())
     if "missed" in kinds and job.failures:  # a missed run replaces the entry of an earlier failure
         kinds.add("failure")
     if job.is_auto_paused:
         kinds.add("failure")
-    if watch.is_late:
+    if alert_state.is_late:
         kinds.add("late")
-    if watch.long_runs or watch.deadlines:
+    if alert_state.long_runs or alert_state.deadlines:
         kinds.add("too_long")
     return kinds
 
 
 def overdue_run(state: ClusterState, job: Job, now: datetime) -> tuple[datetime, str] | None:
     """Return since when a run has taken too long, and its ID. An external run has none yet."""
-    watch, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds
-    if seconds is None or (not watch.trouble and not watch.long_runs):
+    alert_state, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds
+    if seconds is None or (not alert_state.trouble and not alert_state.long_runs):
         return None
-    runs = filter(None, map(state.open_runs.get, watch.long_runs))
+    runs = filter(None, map(state.open_runs.get, alert_state.long_runs))
     starts = [(it.claimed_at, it.id) for it in runs if it.claimed_at]
     for address in state.addresses.get(job.id, ()):
         if external := state.external_runs.get(address.id):

@@ -14,7 +14,7 @@ from croncord.domain.notifications.incidents import (
     opens_incident,
     problem_key,
 )
-from croncord.domain.notifications.model import Delivery, Notice
+from croncord.domain.notifications.model import Delivery, Notification
 from croncord.domain.notifications.routing import channels_of, kinds_of, style_of
 from croncord.domain.runs.gates import Source
 from croncord.domain.runs.record import run_id
@@ -33,15 +33,15 @@ class Mute(Value, frozen=True, kw_only=True):
     at: Instant
     until: Instant | None = None
     note: str = ""
-    withheld: Notice | None = None
+    withheld: Notification | None = None
     """The job's last alert during the mute."""
 
 
 MUTES = FeatureTable("mutes", Mute)
 """By job ID."""
-INCIDENTS = FeatureTable("incidents", Notice)
+INCIDENTS = FeatureTable("incidents", Notification)
 """By channel and `incident_key`, the first alert, until the channel has received its end."""
-NEW_ALERTS = FeatureTable("new_alerts", Notice)
+NEW_ALERTS = FeatureTable("new_alerts", Notification)
 """By `problem_key`, until the leader has seen them. It could otherwise miss a short problem."""
 
 
@@ -58,46 +58,48 @@ def event_channels(state: ClusterState, job: Job) -> list[str]:
     return [it for it in names if it in state.channels and not gets_changes(state, it)]
 
 
-def post_still_open(state: ClusterState, channel: str, alert: Notice, at: datetime) -> None:
+def post_still_open(state: ClusterState, channel: str, alert: Notification, at: datetime) -> None:
     """Queue an earlier alert that still applies."""
     key = run_id(alert.job_id, at, f"still_open{alert.adoption}", channel)
     post(state, key, channel, alert, at)
 
 
 def route_event(
-    state: ClusterState, job: Job, notice: Notice, *, is_listed: bool = True
+    state: ClusterState, job: Job, notification: Notification, *, is_listed: bool = True
 ) -> list[str]:
     """Return the channels that get a job's event now, and keep it for those that get it later.
 
     `is_listed` is false for an alert that the list of open problems does not cover.
     """
     mute = MUTES.of(state).get(job.id)
-    if mute is not None and notice.kind != "approval":  # it would expire unseen
-        if opens_incident(notice) and not notice.adoption:
-            MUTES.of(state)[job.id] = msgspec.structs.replace(mute, withheld=notice)
+    if mute is not None and notification.kind != "approval":  # it would expire unseen
+        if opens_incident(notification) and not notification.adoption:
+            MUTES.of(state)[job.id] = msgspec.structs.replace(mute, withheld=notification)
         return []
     names = [it for it in channels_of(job, state.notify_rule) if it in state.channels]
     # A recovery takes the place of the `success` event, of which none may be missing.
-    if notice.kind == "recovery" and "success" in kinds_of(job, state.notify_rule):
-        success = msgspec.structs.replace(notice, kind="success")
+    if notification.kind == "recovery" and "success" in kinds_of(job, state.notify_rule):
+        success = msgspec.structs.replace(notification, kind="success")
         for name in (it for it in names if gets_changes(state, it)):
-            key = run_id(job.id, notice.at, f"success:{notice.run_id}", name)
-            post(state, key, name, success, notice.at)
-    return _divert_problem(state, names, notice) if is_listed else names
+            key = run_id(job.id, notification.at, f"success:{notification.run_id}", name)
+            post(state, key, name, success, notification.at)
+    return _divert_problem(state, names, notification) if is_listed else names
 
 
-def _divert_problem(state: ClusterState, channels: Iterable[str], notice: Notice) -> list[str]:
+def _divert_problem(
+    state: ClusterState, channels: Iterable[str], notification: Notification
+) -> list[str]:
     """Return the channels without those for which the leader reports this as a change."""
     names = [it for it in channels if it in state.channels]
-    if not opens_incident(notice) and notice.kind not in ENDED_BY.values():
+    if not opens_incident(notification) and notification.kind not in ENDED_BY.values():
         return names
     direct = [it for it in names if not gets_changes(state, it)]
-    if direct != names and opens_incident(notice):
-        key = problem_key(notice)
+    if direct != names and opens_incident(notification):
+        key = problem_key(notification)
         earlier = NEW_ALERTS.of(state).get(key)
-        NEW_ALERTS.of(state)[key] = notice
-        if notice.nominal_time is not None:
-            note_missed_time(state, key, notice.nominal_time)
+        NEW_ALERTS.of(state)[key] = notification
+        if notification.nominal_time is not None:
+            note_missed_time(state, key, notification.nominal_time)
         if earlier is not None and earlier.since is not None:
             note_missed_time(state, key, earlier.since)
     return direct
@@ -111,18 +113,20 @@ def note_missed_time(state: ClusterState, key: str, due: datetime) -> None:
         NEW_ALERTS.of(state)[key] = msgspec.structs.replace(alert, since=since)
 
 
-def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
+def notify_job(state: ClusterState, job: Job, notification: Notification, at: datetime) -> None:
     """Queue a notification for each of the job's channels."""
-    why = ":must_end_by" if notice.must_end_by else ""
-    key = f"{notice.kind}:{notice.run_id}:{notice.attempt}{why}"
-    for channel in route_event(state, job, notice):
-        if notice.kind == "missed" and _post_shared(state, job, channel, notice, at):
+    why = ":must_end_by" if notification.must_end_by else ""
+    key = f"{notification.kind}:{notification.run_id}:{notification.attempt}{why}"
+    for channel in route_event(state, job, notification):
+        if notification.kind == "missed" and _post_shared(state, job, channel, notification, at):
             continue
-        timed = _with_start(state, channel, notice)
+        timed = _with_start(state, channel, notification)
         post(state, run_id(job.id, at, key, channel), channel, timed, at)
 
 
-def _post_shared(state: ClusterState, job: Job, channel: str, missed: Notice, at: datetime) -> bool:
+def _post_shared(
+    state: ClusterState, job: Job, channel: str, missed: Notification, at: datetime
+) -> bool:
     """Let the missed runs of one minute share a delivery. Return false after its first attempt.
 
     From feature level 4 on, `notify_result` merges the runs that it reports by their cause instead.
@@ -139,33 +143,43 @@ def _post_shared(state: ClusterState, job: Job, channel: str, missed: Notice, at
     return False
 
 
-def _with_start(state: ClusterState, channel: str, notice: Notice) -> Notice:
+def _with_start(state: ClusterState, channel: str, notification: Notification) -> Notification:
     """Let a recovery say how long the problem has lasted."""
-    alert = INCIDENTS.of(state).get(f"{channel}/{incident_key(notice)}")
-    if alert is None or notice.kind != "recovery":
-        return notice
-    return msgspec.structs.replace(notice, since=problem_start(alert))
+    alert = INCIDENTS.of(state).get(f"{channel}/{incident_key(notification)}")
+    if alert is None or notification.kind != "recovery":
+        return notification
+    return msgspec.structs.replace(notification, since=problem_start(alert))
 
 
-def problem_start(alert: Notice) -> datetime:
+def problem_start(alert: Notification) -> datetime:
     """Return when an alert's problem began. After an outage, that is long before the alert."""
     if alert.kind == "missed" and alert.source in _SCHEDULED and alert.nominal_time:
         return min(alert.nominal_time, alert.at)
     return alert.at
 
 
-def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
+def notify_cluster(
+    state: ClusterState, notification: Notification, key: str, happened_at: datetime
+) -> None:
     """Queue a notification for the default channels, once per `key` and `happened_at`."""
-    for channel in _divert_problem(state, state.notify_rule.channels, notice):
-        post(state, run_id("cluster", happened_at, key, channel), channel, notice, notice.at)
+    for channel in _divert_problem(state, state.notify_rule.channels, notification):
+        post(
+            state,
+            run_id("cluster", happened_at, key, channel),
+            channel,
+            notification,
+            notification.at,
+        )
 
 
-def post(state: ClusterState, key: str, channel: str, notice: Notice, at: datetime) -> Delivery:
+def post(
+    state: ClusterState, key: str, channel: str, notification: Notification, at: datetime
+) -> Delivery:
     """Queue a delivery, deduplicated by `key`. Drop the oldest if the queue is full."""
     known = state.deliveries.get(key) or state.delivered.get(key)
     if known is not None:
         return known
-    delivery = Delivery(id=key, channel=channel, notice=notice, created_at=at, next_at=at)
+    delivery = Delivery(id=key, channel=channel, notice=notification, created_at=at, next_at=at)
     state.deliveries[key] = delivery
     while len(state.deliveries) > PENDING_MAX:
         oldest = state.deliveries[next(iter(state.deliveries))]

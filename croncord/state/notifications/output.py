@@ -7,7 +7,7 @@ from datetime import datetime
 from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
-from croncord.state.notifications.alerts import notify_result, result_notice
+from croncord.state.notifications.alerts import notify_result, result_notification
 from croncord.state.state import ClusterState
 
 
@@ -16,7 +16,7 @@ def notify_output(state: ClusterState, rows: Iterable[Run], at: datetime) -> Non
     for row in rows:
         job = state.jobs.get(row.job_id)
         if job and "output" in kinds_of(job, state.notify_rule) and _has_printed(row):
-            notify_result(state, job, row, result_notice(state, job, row, at, "output"))
+            notify_result(state, job, row, result_notification(state, job, row, at, "output"))
 
 
 def _has_printed(row: Run) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Literal
 
 from croncord.domain.model import Instant, Value
-from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, Part
 from croncord.state.notifications.incidents import forget_alerts, has_ended
@@ -93,7 +93,7 @@ class ProblemMessage(Part, frozen=True, kw_only=True):
 
     id: str
     channel: str
-    notice: Notice
+    notice: Notification
     incident: str = ""
     """The entry of `INCIDENTS` that it ends."""
 

@@ -10,7 +10,7 @@ import msgspec
 from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import with_alert
-from croncord.domain.notifications.model import Notice, Unmet, Watch
+from croncord.domain.notifications.model import AlertState, Notification, Unmet
 from croncord.domain.notifications.routing import (
     is_overdue,
     kinds_of,
@@ -24,7 +24,11 @@ from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.delegations.alerts import release
-from croncord.state.notifications.alerts import DETAIL_CHARACTERS, run_notice, store_watch
+from croncord.state.notifications.alerts import (
+    DETAIL_CHARACTERS,
+    run_notification,
+    store_alert_state,
+)
 from croncord.state.notifications.delay_alert import end_delay_alert
 from croncord.state.notifications.deliveries import ERROR_CHARACTERS
 from croncord.state.notifications.outbox import notify_job
@@ -96,38 +100,42 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         return Outcome(tuple(alerted), rows=tuple(run for run in unusual if not run.is_open))
 
     def _mark_late(self, state: ClusterState, job_id: str) -> bool:
-        job, watch = state.jobs.get(job_id), state.watches.get(job_id)
-        if job is None or watch is None or not is_overdue(job, watch, self.at):
+        job, alert_state = state.jobs.get(job_id), state.watches.get(job_id)
+        if job is None or alert_state is None or not is_overdue(job, alert_state, self.at):
             return False
-        if resumed := _resumed_timer(watch, self.at):
-            store_watch(state, job_id, watch, resumed)
+        if resumed := _resumed_timer(alert_state, self.at):
+            store_alert_state(state, job_id, alert_state, resumed)
             return False
         notify_overdue(state, job, self.at, None)
-        store_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
+        store_alert_state(
+            state, job_id, alert_state, msgspec.structs.replace(alert_state, is_late=True)
+        )
         return True
 
     def _mark_too_long(self, state: ClusterState, run_id: str) -> bool:
         run = state.open_runs.get(run_id)
         if run is None or (job := state.jobs.get(run.job_id)) is None:
             return False
-        watch = state.watches.get(job.id, Watch())
-        if not takes_too_long(job, run, watch, self.at):
+        alert_state = state.watches.get(job.id, AlertState())
+        if not takes_too_long(job, run, alert_state, self.at):
             return False
         notify_overdue(state, job, self.at, run)
-        store_watch(state, job.id, watch, with_long_run(job, run, watch))
+        store_alert_state(state, job.id, alert_state, with_long_run(job, run, alert_state))
         return True
 
     def _mark_deadline(self, state: ClusterState, deadline: Deadline) -> bool:
         run = state.open_runs.get(deadline.run_id)
         if run is None or (job := state.jobs.get(run.job_id)) is None:
             return False
-        watch = state.watches.get(job.id, Watch())
-        if not needs_deadline_alert(run.id, deadline.at, watch, self.at):
+        alert_state = state.watches.get(job.id, AlertState())
+        if not needs_deadline_alert(run.id, deadline.at, alert_state, self.at):
             return False
         notify_overdue(state, job, self.at, run, deadline)
         has_passed = self.at >= deadline.at
-        marked = msgspec.structs.replace(watch, deadlines=watch.deadlines | {run.id: has_passed})
-        store_watch(state, job.id, watch, with_too_long_alert(job, run, marked))
+        marked = msgspec.structs.replace(
+            alert_state, deadlines=alert_state.deadlines | {run.id: has_passed}
+        )
+        store_alert_state(state, job.id, alert_state, with_too_long_alert(job, run, marked))
         return True
 
     def _mark_unusual_runs(self, state: ClusterState) -> list[Run]:
@@ -138,16 +146,16 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         return (found.run_id for found in self.unusual)
 
 
-def _resumed_timer(watch: Watch, at: datetime) -> Watch | None:
+def _resumed_timer(alert_state: AlertState, at: datetime) -> AlertState | None:
     """Correct a timer that counts from a clock in the past, if the clock has returned since."""
-    if watch.set_back is None or watch.since is None:
+    if alert_state.set_back is None or alert_state.since is None:
         return None
-    before, after = watch.set_back
-    if not watch.since < before <= at:
+    before, after = alert_state.set_back
+    if not alert_state.since < before <= at:
         return None
     # The true time of a success by the wrong clock is unknown.
     return msgspec.structs.replace(
-        watch, since=before if watch.since == after else at, set_back=None
+        alert_state, since=before if alert_state.since == after else at, set_back=None
     )
 
 
@@ -163,8 +171,10 @@ def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) 
     else:
         state.close_run(marked)
     if "too_long" in kinds_of(job, state.notify_rule):
-        notice = run_notice(marked, job, command.at, kind="unusual")
-        notify_job(state, job, msgspec.structs.replace(notice, detail=marked.unusual), command.at)
+        notification = run_notification(marked, job, command.at, kind="unusual")
+        notify_job(
+            state, job, msgspec.structs.replace(notification, detail=marked.unusual), command.at
+        )
     return marked
 
 
@@ -172,29 +182,29 @@ def notify_overdue(
     state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
 ) -> None:
     """Queue an alert for a slow run or its deadline or, without `run`, for a late job."""
-    notice = overdue_notice(state, job, at, run, deadline)
-    if notice.kind in kinds_of(job, state.notify_rule):
-        notify_job(state, job, notice, at)
+    notification = overdue_notification(state, job, at, run, deadline)
+    if notification.kind in kinds_of(job, state.notify_rule):
+        notify_job(state, job, notification, at)
 
 
-def overdue_notice(
+def overdue_notification(
     state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
-) -> Notice:
+) -> Notification:
     if run is None:
-        watch = state.watches.get(job.id, Watch())
-        return Notice(
+        alert_state = state.watches.get(job.id, AlertState())
+        return Notification(
             kind="late",
             at=at,
             job_id=job.id,
             job=job.name,
             failures=job.failures,
-            since=watch.since,
+            since=alert_state.since,
         )
-    notice = run_notice(run, job, at, kind="too_long")
+    notification = run_notification(run, job, at, kind="too_long")
     if deadline is None:
-        return notice
+        return notification
     detail = deadline.detail[:DETAIL_CHARACTERS]
-    return msgspec.structs.replace(notice, must_end_by=deadline.at, detail=detail)
+    return msgspec.structs.replace(notification, must_end_by=deadline.at, detail=detail)
 
 
 def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -> bool:
@@ -205,20 +215,20 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
     job = state.jobs.get(missed.job_id)
     if job is None or not job.spec.must_end_by:
         return False
-    before = state.watches.get(job.id, Watch())
+    before = state.watches.get(job.id, AlertState())
     settled = [it for it in before.unmet if it.due <= missed.due]
     if _is_cause_gone(state, missed, settled):
         return False
-    watch = msgspec.structs.replace(before, unmet=before.unmet[len(settled) :])
+    alert_state = msgspec.structs.replace(before, unmet=before.unmet[len(settled) :])
     is_new = _is_new_deadline(before, missed.at, at)
     if is_new:
-        watch = msgspec.structs.replace(watch, last_deadline=missed.at)
+        alert_state = msgspec.structs.replace(alert_state, last_deadline=missed.at)
     is_alert = is_new and bool(missed.run_id)
     if is_alert:
-        watch = _with_deadline_alerts(state, job, watch, missed, settled)
+        alert_state = _with_deadline_alerts(state, job, alert_state, missed, settled)
         if "too_long" in kinds_of(job, state.notify_rule):
-            notify_job(state, job, _deadline_notice(state, job, missed, at), at)
-    store_watch(state, job.id, before, watch)
+            notify_job(state, job, _deadline_notification(state, job, missed, at), at)
+    store_alert_state(state, job.id, before, alert_state)
     return is_alert
 
 
@@ -229,16 +239,20 @@ def _is_cause_gone(state: ClusterState, missed: MissedDeadline, settled: Sequenc
     return all(it.run_id != missed.run_id for it in settled)
 
 
-def _is_new_deadline(watch: Watch, deadline: datetime, now: datetime) -> bool:
-    last = watch.last_deadline
+def _is_new_deadline(alert_state: AlertState, deadline: datetime, now: datetime) -> bool:
+    last = alert_state.last_deadline
     if last is None or last > now:  # in the future: the clock was set back
         return True
     return deadline > last
 
 
 def _with_deadline_alerts(
-    state: ClusterState, job: Job, watch: Watch, missed: MissedDeadline, settled: Sequence[Unmet]
-) -> Watch:
+    state: ClusterState,
+    job: Job,
+    alert_state: AlertState,
+    missed: MissedDeadline,
+    settled: Sequence[Unmet],
+) -> AlertState:
     """Open a `too_long` alert for each node that lacks its success, or else for the whole job."""
     late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
     scopes = {overlap_scope(job.spec.target, run.target) for run in late}
@@ -247,29 +261,35 @@ def _with_deadline_alerts(
     was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
     due = None if was_skipped else missed.due
     wanted = kinds_of(job, state.notify_rule)
-    watch = with_missed_deadline(state, watch, missed.at)
+    alert_state = with_missed_deadline(state, alert_state, missed.at)
     for scope in sorted(scopes or {""}):
-        watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
-    return watch
+        alert_state = with_alert(alert_state, scope, "too_long", due=due, wanted=wanted)
+    return alert_state
 
 
-def with_missed_deadline(state: ClusterState, watch: Watch, deadline: datetime) -> Watch:
+def with_missed_deadline(
+    state: ClusterState, alert_state: AlertState, deadline: datetime
+) -> AlertState:
     if not state.has(Rule.PROBLEM_REPORTS):
-        return watch
-    known = watch.missed_deadline
+        return alert_state
+    known = alert_state.missed_deadline
     if known is not None and abs(deadline - known) < _NEW_DEADLINE_AFTER:
-        return watch
-    return msgspec.structs.replace(watch, missed_deadline=deadline)
+        return alert_state
+    return msgspec.structs.replace(alert_state, missed_deadline=deadline)
 
 
-def _deadline_notice(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
+def _deadline_notification(
+    state: ClusterState, job: Job, missed: MissedDeadline, at: datetime
+) -> Notification:
     run = state.run(missed.run_id)
     if run is not None and run.job_id == job.id:
-        notice = run_notice(run, job, at, kind="too_long")
+        notification = run_notification(run, job, at, kind="too_long")
     else:
-        notice = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
+        notification = Notification(
+            kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures
+        )
     return msgspec.structs.replace(
-        notice,
+        notification,
         nominal_time=missed.due,
         must_end_by=missed.at,
         detail=missed.detail[:DETAIL_CHARACTERS],

@@ -20,14 +20,14 @@ def overlapping_runs(state: ClusterState, job: Job, run_id: str, target: str) ->
     return _others_in_scope(state.runs_of_job, job, run_id, target)
 
 
-def overlapping_active_runs(state: ClusterState, job: Job, run_id: str, target: str) -> list[Run]:
+def overlapping_with_node(state: ClusterState, job: Job, run_id: str, target: str) -> list[Run]:
     """Return those of `overlapping_runs` that have a node, without reading the queued ones.
 
     Group members do not block each other here; see `croncord.state.groups.overlap`.
     """
     run = state.open_runs.get(run_id)
-    active = state.ungrouped_runs if run and run.group else state.active_runs
-    return _others_in_scope(active, job, run_id, target)
+    runs_of = state.ungrouped_runs if run and run.group else state.runs_with_node
+    return _others_in_scope(runs_of, job, run_id, target)
 
 
 def _others_in_scope(
@@ -37,22 +37,20 @@ def _others_in_scope(
     return [it for it in runs_of(job.id, scope) if it.id != run_id and is_in_scope(it, job, scope)]
 
 
-def active_in_backfill(state: ClusterState, run: Run) -> list[Run]:
+def backfill_runs_with_node(state: ClusterState, run: Run) -> list[Run]:
     """Return the other runs of a run's backfill that have a node and are not in a group."""
-    active = state.ungrouped_runs(run.job_id)
-    return [other for other in active if other.backfill == run.backfill and other.id != run.id]
+    assigned = state.ungrouped_runs(run.job_id)
+    return [other for other in assigned if other.backfill == run.backfill and other.id != run.id]
 
 
 def blocking_run(state: ClusterState, job: Job, run_id: str, target: str) -> str:
     """Return the ID of an assigned run that blocks this one under the policy, or empty."""
     if job.spec.overlap == "allow":
         return ""
-    active = [other.id for other in overlapping_active_runs(state, job, run_id, target)]
-    if state.has(
-        Rule.SORTED_BLOCKERS
-    ):  # the index order differs on a node that restored a snapshot
-        active.sort()
-    return next(iter(active), "")
+    assigned = [other.id for other in overlapping_with_node(state, job, run_id, target)]
+    if state.has(Rule.SORTED_BLOCKERS):
+        assigned.sort()  # the index order differs on a node that restored a snapshot
+    return next(iter(assigned), "")
 
 
 def running_beside(state: ClusterState, run: Run) -> str:
@@ -66,7 +64,7 @@ def running_beside(state: ClusterState, run: Run) -> str:
         return ""
     if "allow" in {job.spec.overlap, state.jobs.get(run.job_id, job).spec.overlap}:
         return ""
-    others = overlapping_active_runs(state, job, run.id, run.target)
+    others = overlapping_with_node(state, job, run.id, run.target)
     twins = (it for it in state.reconnected_members(job.id) if it.id != run.id)
     others += (it for it in twins if (it.target, it.item) == (run.target, run.item))
     return next((other.id for other in others if other.state is RunState.RUNNING), "")

@@ -23,8 +23,8 @@ from croncord.domain.runs.status import HasStatus, states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.failures.recording import repeated_failures
+from croncord.state.groups.fan_out_data import with_checked_items
 from croncord.state.groups.group import with_node_expected
-from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.runs.reconnecting import as_reconnected, is_owed_retry, reopen

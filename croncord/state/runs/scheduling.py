@@ -20,7 +20,7 @@ from croncord.state.cluster.workers import note_secrets
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.delegations.expecting import RECLAIMED, expect, forget_reclaimed, owners_at
 from croncord.state.runs.backlog import TimeRange, add_to_backlog
-from croncord.state.runs.concurrency import active_in_backfill, blocking_run
+from croncord.state.runs.concurrency import backfill_runs_with_node, blocking_run
 from croncord.state.runs.endings import end_run, skip_pending, store_runs
 from croncord.state.runs.missed_times import MISSED_TIMES, MissedTimes
 from croncord.state.runs.starting import fan_out
@@ -382,4 +382,4 @@ def _has_turn(state: ClusterState, run: Run) -> bool:
         return job is None or not blocking_run(state, job, run.id, run.target)
     if state.earlier_waiting_run(run):
         return False
-    return len(active_in_backfill(state, run)) < run.max_parallel
+    return len(backfill_runs_with_node(state, run)) < run.max_parallel

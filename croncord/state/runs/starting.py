@@ -12,7 +12,7 @@ from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.node_model import Node
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.record import Handover, Run, run_id
+from croncord.domain.runs.record import FanOutData, Run, run_id
 from croncord.state.command import Command
 from croncord.state.groups.members import NO_LIST, members_of
 from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
@@ -104,7 +104,7 @@ def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) 
 
 
 def admit(
-    state: ClusterState, job: Job, run: Run, requested_by: str, listed: Handover | None = None
+    state: ClusterState, job: Job, run: Run, requested_by: str, listed: FanOutData | None = None
 ) -> list[Run]:
     """Apply pauses, the queue limit and approval to a new run, and return its records.
 
@@ -131,7 +131,7 @@ def admit(
     return [run] if run.is_later else fan_out(state, job, run, listed)
 
 
-def fan_out(state: ClusterState, job: Job, run: Run, listed: Handover | None = None) -> list[Run]:
+def fan_out(state: ClusterState, job: Job, run: Run, listed: FanOutData | None = None) -> list[Run]:
     """Return the records that a new run becomes: itself, or one for each item or node."""
     if run.group:  # it repeats a member
         return [run]
@@ -150,7 +150,7 @@ def fan_out(state: ClusterState, job: Job, run: Run, listed: Handover | None = N
     return runs
 
 
-def _without_items(job: Job, run: Run, listed: Handover | None) -> Run | None:
+def _without_items(job: Job, run: Run, listed: FanOutData | None) -> Run | None:
     """Return the only record of a `for_each.from` job whose list is empty, invalid or missing."""
     if not job.spec.for_each.from_job or run.group or (listed and listed.items):
         return None

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.source_model import (
     SOURCE_ACTOR,
     PendingCommit,
@@ -107,7 +107,9 @@ class DeleteSource(Command[None], frozen=True, kw_only=True, tag="DeleteSource")
             return refuse("not_found", f"no source is named {self.name!r}")
         release_jobs(state, self.name)
         if source.alert:
-            _notify(state, source, Notice(kind="source_recovery", at=self.at, reason="deleted"))
+            _notify(
+                state, source, Notification(kind="source_recovery", at=self.at, reason="deleted")
+            )
         return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -145,7 +147,9 @@ class RecordSource(Command[str | None], frozen=True, kw_only=True, tag="RecordSo
             alert=self.fetch_error if failures >= ALERT_AFTER_FAILURES else old.alert,
         )
         if failures == ALERT_AFTER_FAILURES:
-            _notify(state, old, Notice(kind="source_failure", at=self.at, detail=self.fetch_error))
+            _notify(
+                state, old, Notification(kind="source_failure", at=self.at, detail=self.fetch_error)
+            )
         return Outcome()
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
@@ -160,9 +164,9 @@ def store_result(
     if pending is not None and pending.state != "behind":
         alert = pending.message
         if known is None or not known.is_same_problem(pending):
-            _notify(state, source, Notice(kind="source_failure", at=at, detail=alert))
+            _notify(state, source, Notification(kind="source_failure", at=at, detail=alert))
     elif source.alert:
-        _notify(state, source, Notice(kind="source_recovery", at=at))
+        _notify(state, source, Notification(kind="source_recovery", at=at))
     SOURCES.of(state)[source.name] = replace(
         source,
         revision=source.revision + 1,
@@ -185,13 +189,17 @@ def _held_commits(
 
 
 def notify_warning(state: ClusterState, source: Source, detail: str, at: datetime) -> None:
-    notice = Notice(kind="source_warning", at=at, git_source=source.name, detail=detail)
-    notify_cluster(state, notice, f"{source.stamp}/warning", at)  # a recovery has the plain stamp
+    notification = Notification(kind="source_warning", at=at, git_source=source.name, detail=detail)
+    notify_cluster(
+        state, notification, f"{source.stamp}/warning", at
+    )  # a recovery has the plain stamp
 
 
 def source_event(name: str, change: str) -> Event:
     return {"kind": "source", "name": name, "change": change}
 
 
-def _notify(state: ClusterState, source: Source, notice: Notice) -> None:
-    notify_cluster(state, replace(notice, git_source=source.name), source.stamp, notice.at)
+def _notify(state: ClusterState, source: Source, notification: Notification) -> None:
+    notify_cluster(
+        state, replace(notification, git_source=source.name), source.stamp, notification.at
+    )

@@ -41,7 +41,7 @@ class GroupIndex:
         members.runs[run.id] = run
         if run.state is RunState.PENDING:
             members.pending[run.id] = run
-        if run.turn is not None or run.is_active:  # it can reconnect after losing its turn
+        if run.turn is not None or run.has_node:  # it can reconnect after losing its turn
             members.with_turn[run.id] = run
         if run.awaits_turn:
             members.ready.add((run.shard_index, run.id))

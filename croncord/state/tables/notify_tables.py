@@ -2,7 +2,7 @@
 """The notification tables of the replicated state."""
 
 from croncord.domain.notifications.delay_alert import Delays
-from croncord.domain.notifications.model import Channel, Delivery, NotifySettings, Watch
+from croncord.domain.notifications.model import AlertState, Channel, Delivery, NotifySettings
 from croncord.domain.runs.external import ExternalRuns
 from croncord.state.tables.table import Table
 
@@ -16,7 +16,7 @@ class NotifyTables:
         self.channels = Table(Channel)
         self.notify_settings = Table(NotifySettings)
         """At most one entry, named `cluster`; see `notify_rule`."""
-        self.watches = Table(Watch)
+        self.watches = Table(AlertState)
         """Alert state of the jobs that have an open alert or must succeed within an interval."""
         self.external_runs = Table(ExternalRuns)
         """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""

@@ -36,7 +36,7 @@ class _Indexes:
     def __init__(self) -> None:
         self.by_job: _Groups[tuple[str, str]] = _Groups()
         """By job id and target; the empty target has all runs of the job."""
-        self.active: _Groups[tuple[str, str]] = _Groups()
+        self.with_node: _Groups[tuple[str, str]] = _Groups()
         self.ungrouped: _Groups[tuple[str, str]] = _Groups()
         self.reconnected: _Groups[str] = _Groups()
         self.groups = GroupIndex()
@@ -106,7 +106,7 @@ class _Indexes:
         key = (run.job_id, target)
         yield self.by_job, key
         if run.node is not None:
-            yield self.active, key
+            yield self.with_node, key
             if not run.group:
                 yield self.ungrouped, key
 
@@ -197,12 +197,12 @@ class OpenRuns(RecentRuns):
         """Return the length of `runs_of_job`."""
         return len(self._open.by_job.runs((job_id, target)))
 
-    def active_runs(self, job_id: str, target: str = "") -> Collection[Run]:
+    def runs_with_node(self, job_id: str, target: str = "") -> Collection[Run]:
         """Return those of `runs_of_job` that have a node."""
-        return self._open.active.runs((job_id, target))
+        return self._open.with_node.runs((job_id, target))
 
     def ungrouped_runs(self, job_id: str, target: str = "") -> Collection[Run]:
-        """Return those of `active_runs` that are not members of a run group."""
+        """Return those of `runs_with_node` that are not members of a run group."""
         return self._open.ungrouped.runs((job_id, target))
 
     def reconnected_members(self, job_id: str) -> Collection[Run]:

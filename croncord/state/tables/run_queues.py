@@ -42,7 +42,7 @@ class Tables(Protocol):
     def count_runs(self, job_id: str, target: str = "") -> int:
         """See `ClusterState`."""
 
-    def active_runs(self, job_id: str, target: str = "") -> Collection[Run]:
+    def runs_with_node(self, job_id: str, target: str = "") -> Collection[Run]:
         """See `ClusterState`."""
 
     def ungrouped_runs(self, job_id: str, target: str = "") -> Collection[Run]:
@@ -332,11 +332,12 @@ def _age(run: Run, key: LineKey) -> tuple[datetime, Position]:
 def _has_turn(state: Tables, job: Job, line: Line) -> bool:
     """Whether the concurrency policy, or the limit of their backfill, lets one of the runs start."""
     key = line.key
-    active = (state.ungrouped_runs if key.is_member else state.active_runs)(key.job_id, line.scope)
+    runs_of = state.ungrouped_runs if key.is_member else state.runs_with_node
+    assigned = runs_of(key.job_id, line.scope)
     if key.source is Source.BACKFILL:
-        return sum(run.backfill == key.backfill for run in active) < key.max_parallel
+        return sum(run.backfill == key.backfill for run in assigned) < key.max_parallel
     return job.spec.overlap == "allow" or not any(
-        is_in_scope(run, job, line.scope) for run in active
+        is_in_scope(run, job, line.scope) for run in assigned
     )
 
 

@@ -17,10 +17,10 @@ from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import matches
-from croncord.domain.runs.record import Handover, Inherited, Run, Variant, run_id
+from croncord.domain.runs.record import FanOutData, Inherited, Run, Variant, run_id
 from croncord.domain.runs.status import WITHOUT_WORK, Result, conditions, meets_condition, status
 from croncord.state.command import Command
-from croncord.state.groups.handover import combined, handover_of
+from croncord.state.groups.fan_out_data import combined, fan_out_data_of
 from croncord.state.runs.starting import admit, new_run, skipped
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import lane_after, passed_on, with_inheritance, with_work
@@ -63,7 +63,7 @@ def _rows_of_step(
     if ended.node_left:  # only a step that would have continued on that worker gets a record
         return [skipped(row, Reason.NODE_LEFT)] if row.target else []
     has_list = job.spec.for_each.from_job == upstream.name
-    listed = combined([handover_of(ended)]) if has_list else None
+    listed = combined([fan_out_data_of(ended)]) if has_list else None
     return decide_step(state, job, row, listed, starts=starts)
 
 
@@ -197,7 +197,7 @@ def new_step(
 
 
 def decide_step(
-    state: ClusterState, job: Job, row: Run, listed: Handover | None, *, starts: bool
+    state: ClusterState, job: Job, row: Run, listed: FanOutData | None, *, starts: bool
 ) -> list[Run]:
     """Return the run records of a step whose upstream jobs have finished."""
     if not starts:

@@ -13,7 +13,7 @@ import msgspec
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import (
-    Handover,
+    FanOutData,
     Inherited,
     Run,
     StepEnd,
@@ -31,7 +31,7 @@ from croncord.domain.runs.status import (
     status,
 )
 from croncord.state.command import Command
-from croncord.state.groups.handover import combined, handover_of
+from croncord.state.groups.fan_out_data import combined, fan_out_data_of
 from croncord.state.state import ClusterState, FeatureTable
 from croncord.state.workflows.dependents import (
     decide_step,
@@ -132,7 +132,7 @@ def _step_end(run: Run) -> StepEnd:
         result="node_left" if run.node_left else downstream_result(run),
         generation=run.inherited.generation,
         decided_at=run.decided_at,
-        handover=handover_of(run),
+        handover=fan_out_data_of(run),
     )
 
 
@@ -305,7 +305,7 @@ def _with_cause(row: Run, failed: _Branch) -> Run:
     return msgspec.structs.replace(row, upstream=cause, detail=detail)
 
 
-def _handover(branch: _Branch) -> Handover:
+def _handover(branch: _Branch) -> FanOutData:
     return combined(it.handover for it in sorted(branch.steps, key=lambda it: it.slot))
 
 

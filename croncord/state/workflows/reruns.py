@@ -12,8 +12,8 @@ from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
+    FanOutData,
     GivenSecret,
-    Handover,
     Inherited,
     InputFiles,
     Run,
@@ -75,7 +75,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
     new_files: Annotated[dict[str, ReceivedFile], since(4)] = {}  # noqa: RUF012  # as above
     """By ID of each repeated run, the file that it received with `new`."""
     upstream_members: Annotated[tuple[str, ...], since(4)] = ()
-    listed: Annotated[Handover | None, since(4)] = None
+    listed: Annotated[FanOutData | None, since(4)] = None
     """The list for `for_each.from`, if the earlier run did not become a group."""
 
     def apply(self, state: ClusterState) -> Outcome[Run | str]:

@@ -134,7 +134,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "sentence": sentence,
         "local_times": local_times,
         "commands": commands,
-        "notice_kind": format.notice_kind,
+        "notification_kind": format.notification_kind,
         "schedule_words": schedule_words,
         "every": every,
         "after_end_seconds": after_end_seconds,

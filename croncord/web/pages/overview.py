@@ -127,7 +127,7 @@ class Overview:
             "has_acknowledged": any(it.entry.acknowledgment for it in current),
             "failed_jobs": len(failed),
             "failed_runs": sum(it.failures for it in failed.values()),
-            **_closed_failures(state, services.ledger, others),
+            **_closed_failures(state, services.run_history, others),
             "waiting": waiting_runs(state, caller, open_runs_of(state, job_ids)),
             "approvals": [
                 (run, services.get(ApprovalService).may_approve(caller, run.id))

@@ -120,7 +120,7 @@ class SharedPages:
         return (
             msgspec.structs.replace(status, contact_age_seconds=age),
             services.replica.state.digest(),
-            services.ledger.revision(),
+            services.run_history.revision(),
             [msgspec.structs.replace(it.vitals, **ignored) for it in reports],
             [it.age_seconds // _AGE_STEP_SECONDS for it in reports],
         )

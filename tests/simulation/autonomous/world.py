@@ -71,7 +71,7 @@ class MemberNode(HostNode):
             replica=self.member,
             logs=None,
             clock=self.clock,
-            ended_run=self.ledger.get,
+            ended_run=self.run_history.get,
             leader_now=self.clock_watch.leader_now,
             vault=None,
             cipher=lambda *_: None,

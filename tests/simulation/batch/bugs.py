@@ -60,7 +60,7 @@ def one_success_is_enough_for_a_group(patch) -> None:
 
 
 def group_outputs_are_kept(patch) -> None:
-    patch(results, "drop_handovers", lambda *_: None)
+    patch(results, "drop_fan_out_data", lambda *_: None)
 
 
 def no_retry_is_ignored(patch) -> None:

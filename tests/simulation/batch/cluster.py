@@ -51,7 +51,9 @@ class BatchNode(ServiceNode):
         self._spawn(self.life, "files", files.run())
         watches = WatchFeed(self.member, self.clock).follow(self.name, files.receive)
         self._spawn(self.life, "watches", watches)
-        self._spawn(self.life, "results", ResultSearch(self.member, self.clock, self.ledger).run())
+        self._spawn(
+            self.life, "results", ResultSearch(self.member, self.clock, self.run_history).run()
+        )
 
     async def _check(self, watch: JobWatch) -> list[Listing]:
         await asyncio.sleep(0.01)

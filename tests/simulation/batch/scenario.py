@@ -13,8 +13,8 @@ from datetime import date, timedelta
 
 from croncord.domain.feature_level import LEVEL
 from croncord.scheduler.planner_input import PlannerTimeouts
+from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.groups.group import GROUPS
-from croncord.state.groups.handover import HANDOVERS
 from croncord.state.state import ClusterState
 from tests.simulation.batch.checker import check
 from tests.simulation.batch.cluster import BatchWorld
@@ -161,7 +161,7 @@ def _leftovers(state: ClusterState) -> list[str]:
     tables = {
         "runs": state.open_runs,
         "groups": [key for key in GROUPS.of(state) if key not in lost],
-        "group outputs": [key for key in HANDOVERS.of(state) if not key.startswith(lost)],
+        "group outputs": [key for key in FAN_OUT_DATA.of(state) if not key.startswith(lost)],
         "group members": state.group_index.members,
         "running groups": state.group_index.running,
         "queued groups": state.group_index.queued,

@@ -147,7 +147,7 @@ def caught_up_all_at_once(patch: Patch) -> None:
 
 
 @bug("diverged")
-def a_ledger_is_never_filled(patch: Patch) -> None:
+def a_run_history_is_never_filled(patch: Patch) -> None:
     """Who has a gap keeps it."""
 
     async def idle(_self) -> None:

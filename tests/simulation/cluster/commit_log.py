@@ -160,8 +160,8 @@ class Account:
     def _apply(self, index: int, request_id: bytes, command: Command) -> None:
         state, before = self.state, self._facts(command)
         jobs = dict(state.jobs) if isinstance(command, PutJob | DeleteJob | RescheduleJobs) else {}
-        for watch in self.watches:
-            watch.before(command)
+        for alert_state in self.watches:
+            alert_state.before(command)
         outcome = applier.apply(state, command)
         now = self._world.time
         up = [node.name for node in state.nodes.values() if node.up]
@@ -180,8 +180,8 @@ class Account:
         if outcome.refusal is not None:
             return
         self._note(command, outcome, jobs, now)
-        for watch in self.watches:
-            self.problems += watch.after(command, outcome)
+        for alert_state in self.watches:
+            self.problems += alert_state.after(command, outcome)
 
     def _note(  # noqa: C901, PLR0912 - one branch per kind of command
         self, command: Command, outcome: Outcome, jobs: dict[str, Job], now: float

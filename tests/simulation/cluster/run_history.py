@@ -20,7 +20,7 @@ COMMIT_SECONDS = (0.0, 0.1)
 PAGE_ROWS = 300
 
 
-class SimulatedLedger:
+class SimulatedRunHistory:
     """One life of a node's ledger over the rows on its disk."""
 
     NAME = "ledger"

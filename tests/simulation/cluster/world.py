@@ -42,7 +42,7 @@ from tests.simulation.cluster.machine import (
     later_than,
 )
 from tests.simulation.cluster.raft import Disk, Member
-from tests.simulation.cluster.run_history import SimulatedLedger
+from tests.simulation.cluster.run_history import SimulatedRunHistory
 
 ANSWER_SECONDS = 5.0
 
@@ -135,14 +135,14 @@ class SimulatedPeers:
     async def clock(self, node_http: str) -> ClockReading:
         return await self._ask(node_http, lambda node: node.clock.read())
 
-    async def ledger_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        return await self._ask(node_http, lambda node: node.ledger.day_counts())
+    async def run_history_days(self, node_http: str) -> dict[str, tuple[int, int]]:
+        return await self._ask(node_http, lambda node: node.run_history.day_counts())
 
-    async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
+    async def run_history_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
         raise NotFound(f"the simulated node {node_http} compares {day} only as a whole day")
 
-    async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
-        return await self._ask(node_http, lambda node: tuple(node.ledger.rows(first, last)))
+    async def run_history_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
+        return await self._ask(node_http, lambda node: tuple(node.run_history.rows(first, last)))
 
     async def _ask(self, address: str, deed):
         """Have another node do something, and take the answer back over the network."""
@@ -215,8 +215,8 @@ class SimulatedNode:
                 if other is not self and other.life is not None:
                     other.member._match.pop(self.name, None)
         rng = random.Random(f"{world.seed}/{life.name}")
-        ledger_rng = random.Random(f"{world.seed}/{life.name} ledger")
-        self.ledger = SimulatedLedger(self.rows, life, ledger_rng)
+        run_history_rng = random.Random(f"{world.seed}/{life.name} ledger")
+        self.run_history = SimulatedRunHistory(self.rows, life, run_history_rng)
         self.member = Member(
             name=self.name,
             disk=self.disk,
@@ -224,7 +224,7 @@ class SimulatedNode:
             network=world.network,
             rng=rng,
             habits=world.habits,
-            before_snapshot=self.ledger.flush,
+            before_snapshot=self.run_history.flush,
         )
         self.clock = ClusterClock(SkewedClock(self.machine))
         self.book = NodeReports(self.clock)
@@ -246,7 +246,7 @@ class SimulatedNode:
             clock=self.clock.machine,
             journal=self.journal,
             offset=self.clock_watch.ahead_of_leader_ms,
-            ended_run=self.ledger.get,
+            ended_run=self.run_history.get,
             capabilities=self.capabilities,
             check_files=self._check,
             **self._agent_options(rng),
@@ -261,7 +261,7 @@ class SimulatedNode:
             is_caught_up=self.agent.is_caught_up,
         )
         filler = RunHistorySync(
-            self.ledger,
+            self.run_history,
             peers,
             clock=self.clock,
             addresses=self._other_addresses,
@@ -273,8 +273,8 @@ class SimulatedNode:
         return {"runner": SimulatedRunner(self.machine, rng)}
 
     async def _serve(self, reporter: Reporter, filler: RunHistorySync) -> None:
-        member, ledger = self.member, self.ledger
-        member.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
+        member, run_history = self.member, self.run_history
+        member.subscribe(lambda _index, _command, outcome: run_history.put(outcome.rows))
         member.on_restored(self._took_over)
         await member.start()
         self._spawn(self.life, "ledger-fill", filler.run())
@@ -305,8 +305,8 @@ class SimulatedNode:
 
     def _took_over(self) -> None:
         recent = self.member.state.recent.values()
-        self.ledger.put([row for rows in recent for row in rows])
-        self.ledger.lacks_rows.set()
+        self.run_history.put([row for rows in recent for row in rows])
+        self.run_history.lacks_rows.set()
 
     def _other_addresses(self) -> dict[str, str]:
         nodes = self.member.state.nodes.values()

@@ -233,9 +233,9 @@ class Scenario:
             cluster.do(command)
         cluster.deliver()
         for channel in (*PEOPLE, "pager"):
-            for notice in cluster.received[channel][self.read[channel] :]:
+            for notification in cluster.received[channel][self.read[channel] :]:
                 self.read[channel] += 1
-                self.receive(channel, notice)
+                self.receive(channel, notification)
         self.check_debts(truth)
 
     def check_message(self, message, truth):
@@ -246,15 +246,18 @@ class Scenario:
             if is_about_job and message.channel not in truth.get(it.key, ()):
                 self.violate(f"unwanted: {message.channel} {it.key}")
 
-    def receive(self, channel, notice):
+    def receive(self, channel, notification):
         now = self.cluster.now
         if channel == "pager":
-            self.note(f"pager hears {notice.kind} {notice.job}")
-            key = channel, f"/{notice.outage.id if notice.outage else notice.job_id}"
+            self.note(f"pager hears {notification.kind} {notification.job}")
+            key = (
+                channel,
+                f"/{notification.outage.id if notification.outage else notification.job_id}",
+            )
             self.believed[key] = now
-            if notice.kind in ("recovery", "node_up"):
+            if notification.kind in ("recovery", "node_up"):
                 del self.believed[key]
-        for it in (it for it in notice.problems if not it.key.startswith("channel/")):
+        for it in (it for it in notification.problems if not it.key.startswith("channel/")):
             self.note(f"{channel} hears {it.status} {it.key}{' (over)' if it.ended_at else ''}")
             self.counts[it.status] += 1
             key = channel, it.key

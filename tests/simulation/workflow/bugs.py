@@ -23,7 +23,7 @@ def wait_result_is_that_of_one_node(patch) -> None:
     """A caller who waits gets the result of the run in the answer."""
 
     def group(self, run_id):
-        run = run_record(self._state_client.state, self._ledger, run_id)
+        run = run_record(self._state_client.state, self._run_history, run_id)
         return outcome.group_outcome([structs.replace(run, shard_count=1)])
 
     patch(WorkflowService, "group", group)

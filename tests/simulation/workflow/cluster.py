@@ -33,7 +33,7 @@ class ServiceNode(SimulatedNode):
             name=self.name,
             replica=self.member,
             clock=self.clock,
-            ledger=self.ledger,
+            run_history=self.run_history,
             logs=NoLogs(),
             peers=None,
             node_reports=tuple,
@@ -48,13 +48,13 @@ class ServiceNode(SimulatedNode):
 
     async def _send(self, _state, _channel, delivery, _on_sent) -> Receipt:
         await asyncio.sleep(self.world.network.delay())
-        notice = delivery.notice
+        notification = delivery.notice
         self.world.notifications[delivery.id] = Notification(
-            kind=notice.kind,
-            job=notice.job,
-            run_id=notice.run_id,
-            more=notice.more,
-            raised=seconds(notice.at),
+            kind=notification.kind,
+            job=notification.job,
+            run_id=notification.run_id,
+            more=notification.more,
+            raised=seconds(notification.at),
             delivered=self.world.time,
         )
         return Receipt()

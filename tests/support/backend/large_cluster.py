@@ -47,8 +47,8 @@ async def populate(backend, *, jobs, queued, steps, hours):
             put_finished(state, records[-1])
     _queue(state, first, queued, now)
     workflow = _workflow(state, first, steps, now)
-    backend.ledger.put(records + workflow)
-    await backend.ledger.flush()
+    backend.run_history.put(records + workflow)
+    await backend.run_history.flush()
     return workflow[0].id
 
 

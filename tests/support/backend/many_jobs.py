@@ -41,8 +41,8 @@ async def crowd(backend, count, *, strips):
         for age in range(30 if number < strips else 0):
             rows.append(row(job, now - timedelta(minutes=30 - age), *ENDS[age % len(ENDS)]))
             put_finished(state, rows[-1])
-    backend.ledger.put(rows)
-    await backend.ledger.flush()
+    backend.run_history.put(rows)
+    await backend.run_history.flush()
     return (await backend.services.jobs.list(ADMIN, JobsQuery())).total
 
 

@@ -22,5 +22,5 @@ def record_run(backend, job, at, state="succeeded", *, minutes=0, **fields):
         state=RunState(state),
         **fields,
     )
-    backend.ledger.put([run])
+    backend.run_history.put([run])
     return run.id

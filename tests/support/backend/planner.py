@@ -33,7 +33,7 @@ class PlannerBackend(Backend):
             for command in commands:
                 await self.do(command)
             if self.state.waits.for_jobs:
-                await ResultSearch(self.replica, self.clock, self.ledger).run_once()
+                await ResultSearch(self.replica, self.clock, self.run_history).run_once()
 
     async def schedule(self):
         """Let the leader decide everything that it can, and the nodes claim what is due."""
@@ -77,7 +77,7 @@ class PlannerBackend(Backend):
     def runs(self, name):
         """Return all runs of a job, oldest first."""
         job_id = self.state.job_named(name).id
-        finished = self.ledger.page(RunFilter(job_ids=frozenset({job_id})), limit=10_000)
+        finished = self.run_history.page(RunFilter(job_ids=frozenset({job_id})), limit=10_000)
         found = {run.id: run for run in (*finished, *self.state.runs_of_job(job_id))}
         return sorted(found.values(), key=lambda run: (run.decided_at, run.id))
 
@@ -105,8 +105,8 @@ class PlannerBackend(Backend):
         return flow.outcome, flow.summary
 
     def notifications(self, name):
-        notices = (delivery.notice for delivery in self.state.deliveries.values())
-        return [notice for notice in notices if notice.job == name]
+        notifications = (delivery.notice for delivery in self.state.deliveries.values())
+        return [notification for notification in notifications if notification.job == name]
 
 
 @asynccontextmanager

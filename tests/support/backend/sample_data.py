@@ -104,8 +104,8 @@ async def fill_corners(backend):
         row(job, hour - timedelta(hours=2), RunState.MISSED, Reason.NO_QUORUM),
         row(job, hour - timedelta(hours=3), RunState.TIMED_OUT, None),
     ]
-    backend.ledger.put(rows)
-    await backend.ledger.flush()
+    backend.run_history.put(rows)
+    await backend.run_history.flush()
     ends = dict(zip(("skipped", "missed", "timed_out"), (it.id for it in rows), strict=True))
     backend.run_ids |= ends | {
         "retried": retried,

@@ -79,11 +79,11 @@ class Backend:
     """The services and stores of one node, named n1, in a cluster that knows n2 too."""
 
     def __init__(
-        self, replica, ledger, logs, clock, peers, audit, provider=None, policy=None
+        self, replica, run_history, logs, clock, peers, audit, provider=None, policy=None
     ) -> None:
         self.audit = audit
         self.replica = replica
-        self.ledger = ledger
+        self.run_history = run_history
         self.logs = logs
         self.clock = clock
         self.node_reports = ()
@@ -97,7 +97,7 @@ class Backend:
             name="n1",
             replica=replica,
             clock=clock,
-            ledger=ledger,
+            run_history=run_history,
             logs=logs,
             peers=peers,
             node_reports=lambda: self.node_reports,
@@ -140,15 +140,15 @@ class Backend:
         clock = clock or SystemClock()
         replica = replica or SoloReplica("n1")
         await replica.start()
-        ledger = await RunHistoryStore.start(path / "ledger")
+        run_history = await RunHistoryStore.start(path / "ledger")
         (path / "logs").mkdir(mode=0o700, parents=True, exist_ok=True)
         (path / "logs" / "reserve").touch(
             mode=0o600
         )  # or each test writes a megabyte of random bytes
         logs = await LogStore.start(path / "logs", node="n1")
-        replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
+        replica.subscribe(lambda _index, _command, outcome: run_history.put(outcome.rows))
         audit = await AuditLog.start(path / "audit")
-        backend = cls(replica, ledger, logs, clock, peers, audit, provider, policy)
+        backend = cls(replica, run_history, logs, clock, peers, audit, provider, policy)
         backend.path = path
         backend.services.get(SourceSync).use_cache(path / "sources")
         replica.subscribe(AuditWriter(audit, "n1", prints=False))
@@ -177,7 +177,7 @@ class Backend:
     async def close(self):
         await self.replica.stop()
         await self.logs.stop()
-        await self.ledger.stop()
+        await self.run_history.stop()
         await self.audit.stop()
 
     async def do(self, command):

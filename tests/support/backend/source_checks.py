@@ -30,12 +30,12 @@ def names(backend):
     return [job.name for job in backend.replica.state.jobs_by_name()]
 
 
-def notices(backend):
+def notifications(backend):
     return [it.notice for it in backend.replica.state.deliveries.values()]
 
 
 def kinds(backend):
-    return [it.kind.removeprefix("source_") for it in notices(backend)]
+    return [it.kind.removeprefix("source_") for it in notifications(backend)]
 
 
 def other_member(backend):

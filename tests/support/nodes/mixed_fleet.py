@@ -260,15 +260,17 @@ class MixedFleet(Fleet):
         assert set(written.values()) == {1}
         first, last = (datetime.fromisoformat(it(written)) for it in (min, max))
         assert len(written) == (last - first).total_seconds() + 1, "a tick each second, no gap"
-        ledger, *copies = (self._rows("breaks", node) for node in self.alive())
-        assert copies == [ledger] * len(copies)
-        wait_for(lambda: self._failed | {self._long} <= self._notices(), PATIENCE, "the notices")
+        run_history, *copies = (self._rows("breaks", node) for node in self.alive())
+        assert copies == [run_history] * len(copies)
+        wait_for(
+            lambda: self._failed | {self._long} <= self._notifications(), PATIENCE, "the notices"
+        )
 
     def _ended_ticks(self) -> list[dict] | None:
         rows = self._rows("tick")
         return None if any(map(is_active, rows)) else rows
 
-    def _notices(self) -> set[str]:
+    def _notifications(self) -> set[str]:
         return {each["run"]["id"] for each in self._sink.payloads() if each["event"] == "failure"}
 
     def check_states(self) -> None:

@@ -86,15 +86,15 @@ class AlertCluster(Cluster):
         self.deadlines = Deadlines()
         self.term += 1
 
-    def notices(self, kind=""):
+    def notifications(self, kind=""):
         return [it.notice for it in self.state.deliveries.values() if kind in ("", it.notice.kind)]
 
     def kinds(self):
-        return [it.kind for it in self.notices()]
+        return [it.kind for it in self.notifications()]
 
     def headlines(self):
-        return [headline(it) for it in self.notices()]
+        return [headline(it) for it in self.notifications()]
 
     def timeline(self):
         """Return the minute and the kind of each notification."""
-        return [((it.at - NOON) // timedelta(minutes=1), it.kind) for it in self.notices()]
+        return [((it.at - NOON) // timedelta(minutes=1), it.kind) for it in self.notifications()]

@@ -76,13 +76,13 @@ class WhyCluster(Cluster):
     def __init__(self, *nodes, **options):
         super().__init__(*nodes, **options)
         self.replica = StillReplica(self)
-        self.ledger = RowsInMemory(self.rows)
+        self.run_history = RowsInMemory(self.rows)
 
     async def why(self, at="", job="job"):
         """Ask about a time: text, or an instant."""
         state_client = StateClient(self.replica, ManualClock(self.now))
         text = at if isinstance(at, str) else at.isoformat()
-        services = SimpleNamespace(state_client=state_client, ledger=self.ledger)
+        services = SimpleNamespace(state_client=state_client, run_history=self.run_history)
         return await WhyService(services).explain(EVE, WhyQuery(job=job, at=text))
 
 

@@ -35,29 +35,29 @@ class FakeReplica:
 
 @pytest.fixture
 async def parts(tmp_path):
-    ledger, replica = await RunHistoryStore.start(tmp_path), FakeReplica()
-    yield ledger, replica, HistoryWriter(ledger, replica)
-    await ledger.stop()
+    run_history, replica = await RunHistoryStore.start(tmp_path), FakeReplica()
+    yield run_history, replica, HistoryWriter(run_history, replica)
+    await run_history.stop()
 
 
 async def test_only_missing_and_changed_records_are_written(parts):
-    ledger, replica, writer = parts
+    run_history, replica, writer = parts
     same, changed, missing = record(0), record(1), record(2)
     replica.apply(same, replace(changed, state=RunState.LOST))
     await writer.flush()
-    written, put = [], ledger.put
-    ledger.put = lambda runs: written.extend(runs) or put(runs)
+    written, put = [], run_history.put
+    run_history.put = lambda runs: written.extend(runs) or put(runs)
     replica.restore(same, changed, missing)
     await writer.flush()
     assert written == [changed, missing]
-    assert await ledger.rows_from("", "~") == [same, changed, missing]
-    assert ledger.lacks_rows.is_set()
+    assert await run_history.rows_from("", "~") == [same, changed, missing]
+    assert run_history.lacks_rows.is_set()
 
 
 async def test_the_latest_version_wins_whether_a_command_or_a_snapshot_brought_it(parts):
-    ledger, replica, writer = parts
+    run_history, replica, writer = parts
     replica.restore(record(0, RunState.LOST), record(1, RunState.LOST))
     replica.apply(record(0), record(2, RunState.LOST))
     replica.restore(record(2))
     await writer.flush()
-    assert await ledger.rows_from("", "~") == [record(0), record(1, RunState.LOST), record(2)]
+    assert await run_history.rows_from("", "~") == [record(0), record(1, RunState.LOST), record(2)]

@@ -31,10 +31,10 @@ class Stores:
     def page(self, _where, *, limit, before=""):
         return [] if before else self.rows[:limit]
 
-    async def ledger_days(self, address):
+    async def run_history_days(self, address):
         return self.of_days[address]
 
-    audit_days = ledger_days
+    audit_days = run_history_days
 
     async def logs_held(self, address, keys):
         if self.held[address] is None:

@@ -13,7 +13,7 @@ from croncord.features.timeline.operations import TimelineQuery
 from croncord.features.timeline.service import JobTimelineService
 from croncord.features.workflows.operations import WorkflowsQuery
 from croncord.features.workflows.service import WorkflowCatalog
-from croncord.logs.history import run_history
+from croncord.logs.history import run_history as history_module
 from croncord.metrics import exposition
 from croncord.operations.failures import FailureChange, FailureSelection
 from croncord.operations.jobs import JobQuery
@@ -133,8 +133,8 @@ def definitions(site):
 
 
 def history(site):
-    ledger, job = site.backend.ledger, site.backend.state.job_named("merge")
-    yield ledger.delete([site.failed.id]), "graph flow group action past page"
+    run_history, job = site.backend.run_history, site.backend.state.job_named("merge")
+    yield run_history.delete([site.failed.id]), "graph flow group action past page"
     yield copied(site, site.failed, state=RunState.LOST), "graph flow group action past page"
     yield recorded(site, job, NOON - HOUR), "list graph past page"
     yield recorded(site, job, NOON + 2 * MINUTE), "ahead"
@@ -151,7 +151,7 @@ def times(site):
 
 
 async def copied(site, run, **fields):
-    site.backend.ledger.put([replace(run, finished_at=NOON + MINUTE, **fields)])
+    site.backend.run_history.put([replace(run, finished_at=NOON + MINUTE, **fields)])
 
 
 async def recorded(site, job, at):
@@ -178,15 +178,17 @@ async def test_a_team_gets_nothing_that_was_kept_for_another(site):
 
 
 async def test_an_unrelated_run_causes_no_reading_of_other_run_records(site, monkeypatch):
-    await site.backend.ledger.flush()
+    await site.backend.run_history.flush()
     await site.read()
     await site.pages.text(f"/runs/{site.item.id}")
     await site.backend.ran("other")
-    await site.backend.ledger.flush()
-    read, unpack = set(), run_history.unpack_run
-    monkeypatch.setattr(run_history, "unpack_run", lambda it: read.add(unpack(it).id) or unpack(it))
+    await site.backend.run_history.flush()
+    read, unpack = set(), history_module.unpack_run
+    monkeypatch.setattr(
+        history_module, "unpack_run", lambda it: read.add(unpack(it).id) or unpack(it)
+    )
     await site.read()
-    jobs = [site.backend.ledger.get(it).job for it in [*read]]
+    jobs = [site.backend.run_history.get(it).job for it in [*read]]
     assert "other" in jobs
     assert jobs.count("often") < 5, "the order needs as many records as there are jobs"
 
@@ -197,15 +199,15 @@ async def test_the_pages_of_a_large_group_read_few_records(site, monkeypatch):
     await site.patch("each", for_each={"items": [*map(str, range(40))]})
     await backend.start("extract")
     await backend.end_all()
-    await backend.ledger.flush()
+    await backend.run_history.flush()
     item = backend.runs("each")[-1].id
     paths = [f"/runs/{item}", f"/flows/{item}", "/workflows", "/workflows/each", "/jobs/each"]
     for path in paths:
         await site.pages.text(path)
     await backend.ran("other")
     monkeypatch.setattr(history_pages, "_KEPT_RECORDS_MAX", 30)
-    read, unpack = [], run_history.unpack_run
-    monkeypatch.setattr(run_history, "unpack_run", lambda it: read.append(it) or unpack(it))
+    read, unpack = [], history_module.unpack_run
+    monkeypatch.setattr(history_module, "unpack_run", lambda it: read.append(it) or unpack(it))
     for path in paths:
         read.clear()
         await site.pages.text(path)

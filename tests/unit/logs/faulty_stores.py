@@ -64,14 +64,14 @@ async def outputs(root, fault):
 
 
 async def rows(root, fault):
-    ledger = await RunHistoryStore.start(root)
-    ledger.put([row(1)])
-    await ledger.flush()
+    run_history = await RunHistoryStore.start(root)
+    run_history.put([row(1)])
+    await run_history.flush()
     fail_once(fault, "/ledger")
-    ledger.put([row(2)])
-    await ledger.flush()
-    found = len(ledger.page(RunFilter(), limit=10))
-    await ledger.stop()
+    run_history.put([row(2)])
+    await run_history.flush()
+    found = len(run_history.page(RunFilter(), limit=10))
+    await run_history.stop()
     return found
 
 

@@ -53,21 +53,23 @@ async def store(tmp_path):
 
 
 @pytest.fixture
-async def ledger(tmp_path):
+async def run_history(tmp_path):
     opened = await RunHistoryStore.start(tmp_path / "ledger")
     yield opened
     await opened.stop()
 
 
-async def keep(store, ledger, rows, *, lines=3):
-    ledger.put(rows)
-    await ledger.flush()
+async def keep(store, run_history, rows, *, lines=3):
+    run_history.put(rows)
+    await run_history.flush()
     for run in rows:
         for number in range(1, run.attempt + 1):
             await write(store, LogKey(run.id, number), numbered(lines), end())
 
 
-def retention_of(local, ledger, clock, default=None, overrides=dict, active_runs=tuple, **options):
+def retention_of(
+    local, run_history, clock, default=None, overrides=dict, active_runs=tuple, **options
+):
     """Only the jobs in `overrides` exist, so no other job has exempt runs."""
     cluster = Cluster()
     job = cluster.add_job("template")
@@ -81,19 +83,19 @@ def retention_of(local, ledger, clock, default=None, overrides=dict, active_runs
         cluster.state.open_runs.update({run.id: run for run in active_runs()})
         return cluster.state
 
-    return Retention(local, ledger, clock, state, **options)
+    return Retention(local, run_history, clock, state, **options)
 
 
-def kept(ledger, **where):
-    return [run.id for run in ledger.page(RunFilter(**where), limit=1000)]
+def kept(run_history, **where):
+    return [run.id for run in run_history.page(RunFilter(**where), limit=1000)]
 
 
-async def test_days_that_are_too_old_are_removed_with_their_records(store, ledger, tmp_path):
+async def test_days_that_are_too_old_are_removed_with_their_records(store, run_history, tmp_path):
     old, edge, new = row(12), row(10), row(1)
-    await keep(store, ledger, [old, edge, new], lines=3000)
-    retention = retention_of(store.local, ledger, ManualClock(NOW), model.Retention(days=10))
+    await keep(store, run_history, [old, edge, new], lines=3000)
+    retention = retention_of(store.local, run_history, ManualClock(NOW), model.Retention(days=10))
     await retention.apply()
-    assert kept(ledger) == [new.id, edge.id]
+    assert kept(run_history) == [new.id, edge.id]
     assert store.status(LogKey(old.id, 1)) is None
     assert len(await text(store, LogKey(edge.id, 1))) > 100_000
     assert len(store.local.disk.days.names()) == 2
@@ -108,45 +110,50 @@ async def test_days_that_are_too_old_are_removed_with_their_records(store, ledge
         (model.Retention(runs=1), {}),
     ],
 )
-async def test_the_upstream_run_of_a_queued_step_is_retained(store, ledger, limits, wishes):
+async def test_the_upstream_run_of_a_queued_step_is_retained(store, run_history, limits, wishes):
     older, upstream, new = row(13), row(12), row(1)
-    await keep(store, ledger, [older, upstream, new])
+    await keep(store, run_history, [older, upstream, new])
     active = [msgspec.structs.replace(row(12, job="j2"), upstream=upstream.id, flow=upstream.id)]
     retention = retention_of(
-        store.local, ledger, ManualClock(NOW), limits, lambda: wishes, active_runs=lambda: active
+        store.local,
+        run_history,
+        ManualClock(NOW),
+        limits,
+        lambda: wishes,
+        active_runs=lambda: active,
     )
     await retention.apply()
-    assert kept(ledger) == [new.id, upstream.id]
+    assert kept(run_history) == [new.id, upstream.id]
     assert store.status(LogKey(upstream.id, 1)) is not None
     active.clear()
-    await keep(store, ledger, [row(0)])
+    await keep(store, run_history, [row(0)])
     await retention.apply()
-    assert upstream.id not in kept(ledger)
+    assert upstream.id not in kept(run_history)
 
 
-async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, ledger):
+async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, run_history):
     mine = [row(0, minute=n, attempt=2) for n in range(30)]
     other = [row(0, job="other", minute=n) for n in range(5)]
-    await keep(store, ledger, [*mine, *other])
+    await keep(store, run_history, [*mine, *other])
     not_copied = set()
     retention = retention_of(
         store.local,
-        ledger,
+        run_history,
         ManualClock(NOW),
         model.Retention(runs=7),
         stop_copying=not_copied.add,
     )
     await retention.apply()
     assert {key.run_id for key in not_copied} == {run.id for run in mine[7:]}
-    assert kept(ledger, job_id="j1") == [run.id for run in mine[:7]]
-    assert len(kept(ledger, job_id="other")) == 5
+    assert kept(run_history, job_id="j1") == [run.id for run in mine[:7]]
+    assert len(kept(run_history, job_id="other")) == 5
     for n, run in enumerate(mine):
         for number in (1, 2):
             assert (store.status(LogKey(run.id, number)) is not None) == (n < 7)
     more = [row(0, minute=-1 - n) for n in range(3)]
-    await keep(store, ledger, more)
+    await keep(store, run_history, more)
     await retention.apply()
-    assert kept(ledger, job_id="j1") == [run.id for run in [*more[::-1], *mine[:4]]]
+    assert kept(run_history, job_id="j1") == [run.id for run in [*more[::-1], *mine[:4]]]
 
 
 @pytest.mark.parametrize(
@@ -159,88 +166,92 @@ async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, ledger):
         ("rr", "rr"),
     ],
 )
-async def test_each_kind_of_record_has_a_limit_of_its_own(store, ledger, history, stays):
+async def test_each_kind_of_record_has_a_limit_of_its_own(store, run_history, history, stays):
     states = {"s": "skipped", "m": "missed", "r": "succeeded", "f": "failed"}
     rows = [
         msgspec.structs.replace(row(0, minute=n), state=RunState(states[letter]))
         for n, letter in enumerate(history)
     ]
-    await keep(store, ledger, rows, lines=1)
+    await keep(store, run_history, rows, lines=1)
     limits = model.Retention(runs=3, failures=2)
     for _ in range(2):
-        await retention_of(store.local, ledger, ManualClock(NOW), limits).apply()
+        await retention_of(store.local, run_history, ManualClock(NOW), limits).apply()
     letters = {state: letter for letter, state in states.items()}
-    found = ledger.page(RunFilter(), limit=1000)
+    found = run_history.page(RunFilter(), limit=1000)
     assert "".join(letters[run.state] for run in found) == stays
 
 
-async def test_records_of_a_future_time_push_out_nothing(store, ledger):
+async def test_records_of_a_future_time_push_out_nothing(store, run_history):
     ran, to_come = [row(0, minute=n) for n in range(3)], [row(-2, minute=n) for n in range(5)]
-    await keep(store, ledger, [*ran, *to_come])
-    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=3)).apply()
-    assert len(kept(ledger)) == 8
+    await keep(store, run_history, [*ran, *to_come])
+    await retention_of(store.local, run_history, ManualClock(NOW), model.Retention(runs=3)).apply()
+    assert len(kept(run_history)) == 8
 
 
-async def test_a_loud_job_keeps_so_many_bytes_and_at_least_its_last_run(store, ledger):
+async def test_a_loud_job_keeps_so_many_bytes_and_at_least_its_last_run(store, run_history):
     loud = [row(0, minute=n, size=400) for n in range(10)]
     huge = [row(0, job="huge", minute=n, size=5000) for n in range(2)]
-    await keep(store, ledger, [*loud, *huge])
-    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(bytes=1000)).apply()
-    assert kept(ledger, job_id="j1") == [run.id for run in loud[:2]]
-    assert kept(ledger, job_id="huge") == [huge[0].id]
+    await keep(store, run_history, [*loud, *huge])
+    await retention_of(
+        store.local, run_history, ManualClock(NOW), model.Retention(bytes=1000)
+    ).apply()
+    assert kept(run_history, job_id="j1") == [run.id for run in loud[:2]]
+    assert kept(run_history, job_id="huge") == [huge[0].id]
 
 
-async def test_files_count_as_output_does_and_go_with_their_run(store, ledger):
+async def test_files_count_as_output_does_and_go_with_their_run(store, run_history):
     runs = [
         msgspec.structs.replace(row(0, minute=n, attempt=2), files=RunFiles(count=1, bytes=400))
         for n in range(5)
     ]
-    await keep(store, ledger, runs)
+    await keep(store, run_history, runs)
     for run in runs:
         for number in (1, 2):
             await leave(store, LogKey(run.id, number), {"report": b"1"})
-    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(bytes=1000)).apply()
-    assert kept(ledger) == [run.id for run in runs[:2]]
+    await retention_of(
+        store.local, run_history, ManualClock(NOW), model.Retention(bytes=1000)
+    ).apply()
+    assert kept(run_history) == [run.id for run in runs[:2]]
     for n, run in enumerate(runs):
         for number in (1, 2):
             assert (store.status(LogKey(run.id, number).files) is not None) == (n < 2)
 
 
 async def test_a_node_without_room_gives_up_its_oldest_days_and_keeps_the_records(
-    store, ledger, tmp_path
+    store, run_history, tmp_path
 ):
     rows = [row(days) for days in range(4)]
-    await keep(store, ledger, rows, lines=3000)
+    await keep(store, run_history, rows, lines=3000)
     store.local.budget = Budget(store.local.disk, 1)
-    await retention_of(store.local, ledger, ManualClock(NOW)).apply()
+    await retention_of(store.local, run_history, ManualClock(NOW)).apply()
     assert len(store.local.disk.days.names()) == 1
-    assert kept(ledger) == [run.id for run in rows]
+    assert kept(run_history) == [run.id for run in rows]
     assert [store.local.is_given_up(LogKey(run.id, 1)) for run in rows] == [False, *[True] * 3]
     await store.stop()
     async with store_at(tmp_path / "logs") as again:
         assert again.local.is_given_up(LogKey(rows[1].id, 1))
 
 
-class OtherLedger:
+class OtherRunHistory:
     """Another node's ledger, called directly."""
 
-    def __init__(self, ledger):
-        self._ledger = ledger
+    def __init__(self, run_history):
+        self._run_history = run_history
         self.pages = 0
 
-    async def ledger_days(self, _address):
-        return await self._ledger.days()
+    async def run_history_days(self, _address):
+        return await self._run_history.days()
 
-    async def ledger_parts(self, _address, day):
-        return await self._ledger.parts(day)
+    async def run_history_parts(self, _address, day):
+        return await self._run_history.parts(day)
 
-    async def ledger_rows(self, _address, first, last):
+    async def run_history_rows(self, _address, first, last):
         self.pages += 1
-        return await self._ledger.rows_from(first, last)
+        return await self._run_history.rows_from(first, last)
 
 
 async def test_an_empty_run_history_is_filled_from_another_node_and_then_left_alone(
-    ledger, tmp_path
+    run_history, tmp_path
 ):
     full = await RunHistoryStore.start(tmp_path / "full")
     rows = [row(days, minute=n) for days in range(3) for n in range(400)]
@@ -248,18 +259,18 @@ async def test_an_empty_run_history_is_filled_from_another_node_and_then_left_al
     full.put([*rows, ancient])
     await full.flush()
     lost = msgspec.structs.replace(rows[0], state=RunState.LOST)
-    ledger.put([lost])
-    other = OtherLedger(full)
+    run_history.put([lost])
+    other = OtherRunHistory(full)
     filler = RunHistorySync(
-        ledger,
+        run_history,
         other,
         clock=ManualClock(NOW),
         addresses=lambda: {"n2": "http://n2"},
         oldest=lambda: NOW - timedelta(days=90),
     )
     assert await filler.fill()
-    assert kept(ledger, state="lost") == []
-    assert sorted(run.id for run in ledger.page(RunFilter(), limit=2000)) == sorted(
+    assert kept(run_history, state="lost") == []
+    assert sorted(run.id for run in run_history.page(RunFilter(), limit=2000)) == sorted(
         run.id for run in rows
     )
     pages = other.pages
@@ -268,19 +279,19 @@ async def test_an_empty_run_history_is_filled_from_another_node_and_then_left_al
     await full.stop()
 
 
-class Flaky(OtherLedger):
+class Flaky(OtherRunHistory):
     """A peer that answers when it is told to."""
 
-    def __init__(self, ledger):
-        super().__init__(ledger)
+    def __init__(self, run_history):
+        super().__init__(run_history)
         self.answers = False
         self.asked = 0
 
-    async def ledger_days(self, address):
+    async def run_history_days(self, address):
         self.asked += 1
         if not self.answers and address == "http://n3":
             raise Unreachable("n3 does not answer")
-        return await super().ledger_days(address) if address == "http://n3" else {}
+        return await super().run_history_days(address) if address == "http://n3" else {}
 
 
 async def pass_seconds(clock, seconds):
@@ -292,14 +303,14 @@ async def pass_seconds(clock, seconds):
 
 
 async def test_a_node_that_did_not_answer_is_asked_again_until_it_reports_what_it_has(
-    ledger, tmp_path
+    run_history, tmp_path
 ):
     full = await RunHistoryStore.start(tmp_path / "full")
     full.put([row(0)])
     await full.flush()
     others, clock = Flaky(full), ManualClock(NOW)
     filler = RunHistorySync(
-        ledger,
+        run_history,
         others,
         clock=clock,
         addresses=lambda: {"n2": "http://n2", "n3": "http://n3"},
@@ -307,14 +318,14 @@ async def test_a_node_that_did_not_answer_is_asked_again_until_it_reports_what_i
     )
     task = asyncio.create_task(filler.run())
     await pass_seconds(clock, 20)
-    assert kept(ledger) == []
+    assert kept(run_history) == []
     others.answers = True
     await pass_seconds(clock, 20)
-    assert len(kept(ledger)) == 1
+    assert len(kept(run_history)) == 1
     asked = others.asked
     await pass_seconds(clock, 20)
     assert others.asked == asked
-    ledger.lacks_rows.set()
+    run_history.lacks_rows.set()
     await pass_seconds(clock, 20)
     assert others.asked > asked
     task.cancel()
@@ -322,103 +333,107 @@ async def test_a_node_that_did_not_answer_is_asked_again_until_it_reports_what_i
     await full.stop()
 
 
-async def test_deleted_records_are_gone_from_every_list(ledger):
+async def test_deleted_records_are_gone_from_every_list(run_history):
     rows = [row(0, minute=n) for n in range(5)]
-    ledger.put(rows)
-    await ledger.flush()
-    await ledger.delete([rows[1].id, rows[3].id])
+    run_history.put(rows)
+    await run_history.flush()
+    await run_history.delete([rows[1].id, rows[3].id])
     for _ in range(2):
-        assert kept(ledger, job_id="j1", node="n1") == [rows[n].id for n in (0, 2, 4)]
-        assert ledger.get(rows[1].id) is None
-        await ledger.flush()
+        assert kept(run_history, job_id="j1", node="n1") == [rows[n].id for n in (0, 2, 4)]
+        assert run_history.get(rows[1].id) is None
+        await run_history.flush()
 
 
-async def test_a_failing_disk_keeps_a_bounded_number_of_records_in_memory(ledger, monkeypatch):
+async def test_a_failing_disk_keeps_a_bounded_number_of_records_in_memory(run_history, monkeypatch):
     monkeypatch.setattr("croncord.logs.history.day_store.WAITING_MAX", 50)
-    ledger._writer.failure = StoreError("full")
+    run_history._writer.failure = StoreError("full")
     rows = [row(0, minute=n) for n in range(200)]
     for run in rows:
-        ledger.put([run])
-    assert len(ledger._waiting) == 50
-    assert ledger.lacks_rows.is_set()
+        run_history.put([run])
+    assert len(run_history._waiting) == 50
+    assert run_history.lacks_rows.is_set()
 
 
 def wishing(**wishes):
     return lambda: {job: model.Retention(**wish) for job, wish in wishes.items()}
 
 
-async def test_a_job_keeps_as_many_runs_days_and_bytes_as_it_says(store, ledger):
+async def test_a_job_keeps_as_many_runs_days_and_bytes_as_it_says(store, run_history):
     rows = [row(n, job=job, minute=n) for job in ("few", "short", "small", "j1") for n in range(6)]
-    await keep(store, ledger, rows)
+    await keep(store, run_history, rows)
     wishes = wishing(few={"runs": 2}, short={"days": 3}, small={"bytes": 1024})
     big = [row(n, job="small", minute=30 + n, size=400) for n in range(6)]
-    await keep(store, ledger, big)
-    await retention_of(store.local, ledger, ManualClock(NOW), overrides=wishes).apply()
-    counts = {job: len(kept(ledger, job_id=job)) for job in ("few", "short", "small", "j1")}
+    await keep(store, run_history, big)
+    await retention_of(store.local, run_history, ManualClock(NOW), overrides=wishes).apply()
+    counts = {job: len(kept(run_history, job_id=job)) for job in ("few", "short", "small", "j1")}
     assert counts == {"few": 2, "short": 4, "small": 4, "j1": 6}
     for run in rows:
-        is_kept = ledger.get(run.id) is not None
+        is_kept = run_history.get(run.id) is not None
         assert (store.status(LogKey(run.id, 1)) is not None) == is_kept
 
 
-async def test_a_job_that_keeps_more_days_than_the_rest_does_so_alone(store, ledger, tmp_path):
+async def test_a_job_that_keeps_more_days_than_the_rest_does_so_alone(store, run_history, tmp_path):
     clock = ManualClock(NOW)
     mine = [row(days, job="archive") for days in (1, 100, 300, 500)]
     rest = [row(days) for days in (1, 80, 100, 300)]
-    await keep(store, ledger, [*mine, *rest], lines=3000)
+    await keep(store, run_history, [*mine, *rest], lines=3000)
     wishes = wishing(archive={"days": 365})
-    retention = retention_of(store.local, ledger, clock, overrides=wishes)
+    retention = retention_of(store.local, run_history, clock, overrides=wishes)
     await retention.apply()
-    assert kept(ledger) == [run.id for run in (mine[0], rest[0], rest[1], mine[1], mine[2])]
+    assert kept(run_history) == [run.id for run in (mine[0], rest[0], rest[1], mine[1], mine[2])]
     assert store.status(LogKey(rest[2].id, 1)) is None
     assert len(await text(store, LogKey(mine[2].id, 1))) > 100_000
     assert retention.oldest() < NOW - timedelta(days=300)
     clock.step(300 * 86400)
     await retention.apply()
-    assert kept(ledger) == [mine[0].id]
+    assert kept(run_history) == [mine[0].id]
     assert len(store.local.disk.days.names()) == 1
 
 
-async def test_a_job_that_changes_its_mind_is_trimmed_with_the_next_pass(store, ledger):
-    await keep(store, ledger, [row(0, minute=n) for n in range(6)])
+async def test_a_job_that_changes_its_mind_is_trimmed_with_the_next_pass(store, run_history):
+    await keep(store, run_history, [row(0, minute=n) for n in range(6)])
     said = {}
-    retention = retention_of(store.local, ledger, ManualClock(NOW), overrides=lambda: dict(said))
+    retention = retention_of(
+        store.local, run_history, ManualClock(NOW), overrides=lambda: dict(said)
+    )
     await retention.apply()
     said["j1"] = model.Retention(runs=1)
     await retention.apply()
-    assert len(kept(ledger)) == 1
+    assert len(kept(run_history)) == 1
 
 
-async def test_a_record_whose_log_was_committed_later_replaces_the_stored_one(ledger, tmp_path):
+async def test_a_record_whose_log_was_committed_later_replaces_the_stored_one(
+    run_history, tmp_path
+):
     lost = msgspec.structs.replace(row(0), state=RunState.LOST, log=LogInfo())
     agreed = LogInfo(bytes=5, sha256="a" * 64, recovered="quorum")
     other = await RunHistoryStore.start(tmp_path / "other")
     other.put([msgspec.structs.replace(lost, log=agreed)])
     await other.flush()
     for held, taken in ((lost, agreed), (msgspec.structs.replace(lost, log=agreed), agreed)):
-        ledger.put([held])
+        run_history.put([held])
         filler = RunHistorySync(
-            ledger,
-            OtherLedger(other),
+            run_history,
+            OtherRunHistory(other),
             clock=ManualClock(NOW),
             addresses=lambda: {"n2": "http://n2"},
             oldest=lambda: NOW - timedelta(days=90),
         )
         await filler.fill()
-        assert ledger.get(lost.id).log == taken
+        assert run_history.get(lost.id).log == taken
     await other.stop()
 
 
-async def test_one_percent_beyond_the_run_limit_is_deleted_every_ten_minutes(store, ledger):
+async def test_one_percent_beyond_the_run_limit_is_deleted_every_ten_minutes(store, run_history):
     clock, limits = ManualClock(NOW), {"j1": model.Retention(runs=200)}
-    retention = retention_of(store.local, ledger, clock, overrides=lambda: limits)
+    retention = retention_of(store.local, run_history, clock, overrides=lambda: limits)
     rows = (row(0, minute=minute) for minute in range(300, 0, -1))
 
     async def count_after(new):
-        ledger.put([next(rows) for _ in range(new)])
-        await ledger.flush()
+        run_history.put([next(rows) for _ in range(new)])
+        await run_history.flush()
         await retention.apply()
-        return len(kept(ledger))
+        return len(kept(run_history))
 
     assert [await count_after(new) for new in (205, 1, 5)] == [200, 201, 202]
     await clock.advance(600)
@@ -435,18 +450,18 @@ def unreported(run):
 
 @pytest.mark.parametrize("state", [RunState.SUCCEEDED, RunState.SKIPPED, RunState.LOST])
 async def test_a_report_replaces_an_unreported_record_and_never_the_reverse(
-    ledger, tmp_path, state
+    run_history, tmp_path, state
 ):
     real = msgspec.structs.replace(row(3), state=state, trigger=Trigger.CATCH_UP)
     stale = await RunHistoryStore.start(tmp_path / "stale")
     stale.put([unreported(row(3))])
-    ledger.put([real, unreported(real)])
-    await ledger.flush()
-    ledger.put([unreported(real)])
-    for own, other in ((ledger, stale), (stale, ledger)):
+    run_history.put([real, unreported(real)])
+    await run_history.flush()
+    run_history.put([unreported(real)])
+    for own, other in ((run_history, stale), (stale, run_history)):
         await RunHistorySync(
             own,
-            OtherLedger(other),
+            OtherRunHistory(other),
             clock=ManualClock(NOW),
             addresses=lambda: {"n2": "http://n2"},
             oldest=lambda: NOW - timedelta(days=90),
@@ -458,19 +473,19 @@ async def test_a_report_replaces_an_unreported_record_and_never_the_reverse(
     await stale.stop()
 
 
-async def test_unreported_records_displace_no_runs_and_do_not_outlast_them(store, ledger):
+async def test_unreported_records_displace_no_runs_and_do_not_outlast_them(store, run_history):
     real = [row(2, minute=it) for it in range(5)]
     failed = msgspec.structs.replace(row(3), state=RunState.FAILED)
     silent = [unreported(row(1, minute=it)) for it in range(2)]
-    ledger.put([*real, failed, *silent, unreported(row(4))])
-    await ledger.flush()
-    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=4)).apply()
-    assert kept(ledger) == [it.id for it in (*silent, *real[:4], failed)]
+    run_history.put([*real, failed, *silent, unreported(row(4))])
+    await run_history.flush()
+    await retention_of(store.local, run_history, ManualClock(NOW), model.Retention(runs=4)).apply()
+    assert kept(run_history) == [it.id for it in (*silent, *real[:4], failed)]
 
 
-async def test_deleting_an_unreported_record_spares_the_log_of_the_reported_run(store, ledger):
+async def test_deleting_an_unreported_record_spares_the_log_of_the_reported_run(store, run_history):
     old, new = unreported(row(3)), unreported(row(2))
-    await keep(store, ledger, [old, new])
-    await retention_of(store.local, ledger, ManualClock(NOW), model.Retention(runs=1)).apply()
-    assert kept(ledger) == [new.id]
+    await keep(store, run_history, [old, new])
+    await retention_of(store.local, run_history, ManualClock(NOW), model.Retention(runs=1)).apply()
+    assert kept(run_history) == [new.id]
     assert store.status(LogKey(old.id, 1)) is not None

@@ -24,8 +24,8 @@ from tests.support.backend.artifacts import leave
 from tests.support.builders import Cluster
 from tests.support.log_samples import store_at, text
 from tests.support.manual_clock import ManualClock
-from tests.unit.logs.history.test_history_counts import ledger_at
-from tests.unit.logs.test_log_retention import NOW, OtherLedger, keep, kept, row
+from tests.unit.logs.history.test_history_counts import run_history_at
+from tests.unit.logs.test_log_retention import NOW, OtherRunHistory, keep, kept, row
 
 pytestmark = pytest.mark.heavy
 
@@ -34,17 +34,17 @@ DAY = "blocks-20260101"
 
 
 class Member(Cluster):
-    def __init__(self, store, ledger):
+    def __init__(self, store, run_history):
         super().__init__(now=NOW - timedelta(days=1000))
-        self.store, self.ledger = store, ledger
+        self.store, self.run_history = store, run_history
         self.job = self.add_job()
-        self.retention = Retention(store.local, ledger, ManualClock(NOW), lambda: self.state)
+        self.retention = Retention(store.local, run_history, ManualClock(NOW), lambda: self.state)
 
     async def retained(self, *added):
-        self.ledger.put(added)
-        await self.ledger.flush()
+        self.run_history.put(added)
+        await self.run_history.flush()
         await self.retention.apply()
-        return [self.ledger.get(it) for it in kept(self.ledger)]
+        return [self.run_history.get(it) for it in kept(self.run_history)]
 
     def set_default(self, **limits):
         self.do(SetDefaultRetention(at=NOW, retention=model.Retention(**limits)))
@@ -55,7 +55,7 @@ class Member(Cluster):
         return failure.key
 
     def cutoff(self, *states):
-        return complete_since(self.state, self.ledger, JOB, NOW, states or tuple(RunState))
+        return complete_since(self.state, self.run_history, JOB, NOW, states or tuple(RunState))
 
 
 def runs(*days_ago, state="succeeded"):
@@ -64,8 +64,11 @@ def runs(*days_ago, state="succeeded"):
 
 @pytest.fixture
 async def member(tmp_path):
-    async with store_at(tmp_path / "logs") as store, ledger_at(tmp_path / "ledger") as ledger:
-        yield Member(store, ledger)
+    async with (
+        store_at(tmp_path / "logs") as store,
+        run_history_at(tmp_path / "ledger") as run_history,
+    ):
+        yield Member(store, run_history)
 
 
 async def test_the_last_five_runs_stay_until_newer_ones_start(member):
@@ -129,10 +132,10 @@ async def test_an_open_failure_outlasts_only_the_built_in_failure_limit(member):
 async def test_a_new_member_copies_exempt_records_but_no_expired_ones(member, tmp_path):
     old, failed = runs(*range(100, 108)), runs(300, state="failed")
     member.fail(failed[0])
-    async with ledger_at(tmp_path / "other", [*old, *failed, row(100)]) as other:
+    async with run_history_at(tmp_path / "other", [*old, *failed, row(100)]) as other:
         sync = RunHistorySync(
-            member.ledger,
-            OtherLedger(other),
+            member.run_history,
+            OtherRunHistory(other),
             clock=ManualClock(NOW),
             addresses=lambda: {"n2": "http://n2"},
             oldest=member.retention.oldest,
@@ -141,19 +144,19 @@ async def test_a_new_member_copies_exempt_records_but_no_expired_ones(member, tm
         for _ in range(2):
             await sync.fill()
             assert await member.retained() == old[:5] + failed
-            assert member.ledger.copied_count == 6
+            assert member.run_history.copied_count == 6
     assert member.cutoff() == (old[4].nominal_time, "days", 90)
 
 
 @pytest.mark.parametrize(("cause", "limit"), [("runs", 2), ("bytes", 250)])
 async def test_a_cutoff_outlasts_a_raised_limit_and_a_restart(tmp_path, cause, limit):
     async with store_at(tmp_path / "logs") as store:
-        async with ledger_at(tmp_path / "ledger") as ledger:
-            member = Member(store, ledger)
+        async with run_history_at(tmp_path / "ledger") as run_history:
+            member = Member(store, run_history)
             member.set_default(**{cause: limit})
             await member.retained(*runs(1, 2, 3))
-        async with ledger_at(tmp_path / "ledger") as ledger:
-            member = Member(store, ledger)
+        async with run_history_at(tmp_path / "ledger") as run_history:
+            member = Member(store, run_history)
             await member.retained()
             assert member.cutoff() == (NOW - timedelta(days=2), cause, limit)
             assert member.cutoff(RunState.SKIPPED) is None
@@ -162,7 +165,7 @@ async def test_a_cutoff_outlasts_a_raised_limit_and_a_restart(tmp_path, cause, l
 @pytest.mark.parametrize(("age", "budget"), [(100, 0), (10, 3_000_000)])
 async def test_one_retained_log_does_not_pin_its_day(member, age, budget):
     store, last, large = member.store, runs(age)[0], row(age)
-    await keep(store, member.ledger, [last, large, row(0)], lines=3000)
+    await keep(store, member.run_history, [last, large, row(0)], lines=3000)
     await leave(store, LogKey(large.id, 1), {"dump": random.Random(1).randbytes(4_000_000)})
     log = await text(store, LogKey(last.id, 1))
     store.local.budget = Budget(store.local.disk, budget)

@@ -38,7 +38,7 @@ def start(cluster, job, max_parallel=1, name="b1", ticks=TICKS):
 
 
 def in_hand(cluster):
-    return [run.nominal_time for run in cluster.open_runs() if run.is_active]
+    return [run.nominal_time for run in cluster.open_runs() if run.has_node]
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "replace", "allow"])

@@ -38,7 +38,7 @@ def test_jobs_continue_by_the_new_time_and_their_history_says_why():
         == "before the clock was set back, runs had already been scheduled up to 2026-11-26 12:01:00 UTC"
     )
     cluster.run_until(at(240))
-    assert [run.nominal_time for run in cluster.open_runs() if run.is_active] == [at(120)]
+    assert [run.nominal_time for run in cluster.open_runs() if run.has_node] == [at(120)]
 
 
 def test_an_edit_that_was_made_under_the_wrong_clock_is_recomputed():

@@ -39,7 +39,7 @@ def skips(cluster):
 
 
 def active(cluster):
-    return [run.nominal_time.second for run in cluster.open_runs() if run.is_active]
+    return [run.nominal_time.second for run in cluster.open_runs() if run.has_node]
 
 
 @pytest.mark.parametrize(

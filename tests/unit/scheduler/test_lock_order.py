@@ -41,12 +41,12 @@ def ask(cluster, job, key="k"):
 
 
 def in_hand(cluster):
-    return {run.job for run in cluster.open_runs() if run.is_active}
+    return {run.job for run in cluster.open_runs() if run.has_node}
 
 
 def let_end(cluster, name):
     cluster.claim_all()
-    (run,) = [run for run in cluster.open_runs() if run.job == name and run.is_active]
+    (run,) = [run for run in cluster.open_runs() if run.job == name and run.has_node]
     cluster.finish(run)
     cluster.decide()
 
@@ -71,7 +71,7 @@ def test_a_semaphore_lets_so_many_in():
     for key in "123":
         ask(cluster, job, key)
     cluster.decide()
-    assert len([run for run in cluster.open_runs() if run.is_active]) == 2
+    assert len([run for run in cluster.open_runs() if run.has_node]) == 2
 
 
 def test_a_later_run_that_needs_less_does_not_overtake_one_that_waits():
@@ -134,7 +134,7 @@ def test_a_lock_is_free_again_when_its_holder_is_lost_and_held_when_it_is_moved(
     ask(cluster, manual(cluster, "holder", "db"))
     ask(cluster, manual(cluster, "next", "db"))
     cluster.decide()
-    (run,) = [run for run in cluster.open_runs() if run.is_active]
+    (run,) = [run for run in cluster.open_runs() if run.has_node]
     cluster.silent = {run.node: 10}
     cluster.decide()
     assert in_hand(cluster) == {"holder"}

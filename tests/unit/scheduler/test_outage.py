@@ -205,7 +205,7 @@ def test_a_time_that_becomes_due_does_not_wait_for_late_jobs(level):
     cluster.add_job("daily", "2 3 * * *")
     restart(cluster, late_seconds=119.5)
     one_round(cluster)
-    assert cluster.state.active_runs("id-daily")
+    assert cluster.state.runs_with_node("id-daily")
 
 
 def with_backlog():

@@ -84,12 +84,12 @@ def test_a_label_bounds_the_runs_of_all_nodes_that_have_it(limit, running):
     for key in "12345":
         cluster.trigger(job, key=key)
     cluster.decide()
-    assert sum(run.is_active for run in cluster.open_runs()) == running
+    assert sum(run.has_node for run in cluster.open_runs()) == running
     if running:
         cluster.finish(cluster.claim_all()[0])
         cluster.decide()
         left = len(cluster.open_runs())
-        assert sum(run.is_active for run in cluster.open_runs()) == min(limit, left)
+        assert sum(run.has_node for run in cluster.open_runs()) == min(limit, left)
 
 
 def test_limits_are_replaced_as_a_whole_and_negative_ones_refused():

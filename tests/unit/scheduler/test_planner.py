@@ -79,7 +79,7 @@ def test_ticks_during_an_active_run_follow_the_overlap_policy(overlap, expected)
     assert len(waiting) == {"queue_one": 1, "queue_all": 2}.get(overlap, 0)
     cluster.finish(first)
     cluster.decide()
-    active = [run.nominal_time for run in cluster.open_runs() if run.is_active]
+    active = [run.nominal_time for run in cluster.open_runs() if run.has_node]
     expected_active = {"skip": [], "allow": [at(120), at(180)]}.get(overlap, [at(120)])
     assert active == expected_active
 
@@ -97,7 +97,7 @@ def test_replace_ends_the_active_run_at_the_new_ticks_instant_and_then_starts():
     cluster.finish(first, RunState.KILLED)
     cluster.decide()
     assert cluster.outcomes() == [("12:01:00", "killed", "replaced")]
-    assert [run.nominal_time for run in cluster.open_runs() if run.is_active] == [at(120)]
+    assert [run.nominal_time for run in cluster.open_runs() if run.has_node] == [at(120)]
 
 
 def test_of_several_replacing_ticks_only_the_newest_waits():

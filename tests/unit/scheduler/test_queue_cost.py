@@ -80,7 +80,7 @@ def executed_lines(work):
 def costs(cause, length):
     cluster = with_queue(cause, length)
     other = cluster.add_job("other", "@manual", target=Target(nodes=("n1",)))
-    active = [run for run in cluster.open_runs() if run.is_active]
+    active = [run for run in cluster.open_runs() if run.has_node]
 
     def complete(run):
         assert cluster.claim(run)

@@ -310,7 +310,7 @@ def test_a_long_queue_does_not_delay_a_scheduled_run():
     job = cluster.add_job("scheduled")
     cluster.now = job.next_due
     decided = one_round(cluster)
-    (run,) = cluster.state.active_runs(job.id)
+    (run,) = cluster.state.runs_with_node(job.id)
     assert decided == [*ids[:2], run.id]
 
 

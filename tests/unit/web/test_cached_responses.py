@@ -67,7 +67,9 @@ class Changes:
         return self._rng.sample(running := self._backend.running(), min(1, len(running)))
 
     def _finished(self):
-        runs = sorted(self._backend.ledger.page(RunFilter(), limit=9), key=lambda it: it.decided_at)
+        runs = sorted(
+            self._backend.run_history.page(RunFilter(), limit=9), key=lambda it: it.decided_at
+        )
         return self._rng.sample(runs, min(1, len(runs)))
 
     async def retag(self):
@@ -119,11 +121,11 @@ class Changes:
             await self._services.get(FailureActions).acknowledge(ADMIN, change)
 
     async def expire_record(self):
-        await self._backend.ledger.delete([run.id for run in self._finished()])
+        await self._backend.run_history.delete([run.id for run in self._finished()])
 
     async def copy_record(self):
         runs = (run for run in self._finished() if run.state is RunState.SUCCEEDED)
-        self._backend.ledger.put([replace(run, node="n9") for run in runs])
+        self._backend.run_history.put([replace(run, node="n9") for run in runs])
 
     async def change_calendar(self):
         times = self._rng.choice(["03:00-04:00", "12:00-18:00"])
@@ -169,7 +171,7 @@ async def fill(backend):
 async def without_cache(backend, monkeypatch):
     """Serve the same state and history from services that keep and share nothing."""
     plain = Backend(
-        backend.replica, backend.ledger, backend.logs, backend.clock, None, backend.audit
+        backend.replica, backend.run_history, backend.logs, backend.clock, None, backend.audit
     )
     plain.services.cache.bytes_max = 0
     is_shared = SharedPages._is_shared

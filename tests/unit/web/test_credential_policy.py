@@ -50,7 +50,7 @@ async def backend():
 
 def restarted(backend, **policy):
     """Return a node with the same data and another policy."""
-    stores = backend.replica, backend.ledger, backend.logs, backend.clock, None, backend.audit
+    stores = backend.replica, backend.run_history, backend.logs, backend.clock, None, backend.audit
     return Backend(*stores, policy=SecurityPolicy(**policy))
 
 

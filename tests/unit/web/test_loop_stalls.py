@@ -73,12 +73,12 @@ async def fill(backend) -> str:
         queued = row(jobs[n % 10], now - timedelta(seconds=n + 1), RunState.PENDING, None)
         state.put_run(msgspec.structs.replace(queued, node=None, claimed_at=None, finished_at=None))
     times = (now - timedelta(hours=1, seconds=n) for n in range(FINISHED))
-    backend.ledger.put(
+    backend.run_history.put(
         [row(jobs[n % 2], at, RunState.SUCCEEDED, None) for n, at in enumerate(times)]
     )
     entry = {"at": now, "by": "user:ada", "address": "", "action": "job.edit", "subject": "job:a"}
     backend.audit.put([AuditEntry(index=1000 + n, **entry) for n in range(AUDITED)])
-    await backend.ledger.flush()
+    await backend.run_history.flush()
     await backend.audit.flush()
     return with_log
 
@@ -96,7 +96,7 @@ async def longest_stall(work):
 
 def control_seconds(backend) -> float:
     began, before = time.thread_time(), ""
-    while rows := backend.ledger.page(RunFilter(), limit=100, before=before):
+    while rows := backend.run_history.page(RunFilter(), limit=100, before=before):
         before = rows[-1].id
     return time.thread_time() - began
 

@@ -47,10 +47,12 @@ _LONGER: Final = 1.1
 class UnusualRuns(LeaderTask):
     interval_seconds = 10.0
 
-    def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: RunHistory) -> None:
+    def __init__(
+        self, *, name: str, replica: Replica, clock: Clock, run_history: RunHistory
+    ) -> None:
         super().__init__(replica, clock)
         self._by = f"node:{name}"
-        self._ledger = ledger
+        self._run_history = run_history
         self._ended: list[Run] = []
         self._seen: dict[str, float] = {}
         """Elapsed time of each active run when it was last checked."""
@@ -120,7 +122,7 @@ class UnusualRuns(LeaderTask):
         if run.unusual or (before and find(run, before[-1:], now) is None):
             return ""
         where = RunFilter(job_id=job.id, state=RunState.SUCCEEDED, node=run.target)
-        history = alike(self._ledger.page(where, limit=_PAGE, before=run.id), run)[:HISTORY]
+        history = alike(self._run_history.page(where, limit=_PAGE, before=run.id), run)[:HISTORY]
         found = find(run, history, now) if len(history) >= ENOUGH else None
         if found is None:
             return ""
@@ -133,7 +135,7 @@ class UnusualRuns(LeaderTask):
         for period in _PERIODS:
             at = run.nominal_time - period
             around = msgspec.structs.replace(where, since=at - _AROUND, until=at + _AROUND)
-            yield from alike(self._ledger.page(around, limit=_PAGE), run)
+            yield from alike(self._run_history.page(around, limit=_PAGE), run)
 
 
 def _ended_at(run: Run) -> datetime:

@@ -30,9 +30,9 @@ class MissedPings:
     def unrecorded(self, state: ClusterState, now: datetime) -> tuple[MissedPing, ...]:
         known, self._late_at = self._late_at, {}
         late = [
-            (max(watch.since, watch.recorded_until or watch.since), job)
-            for job_id, watch in state.watches.items()
-            if watch.is_late and watch.since and (job := state.jobs.get(job_id))
+            (max(alert_state.since, alert_state.recorded_until or alert_state.since), job)
+            for job_id, alert_state in state.watches.items()
+            if alert_state.is_late and alert_state.since and (job := state.jobs.get(job_id))
             if job.spec.heartbeat and not job.spec.paused
         ]
         found: list[MissedPing] = []

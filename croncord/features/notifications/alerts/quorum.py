@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from croncord.clock import Clock, sleep_in_step
-from croncord.domain.notifications.model import AUTONOMOUS, Delivery, Kind, Notice
+from croncord.domain.notifications.model import AUTONOMOUS, Delivery, Kind, Notification
 from croncord.domain.notifications.routing import UNCONFIRMED_MAX, next_try
 from croncord.domain.runs.record import run_id
 from croncord.features.notifications.channels.webhook import DeliveryError
@@ -98,7 +98,9 @@ class QuorumAlarm:
                 Delivery(
                     id=run_id(self._name, at, kind, channel),
                     channel=channel,
-                    notice=Notice(kind=kind, at=at, node=self._name, reason=reason, detail=detail),
+                    notice=Notification(
+                        kind=kind, at=at, node=self._name, reason=reason, detail=detail
+                    ),
                     created_at=at,
                     next_at=at,
                 )

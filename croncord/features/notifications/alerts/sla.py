@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Unmet, Watch
+from croncord.domain.notifications.model import AlertState, Unmet
 from croncord.domain.notifications.routing import needs_deadline_alert
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.reasons import reason_words
@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 STALE_AFTER: Final = timedelta(hours=24)
 """A step that still waits for an upstream run is not reported for a deadline older than this."""
 _CALENDAR_SAMPLES: Final = 24
-_NOTHING: Final = Watch()
+_NOTHING: Final = AlertState()
 _ENDED: Final = {"failed": "failed", "timed_out": "timed out"}
 
 Causes = dict[datetime, Run | Unmet]
@@ -108,8 +108,8 @@ class Deadlines:
                 }
                 for each in downstream:
                     causes[each] |= by_due
-        for job_id, watch in state.watches.items():
-            for entry in watch.unmet:
+        for job_id, alert_state in state.watches.items():
+            for entry in alert_state.unmet:
                 causes[job_id][entry.due] = entry
         return causes
 
@@ -133,10 +133,12 @@ class Deadlines:
             self.next_at = min(upcoming, self.next_at or upcoming)
         if not passed:
             return
-        watch = state.watches.get(job.id, _NOTHING)
-        last = watch.last_deadline
+        alert_state = state.watches.get(job.id, _NOTHING)
+        last = alert_state.last_deadline
         known = bisect_right(dues, last, key=deadline_of) if last and last <= now else 0
-        if passed <= known and not (watch.unmet and watch.unmet[0].due <= dues[passed - 1]):
+        if passed <= known and not (
+            alert_state.unmet and alert_state.unmet[0].due <= dues[passed - 1]
+        ):
             return
         missed = {
             at: due
@@ -231,15 +233,15 @@ def _of_runs(
     deadline_of: Callable[[datetime], datetime],
     now: datetime,
 ) -> Iterator[Deadline]:
-    watch = state.watches.get(job.id, _NOTHING)
+    alert_state = state.watches.get(job.id, _NOTHING)
     usual = _usual_seconds(state, job)
-    warned_groups = {run.group for run in runs if run.id in watch.deadlines}
+    warned_groups = {run.group for run in runs if run.id in alert_state.deadlines}
     for run in sorted(runs, key=lambda run: run.shard_index if run.group else 0, reverse=True):
         if run.group and run.group in warned_groups:
             continue
         warned_groups.add(run.group)  # its last member stands for it
         at = deadline_of(run.nominal_time)
-        if not needs_deadline_alert(run.id, at, watch, now):
+        if not needs_deadline_alert(run.id, at, alert_state, now):
             continue
         if now >= at:
             if not state.has(Rule.DEADLINES_WITHOUT_RUNS):

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
-from croncord.domain.notifications.model import Channel, Delivery, Kind, Notice
+from croncord.domain.notifications.model import Channel, Delivery, Kind, Notification
 from croncord.domain.notifications.routing import channels_of
 from croncord.domain.notifications.text import circumstances, headline, link_to, output
 from croncord.domain.runs.record import Run
@@ -29,7 +29,7 @@ from croncord.features.notifications.alerts.active import (
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.context import base_url, job_facts
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt, post_json
-from croncord.service.problems.masking import masked_notice
+from croncord.service.problems.masking import masked_notification
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
@@ -58,7 +58,7 @@ _Json = dict[str, Any]
 
 @dataclass
 class _Alert:
-    notice: Notice
+    notice: Notification
     starts_at: datetime
     resolved_at: datetime | None = None
 
@@ -76,8 +76,8 @@ class _Destination:
     def update(
         self,
         subject: str,
-        active: Mapping[Labels, Notice],
-        recent: Mapping[Labels, Notice],
+        active: Mapping[Labels, Notification],
+        recent: Mapping[Labels, Notification],
         now: datetime,
     ) -> None:
         """Fire the active alerts and resolve the others. `recent` has more detailed descriptions."""
@@ -87,8 +87,8 @@ class _Destination:
             # The state has the nodes that are still down, and the first notification has them all.
             newer = basic if basic.outage or basic.cluster_problem else recent.get(labels)
             if known is None or known.resolved_at is not None:
-                notice = newer or basic
-                alerts[labels] = _Alert(notice, starts_at=notice.at)
+                notification = newer or basic
+                alerts[labels] = _Alert(notification, starts_at=notification.at)
             else:
                 known.notice = newer or known.notice
         for labels in alerts.keys() - active.keys():
@@ -116,33 +116,36 @@ class Alertmanagers:
         self._record_of = record_of
         self._destinations: dict[tuple[str, str], _Destination] = {}
         """By channel name and host."""
-        self._no_quorum: Notice | None = None
+        self._no_quorum: Notification | None = None
 
     async def send(self, state: ClusterState, channel: Channel, delivery: Delivery) -> Receipt:
         """Send the current alerts of the notification's subject. Raises DeliveryError."""
-        notice = delivery.notice
-        labels = labels_of(state, notice)
-        if is_one_off(notice):
-            if notice.kind == "test":  # otherwise a second test would count as a duplicate
+        notification = delivery.notice
+        labels = labels_of(state, notification)
+        if is_one_off(notification):
+            if notification.kind == "test":  # otherwise a second test would count as a duplicate
                 labels |= {("test", delivery.id)}
-            alert = _Alert(notice, starts_at=notice.at)
+            alert = _Alert(notification, starts_at=notification.at)
             return await self._post(channel, [self._encode(labels, alert, ONE_OFF_LIFETIME)])
-        subject = notice.job_id or _CLUSTER
-        if notice.kind in ("no_quorum", "quorum"):
-            subject, self._no_quorum = _QUORUM, notice if labels else None
+        subject = notification.job_id or _CLUSTER
+        if notification.kind in ("no_quorum", "quorum"):
+            subject, self._no_quorum = _QUORUM, notification if labels else None
         self._find_destinations()
         destination = self._destination(channel)
-        if notice.kind == "recovery" and subject not in destination.alerts:
+        if notification.kind == "recovery" and subject not in destination.alerts:
             # The alert may have been sent before this node started.
-            possible = (replace(notice, kind="failure"), replace(notice, kind="late"))
+            possible = (replace(notification, kind="failure"), replace(notification, kind="late"))
             destination.alerts[subject] = {
-                labels_of(state, it): _Alert(notice, starts_at=notice.at) for it in possible
+                labels_of(state, it): _Alert(notification, starts_at=notification.at)
+                for it in possible
             }
-        if notice.kind in _RESOLVES:  # as above
+        if notification.kind in _RESOLVES:  # as above
             alerts = destination.alerts.setdefault(subject, {})
-            alert_labels = labels_of(state, replace(notice, kind=_RESOLVES[notice.kind]))
-            alerts.setdefault(alert_labels, _Alert(notice, starts_at=notice.at))
-        self._update(subject, {labels: notice})
+            alert_labels = labels_of(
+                state, replace(notification, kind=_RESOLVES[notification.kind])
+            )
+            alerts.setdefault(alert_labels, _Alert(notification, starts_at=notification.at))
+        self._update(subject, {labels: notification})
         return await self._send_subjects(destination, [subject])
 
     async def run(self) -> None:
@@ -196,7 +199,7 @@ class Alertmanagers:
     def _destination(self, channel: Channel) -> _Destination:
         return self._destinations.setdefault((channel.name, channel.shown), _Destination(channel))
 
-    def _active(self, subject: str, now: datetime) -> tuple[Iterable[str], Iterable[Notice]]:
+    def _active(self, subject: str, now: datetime) -> tuple[Iterable[str], Iterable[Notification]]:
         """Return the names of a subject's channels, and its active alerts."""
         state = self._replica.state
         if subject == _QUORUM:
@@ -207,10 +210,10 @@ class Alertmanagers:
             return (), ()
         return channels_of(job, state.notify_rule), job_alerts(state, job, now)
 
-    def _update(self, subject: str, recent: Mapping[Labels, Notice]) -> None:
+    def _update(self, subject: str, recent: Mapping[Labels, Notification]) -> None:
         state, now = self._replica.state, self._clock.now()
-        names, notices = self._active(subject, now)
-        active = {labels_of(state, notice): notice for notice in notices}
+        names, notifications = self._active(subject, now)
+        active = {labels_of(state, notification): notification for notification in notifications}
         channels = (state.channels[name] for name in names if name in state.channels)
         routed = {(it.name, it.shown) for it in channels if it.kind == "alertmanager"}
         hosts = {host for _, host in routed}
@@ -254,12 +257,12 @@ class Alertmanagers:
 
     def _encode(self, labels: Labels, alert: _Alert, lifetime: timedelta) -> _Json:
         now = self._clock.now()
-        notice = masked_notice(self._replica.state, self._record_of, alert.notice)
-        facts = job_facts(self._replica.state, notice)
+        notification = masked_notification(self._replica.state, self._record_of, alert.notice)
+        facts = job_facts(self._replica.state, notification)
         annotations = {
-            "summary": headline(notice, facts),
-            "description": "\n".join(circumstances(notice, facts)),
-            "logs": output(notice),
+            "summary": headline(notification, facts),
+            "description": "\n".join(circumstances(notification, facts)),
+            "logs": output(notification),
         }
         encoded = {
             "labels": dict(sorted(labels)),
@@ -267,7 +270,9 @@ class Alertmanagers:
             "startsAt": min(alert.starts_at, alert.resolved_at or now).isoformat(),
             "endsAt": (alert.resolved_at or now + lifetime).isoformat(),
         }
-        link = link_to(base_url(self._replica.state, self._replica.status().leader or ""), notice)
+        link = link_to(
+            base_url(self._replica.state, self._replica.status().leader or ""), notification
+        )
         return encoded | {"generatorURL": link} if link else encoded
 
     async def _post(self, channel: Channel, alerts: list[_Json]) -> Receipt:

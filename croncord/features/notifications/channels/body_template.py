@@ -9,25 +9,27 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Final
 
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.text import JobFacts, headline, output, text
 from croncord.text.timestamps import iso_utc
 
 _NAME: Final = re.compile(r"\{([a-z_]+)\}")
 
 
-NAMES: Final[Mapping[str, Callable[[Notice], str]]] = MappingProxyType(
+NAMES: Final[Mapping[str, Callable[[Notification], str]]] = MappingProxyType(
     {
-        "event": lambda notice: notice.kind,
+        "event": lambda notification: notification.kind,
         "headline": headline,
         "text": text,
         "output": output,
-        "job": lambda notice: notice.job,
-        "run": lambda notice: notice.run_id,
-        "state": lambda notice: notice.state,
-        "node": lambda notice: notice.node,
-        "exit_code": lambda notice: "" if notice.exit_code is None else str(notice.exit_code),
-        "at": lambda notice: iso_utc(notice.at),
+        "job": lambda notification: notification.job,
+        "run": lambda notification: notification.run_id,
+        "state": lambda notification: notification.state,
+        "node": lambda notification: notification.node,
+        "exit_code": lambda notification: (
+            "" if notification.exit_code is None else str(notification.exit_code)
+        ),
+        "at": lambda notification: iso_utc(notification.at),
         "id": lambda _: "",
         "link": lambda _: "",
     }
@@ -35,11 +37,13 @@ NAMES: Final[Mapping[str, Callable[[Notice], str]]] = MappingProxyType(
 """The placeholders. `id` and `link` are filled in at delivery."""
 
 
-def filled(body: str, notice: Notice, *, delivery_id: str, link: str, facts: JobFacts) -> Any:
+def filled(
+    body: str, notification: Notification, *, delivery_id: str, link: str, facts: JobFacts
+) -> Any:
     """Parse the template and replace the placeholders in its string values."""
-    known = {name: value(notice) for name, value in NAMES.items()}
-    known |= {"id": delivery_id, "link": link, "text": text(notice, link, facts)}
-    known["headline"] = headline(notice, facts)
+    known = {name: value(notification) for name, value in NAMES.items()}
+    known |= {"id": delivery_id, "link": link, "text": text(notification, link, facts)}
+    known["headline"] = headline(notification, facts)
 
     def fill(part: Any) -> Any:
         match part:

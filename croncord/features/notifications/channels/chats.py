@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode, urlsplit, urlunsplit
 
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.text import (
     CUT_MARK,
     JobFacts,
@@ -44,7 +44,7 @@ class OutboundNotification(NamedTuple):
 
     id: str
     """The delivery ID, which stays the same across retries."""
-    notice: Notice
+    notice: Notification
     link: str
     """URL of the run or job page, or empty."""
     cluster_id: str

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec
-from croncord.domain.notifications.model import INCIDENT_TOOLS, Channel, Delivery, Notice
+from croncord.domain.notifications.model import INCIDENT_TOOLS, Channel, Delivery, Notification
 from croncord.domain.notifications.text import CUT_MARK, JobFacts
 from croncord.errors import CronCordError, ScheduleError
 from croncord.features.discovery.host.masking import masked
@@ -36,8 +36,8 @@ def base_url(state: ClusterState, node: str) -> str:
     )
 
 
-def job_facts(state: ClusterState, notice: Notice) -> JobFacts:
-    job = state.jobs.get(notice.job_id)
+def job_facts(state: ClusterState, notification: Notification) -> JobFacts:
+    job = state.jobs.get(notification.job_id)
     if job is None:
         return JobFacts()
     facts = JobFacts(job.spec.owner, JobMask([job]).text(_description(job.spec)))
@@ -61,27 +61,30 @@ async def with_output(
     delivery: Delivery, channel: Channel, history: RunHistory, logs: RunLogs
 ) -> Delivery:
     """Give an `output` event as much of the run's logs as suits the channel."""
-    notice = delivery.notice
-    if notice.kind != "output" or channel.kind in INCIDENT_TOOLS:
+    notification = delivery.notice
+    if notification.kind != "output" or channel.kind in INCIDENT_TOOLS:
         return delivery
-    if len(notice.excerpt) < EXCERPT_CHARACTERS and notice.excerpt.count("\n") + 1 < _EXCERPT_LINES:
+    if (
+        len(notification.excerpt) < EXCERPT_CHARACTERS
+        and notification.excerpt.count("\n") + 1 < _EXCERPT_LINES
+    ):
         return delivery  # the excerpt is all of it
-    text = CUT_MARK + notice.excerpt
+    text = CUT_MARK + notification.excerpt
     with suppress(CronCordError, TimeoutError):
         async with asyncio.timeout(READ_SECONDS):
             limits = _LONG if channel.kind in ("email", "command") else _SHORT
-            text = await _log_end(notice, history, logs, *limits) or text
-    return replace(delivery, notice=replace(notice, excerpt=text))
+            text = await _log_end(notification, history, logs, *limits) or text
+    return replace(delivery, notice=replace(notification, excerpt=text))
 
 
 async def _log_end(
-    notice: Notice, history: RunHistory, logs: RunLogs, lines_max: int, bytes_max: int
+    notification: Notification, history: RunHistory, logs: RunLogs, lines_max: int, bytes_max: int
 ) -> str:
-    while (run := history.get(notice.run_id)) is not None and not run.log.bytes:
+    while (run := history.get(notification.run_id)) is not None and not run.log.bytes:
         await asyncio.sleep(0.1)  # a ping's log is attached after its result
     if run is None:
         return ""
-    key, holders = LogKey(run.id, notice.attempt), run.replicas
+    key, holders = LogKey(run.id, notification.attempt), run.replicas
     offset = await logs.tail_offset(key, lines_max + 1, holders=holders)
     end = bytearray()
     async for chunk in logs.read(key, holders=holders, offset=offset, expected_bytes=run.log.bytes):

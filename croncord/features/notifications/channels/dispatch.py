@@ -163,6 +163,6 @@ class Senders:
             raise DeliveryError(message, reached=False) from None
 
     def _payload(self, state: ClusterState, delivery: Delivery) -> dict[str, object]:
-        notice, url = delivery.notice, base_url(state, self._node)
-        facts = job_facts(state, notice)
-        return payload(delivery.id, notice, cluster_id=state.cluster_id, url=url, facts=facts)
+        notification, url = delivery.notice, base_url(state, self._node)
+        facts = job_facts(state, notification)
+        return payload(delivery.id, notification, cluster_id=state.cluster_id, url=url, facts=facts)

@@ -81,8 +81,8 @@ async def opsgenie(to: Address, outbound: OutboundNotification) -> Receipt:
 
 def incident(outbound: OutboundNotification) -> str:
     """Return the incident's deduplication key, which is the same from alert to recovery."""
-    notice = outbound.notice
-    key = f"test/{outbound.id}" if notice.kind == "test" else incident_key(notice)
+    notification = outbound.notice
+    key = f"test/{outbound.id}" if notification.kind == "test" else incident_key(notification)
     return f"croncord/{outbound.cluster_id}/{key}"
 
 
@@ -93,23 +93,25 @@ def _steps(
 
     A warning, an unusual run or output opens no incident, because nothing would close it.
     """
-    notice = outbound.notice
-    if notice.kind in ("unusual", "warning", "source_warning", "output", "problems"):
+    notification = outbound.notice
+    if notification.kind in ("unusual", "warning", "source_warning", "output", "problems"):
         return []
-    if notice.kind == "node_up" and notice.still:  # the incident is open for the other nodes
+    if (
+        notification.kind == "node_up" and notification.still
+    ):  # the incident is open for the other nodes
         return []
-    if notice.kind == "test":
+    if notification.kind == "test":
         return [opened, closed]
-    return [closed if ends_incident(notice) else opened]
+    return [closed if ends_incident(notification) else opened]
 
 
 def _details(outbound: OutboundNotification) -> dict[str, str]:
-    notice = outbound.notice
+    notification = outbound.notice
     details = {
-        "job": notice.job,
-        "run": notice.run_id,
-        "node": notice.node,
+        "job": notification.job,
+        "run": notification.run_id,
+        "node": notification.node,
         "circumstances": "\n".join(outbound.lines),
-        "output": output(notice),
+        "output": output(notification),
     }
     return {name: value for name, value in details.items() if value}

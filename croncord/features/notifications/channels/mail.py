@@ -133,19 +133,19 @@ def compose(
     facts: JobFacts,
 ) -> EmailMessage:
     """Build the email for a delivery. Retries have the same Message-ID."""
-    notice = delivery.notice
+    notification = delivery.notice
     for address in (sender, *to):
         if problem := mail_address_error(address):
             raise DeliveryError(f"the email address {address} {problem}", reached=False)
     message = EmailMessage(default.clone(refold_source="none"))
-    _set_subject(message, readable(f"CronCord: {headline(notice, facts)}")[:200])
+    _set_subject(message, readable(f"CronCord: {headline(notification, facts)}")[:200])
     message["From"] = _on_the_wire(sender)
     message["To"] = ", ".join(map(_on_the_wire, to))
-    message["Date"] = format_datetime(notice.at)
+    message["Date"] = format_datetime(notification.at)
     message["Message-ID"] = f"<{delivery.id}@{cluster_id or 'cluster'}.croncord.invalid>"
     message["Auto-Submitted"] = "auto-generated"
-    message["X-CronCord-Event"] = notice.kind
-    message.set_content(text(notice, link_to(url, notice), facts) + "\n")
+    message["X-CronCord-Event"] = notification.kind
+    message.set_content(text(notification, link_to(url, notification), facts) + "\n")
     return message
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import alert_kind, channels_of
 from croncord.domain.reasons import REASONS, reason_words
@@ -21,7 +21,7 @@ from croncord.service.problems.kinds import KINDS, Problem, end_summary, nodes_p
 from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
 from croncord.state.adoptions.alerts import notified_job
-from croncord.state.notifications.alerts import result_notice
+from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.incidents import wants_recovery
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down
@@ -58,7 +58,7 @@ class Finding(NamedTuple):
     wants_end: bool
     failures: int
     """The job's consecutive failures."""
-    alert: Notice | None
+    alert: Notification | None
     """Its event since the last check."""
     is_over: bool
     """Whether it has both begun and ended since the last check."""
@@ -79,7 +79,7 @@ class Findings:
         self._causes: dict[str, tuple[object, Cause]] = {}
 
     async def find(
-        self, state: ClusterState, alerts: Mapping[str, Notice], now: datetime
+        self, state: ClusterState, alerts: Mapping[str, Notification], now: datetime
     ) -> dict[str, Finding]:
         """Return the findings by key. `alerts` is a copy of `NEW_ALERTS` from before the call."""
         listed = {it.key: it for it in self._problems.of_cluster(state, now)}
@@ -122,7 +122,7 @@ class Findings:
             cause = Cause("\n".join(it for it in alert.outage.nodes if is_down(state, it)), "")
         return replace(problem, cause=cause.id, detail=cause.message[:_DETAIL_CHARACTERS])
 
-    def alert_for(self, state: ClusterState, found: Finding, now: datetime) -> Notice | None:
+    def alert_for(self, state: ClusterState, found: Finding, now: datetime) -> Notification | None:
         """Return the event that describes a problem in full, if there is one."""
         problem = found.problem
         if found.alert or problem.kind != "failure":
@@ -135,7 +135,7 @@ class Findings:
         run = state.run(problem.run_id) or self._record_of(problem.run_id)
         if job is None or run is None:
             return None
-        return result_notice(state, job, run, now, alert_kind(run) or "missed")
+        return result_notification(state, job, run, now, alert_kind(run) or "missed")
 
     def ending(self, state: ClusterState, row: Reported, now: datetime) -> ProblemChange | None:
         """Say how a problem has ended. None if it has returned since `find`."""
@@ -172,7 +172,7 @@ def has_healed_itself(state: ClusterState, problem: ProblemChange) -> bool:
     return all(map(is_scheduled, state.recent.get(job.id, ())))
 
 
-def _node_alert(state: ClusterState, problem: Problem) -> Notice | None:
+def _node_alert(state: ClusterState, problem: Problem) -> Notification | None:
     return NODE_ALERTS.of(state).get(problem.key.removeprefix(f"{NODES}/"))
 
 
@@ -196,7 +196,7 @@ def _cause(mask: JobMask, run: Run) -> Cause:
     return Cause(cause.id, cause.message or ending)
 
 
-def _from_alert(key: str, alert: Notice) -> Problem:
+def _from_alert(key: str, alert: Notification) -> Problem:
     kind = key.partition("/")[0]
     if alert.outage is not None:
         problem = nodes_problem(key, [*alert.outage.nodes], alert.since)

@@ -8,14 +8,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.notifications.incidents import ENDED_BY, incident_key
-from croncord.domain.notifications.model import Kind, Notice, Outage
+from croncord.domain.notifications.model import Kind, Notification, Outage
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import channels_of
 from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
 from croncord.features.notifications.problems.findings import NODES
 from croncord.service.problems.kinds import KINDS, end_summary
-from croncord.state.notifications.alerts import result_notice
+from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.incidents import has_ended
 from croncord.state.notifications.outbox import INCIDENTS, problem_start
 from croncord.state.notifications.reports import ProblemMessage, Reported
@@ -39,7 +39,7 @@ def in_order(rows: Sequence[Reported]) -> list[Reported]:
     return sorted(rows, key=rank)
 
 
-def compose(rows: Sequence[Reported], alert: Notice | None, now: datetime) -> Notice:
+def compose(rows: Sequence[Reported], alert: Notification | None, now: datetime) -> Notification:
     """Return one message for sorted rows. `alert` describes the first of them in full."""
     changes = [it.problem for it in rows]
     first, groups = changes[0], {it.group for it in rows}
@@ -48,19 +48,21 @@ def compose(rows: Sequence[Reported], alert: Notice | None, now: datetime) -> No
     counts = Counter(it.status for it in changes)
     kind: Kind = "recovery" if counts.keys() == {"ended"} else "problems"
     if groups == {OUTAGE} and first.status == "new":
-        notice = Notice(kind=kind, at=now, reason=OUTAGE, since=min(it.since for it in changes))
+        notification = Notification(
+            kind=kind, at=now, reason=OUTAGE, since=min(it.since for it in changes)
+        )
     elif alert is not None and first.status == "new" and (is_one_subject or len(groups) == 1):
-        notice = alert
+        notification = alert
     elif is_about_nodes and first.status == "ended":
-        notice = Notice(kind="node_up", at=now)
+        notification = Notification(kind="node_up", at=now)
     elif is_one_subject and first.job_id:
-        notice = Notice(kind=kind, at=now, job_id=first.job_id, job=first.name)
+        notification = Notification(kind=kind, at=now, job_id=first.job_id, job=first.name)
     else:
-        notice = Notice(kind=kind, at=now)
-    return replace(notice, problems=tuple(changes[:NAMED_MAX]), problem_counts=dict(counts))
+        notification = Notification(kind=kind, at=now)
+    return replace(notification, problems=tuple(changes[:NAMED_MAX]), problem_counts=dict(counts))
 
 
-def with_routed_jobs(state: ClusterState, channel: str, alert: Notice) -> Notice:
+def with_routed_jobs(state: ClusterState, channel: str, alert: Notification) -> Notification:
     """Let a node alert name only the channel's own jobs, and count the others."""
     if alert.outage is None:
         return alert
@@ -86,7 +88,7 @@ def missing_ends(state: ClusterState, now: datetime) -> Iterator[ProblemMessage]
         )
 
 
-def _end_of(state: ClusterState, alert: Notice, now: datetime) -> Notice:
+def _end_of(state: ClusterState, alert: Notification, now: datetime) -> Notification:
     end = replace(alert, kind=ENDED_BY[alert.kind], at=now, detail="")
     if end.kind == "recovery":
         return _recovery(state, alert, now)
@@ -103,8 +105,8 @@ def _end_of(state: ClusterState, alert: Notice, now: datetime) -> Notice:
     return end if exists or end.kind == "on_time" else replace(end, reason="deleted")
 
 
-def _recovery(state: ClusterState, alert: Notice, now: datetime) -> Notice:
-    end = Notice(
+def _recovery(state: ClusterState, alert: Notification, now: datetime) -> Notification:
+    end = Notification(
         kind="recovery", at=now, job_id=alert.job_id, job=alert.job, since=problem_start(alert)
     )
     job = state.jobs.get(alert.job_id)
@@ -112,5 +114,5 @@ def _recovery(state: ClusterState, alert: Notice, now: datetime) -> Notice:
         return replace(end, reason="deleted")
     for run in reversed(state.recent.get(job.id, ())):
         if status(run).job == "success" and (run.finished_at or now) >= alert.at:
-            return replace(result_notice(state, job, run, now, "recovery"), since=end.since)
+            return replace(result_notification(state, job, run, now, "recovery"), since=end.since)
     return replace(end, reason="resumed" if alert.is_paused else "closed")

@@ -184,7 +184,7 @@ class JobPage:
         # A range of days ends now. The latest runs only name the zone as it is called now.
         days = query.get("days")
         time = (days, now) if days else now.astimezone(zone_info(zone)).tzname()
-        stamp = (job.spec, page, services.ledger.revision(job.id), time, query.get("metric"))
+        stamp = (job.spec, page, services.run_history.revision(job.id), time, query.get("metric"))
         return await kept.by_stamp("job_trends.html", job.id, stamp, inputs)
 
     async def _versions(

@@ -46,7 +46,7 @@ async def strip_of(services: Services, caller: Caller, job_id: str) -> Strip:
 
 def history_stamp(services: Services, job_id: str) -> object:
     """Return a cache stamp for all runs of a job."""
-    return services.ledger.revision(job_id), run_stamp(services.replica.state, job_id)
+    return services.run_history.revision(job_id), run_stamp(services.replica.state, job_id)
 
 
 async def history(

@@ -96,7 +96,7 @@ class JobList:
     def _killable(self, caller: Caller, job: JobAnswer) -> list[Run]:
         """Return the job's newest running runs that the caller may kill."""
         services = self._frame.services
-        active = services.replica.state.active_runs(job.id)
+        active = services.replica.state.runs_with_node(job.id)
         running = (run for run in active if run.state is RunState.RUNNING and not run.kill)
         newest = nlargest(STRIP_RUNS, running, key=lambda run: run.id)
         return [run for run in newest if services.runs.may_kill(caller, run.id)]

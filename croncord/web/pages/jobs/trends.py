@@ -62,7 +62,7 @@ async def trends(
     zone: str,
 ) -> dict[str, Any] | None:
     """Return the data of `job_trends.html`; None for a job that has no history to compare."""
-    state, history = services.replica.state, services.ledger
+    state, history = services.replica.state, services.run_history
     span, metric = _RANGES.get(query.get("days", "")), query.get("metric", "")
     if span:
         edges = _edges(span, now, zone)

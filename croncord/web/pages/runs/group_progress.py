@@ -36,14 +36,14 @@ def group_progress(services: Services, run_id: str, start: str = "") -> GroupPro
 
     Checks no permission. Raises NotFound.
     """
-    state, ledger = services.replica.state, services.ledger
-    run = run_record(state, ledger, run_id)
+    state, run_history = services.replica.state, services.run_history
+    run = run_record(state, run_history, run_id)
     if not run.group:
         return None
     offset = int(start[:9]) if start.isdecimal() else 0
     return services.cache.get(
         ("group progress", run.flow_id, run.group, offset),
-        workflow_stamp(state, ledger, run.flow_id),
+        workflow_stamp(state, run_history, run.flow_id),
         lambda: _progress(services.flows.group(run_id), run.group, offset),
         lambda it: _MEMBER_BYTES * len(it.members) + len(msgspec.msgpack.encode(it)) if it else 0,
     )

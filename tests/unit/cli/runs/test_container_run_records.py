@@ -131,8 +131,8 @@ def test_each_attempt_has_its_own_digest(croncord, node):
     assert (view["image"], view["image_digest"]) == (IMAGE, NEW)
     assert view["attempts"][0]["image_digest"] == OLD
     assert f"Image {IMAGE} Image digest {NEW}" in node.do(page_text(node.backend, run))
-    node.do(node.backend.ledger.flush())
-    assert node.backend.ledger.get(run) == node.state.run(run)
+    node.do(node.backend.run_history.flush())
+    assert node.backend.run_history.get(run) == node.state.run(run)
 
 
 @pytest.mark.parametrize("delivery", ["at_most_once", "at_least_once"])

@@ -80,7 +80,7 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False,
     running = await backend.run("report")
     await backend.launch(running.id)
     await backend.write(running.id, b"half\n")
-    order = BackupOrder(ledger=output, output=output)
+    order = BackupOrder(run_history=output, output=output)
     pieces = [piece async for piece in await backend.backup.begin(ADMIN, order)]
     state = backend.replica.state
     await backend.close()
@@ -143,10 +143,10 @@ async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
     assert (journal.founded, journal.last_index, journal.term) == (True, meta.index, meta.term)
     journal.close()
 
-    ledger = await RunHistoryStore.start(here / "data" / "ledger")
+    run_history = await RunHistoryStore.start(here / "data" / "ledger")
     logs = await LogStore.start(here / "data" / "logs")
     audit = await AuditLog.start(here / "data" / "audit")
-    rows = {row.id: row for row in ledger.page(RunFilter(), limit=100)}
+    rows = {row.id: row for row in run_history.page(RunFilter(), limit=100)}
     assert rows[done].state == "succeeded"
     assert rows[done].replicas == ("m1",)
     assert (rows[running].state, rows[running].reason) == ("lost", "restored")
@@ -158,7 +158,7 @@ async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
     actions = [entry.action for entry in audit.page(AuditFilter(), limit=50)[0]]
     assert actions[0] == "cluster.restore"
     assert "job.create" in actions
-    for store in (audit, logs, ledger):
+    for store in (audit, logs, run_history):
         await store.stop()
 
 
@@ -167,21 +167,24 @@ async def test_daily_totals_of_deleted_records_are_restored(here):
     backend = await Backend.open(here / "office")
     job, now = backend.replica.state.jobs[(await backend.job()).id], backend.clock.now()
     runs = [row(job, now - timedelta(days=it), RunState.SUCCEEDED, None) for it in (100, 200)]
-    backend.ledger.put(runs)
-    await backend.ledger.flush()
-    await backend.ledger.delete([runs[1].id])
-    await backend.ledger.totals.declare_complete(0)
+    backend.run_history.put(runs)
+    await backend.run_history.flush()
+    await backend.run_history.delete([runs[1].id])
+    await backend.run_history.totals.declare_complete(0)
     pieces = [piece async for piece in await backend.backup.begin(ADMIN, BackupOrder(ledger=True))]
     await backend.close()
     (here / "b.backup").write_bytes(b"".join(pieces))
     assert await _in_thread(restore, here, here / "b.backup") == 0
-    ledger = await RunHistoryStore.start(here / "data" / "ledger")
-    found = await ledger.totals.by_job(now - timedelta(days=300), now - timedelta(days=1))
-    assert (found[job.id].states, ledger.totals.complete_since().year) == ({"succeeded": 2}, 1970)
+    run_history = await RunHistoryStore.start(here / "data" / "ledger")
+    found = await run_history.totals.by_job(now - timedelta(days=300), now - timedelta(days=1))
+    assert (found[job.id].states, run_history.totals.complete_since().year) == (
+        {"succeeded": 2},
+        1970,
+    )
     since_backup = Total()
-    await ledger.totals.sum_into([since_backup], [now, now + timedelta(days=1)], [job.id])
+    await run_history.totals.sum_into([since_backup], [now, now + timedelta(days=1)], [job.id])
     assert (found[job.id].has_gap, since_backup.has_gap) == (False, True)
-    await ledger.stop()
+    await run_history.stop()
 
 
 async def test_without_history_the_last_run_records_remain_and_refer_to_no_logs(here):

@@ -4,14 +4,14 @@ import msgspec
 import pytest
 
 from croncord.domain.model import Target
-from croncord.domain.notifications.model import JOB_KINDS, Notify, NotifySettings, Route, Watch
+from croncord.domain.notifications.model import JOB_KINDS, AlertState, Notify, NotifySettings, Route
 from croncord.domain.notifications.routing import (
+    alert_state_after_job_change,
     channels_of,
     is_overdue,
     judge,
     next_try,
     takes_too_long,
-    watch_after_job_change,
 )
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from tests.support.builders import NOON, Cluster, at
@@ -54,12 +54,12 @@ def job_and_row(state="failed", *, trigger="schedule", lane="", **fields):
 )
 def test_events_of_a_final_run_record(trouble, late, state, told, left):
     job, row = job_and_row(state, expect_within_seconds=60)
-    before = Watch(trouble={"": trouble} if trouble else {}, since=NOON, is_late=late)
+    before = AlertState(trouble={"": trouble} if trouble else {}, since=NOON, is_late=late)
     judged = judge(row, before, job, DEFAULTS)
     assert judged.kinds == ((told,) if told else ())
-    assert judged.watch.trouble == ({"": left} if left else {})
-    assert judged.watch.is_late == (late and state != "succeeded")
-    assert judged.watch.since == (at(60) if state == "succeeded" else NOON)
+    assert judged.alert_state.trouble == ({"": left} if left else {})
+    assert judged.alert_state.is_late == (late and state != "succeeded")
+    assert judged.alert_state.since == (at(60) if state == "succeeded" else NOON)
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_events_of_a_final_run_record(trouble, late, state, told, left):
 )
 def test_the_events_of_a_job_override_those_of_the_cluster(notify, default, state, trouble, told):
     job, row = job_and_row(state, notify=notify)
-    before = Watch(trouble={"": trouble} if trouble else {})
+    before = AlertState(trouble={"": trouble} if trouble else {})
     assert judge(row, before, job, NotifySettings(on=default)).kinds == told
 
 
@@ -108,43 +108,45 @@ def test_jobs_notify_the_channels_of_their_tag_or_name(name, fields, told):
 
 def test_a_backfilled_success_ends_an_alert_but_is_no_sign_of_life():
     job, row = job_and_row("succeeded", trigger="backfill", expect_within_seconds=60)
-    judged = judge(row, Watch(since=NOON, is_late=True), job, DEFAULTS)
+    judged = judge(row, AlertState(since=NOON, is_late=True), job, DEFAULTS)
     assert judged.kinds == ()
-    assert judged.watch == Watch(since=NOON, is_late=True)
+    assert judged.alert_state == AlertState(since=NOON, is_late=True)
 
 
 def test_each_node_of_an_every_node_job_has_its_own_alert():
     fields = {"target": Target(every_node=True)}
     job, row = job_and_row("failed", lane="n2", **fields)
-    judged = judge(row, Watch(trouble={"n1": "failure"}), job, DEFAULTS)
-    assert judged.watch.trouble == {"n1": "failure", "n2": "failure"}
+    judged = judge(row, AlertState(trouble={"n1": "failure"}), job, DEFAULTS)
+    assert judged.alert_state.trouble == {"n1": "failure", "n2": "failure"}
     job, row = job_and_row("succeeded", lane="n3", **fields)
-    assert judge(row, judged.watch, job, DEFAULTS).kinds == ()
+    assert judge(row, judged.alert_state, job, DEFAULTS).kinds == ()
     job, row = job_and_row("succeeded", lane="n1", **fields)
-    assert judge(row, judged.watch, job, DEFAULTS).kinds == ("recovery",)
+    assert judge(row, judged.alert_state, job, DEFAULTS).kinds == ("recovery",)
 
 
 @pytest.mark.parametrize(
-    ("seconds", "watch", "fields", "is_late"),
+    ("seconds", "alert_state", "fields", "is_late"),
     [
-        (61, Watch(since=NOON), {}, True),
-        (60, Watch(since=NOON), {}, False),
-        (61, Watch(since=NOON, is_late=True), {}, False),
-        (61, Watch(), {}, False),
-        (61, Watch(since=NOON), {"paused": True}, False),
-        (61, Watch(since=NOON), {"expect_within_seconds": None}, False),
+        (61, AlertState(since=NOON), {}, True),
+        (60, AlertState(since=NOON), {}, False),
+        (61, AlertState(since=NOON, is_late=True), {}, False),
+        (61, AlertState(), {}, False),
+        (61, AlertState(since=NOON), {"paused": True}, False),
+        (61, AlertState(since=NOON), {"expect_within_seconds": None}, False),
     ],
 )
-def test_a_job_is_late_once_when_nothing_succeeded_for_too_long(seconds, watch, fields, is_late):
+def test_a_job_is_late_once_when_nothing_succeeded_for_too_long(
+    seconds, alert_state, fields, is_late
+):
     job, _ = job_and_row(**{"expect_within_seconds": 60} | fields)
-    assert is_overdue(job, watch, at(seconds)) == is_late
+    assert is_overdue(job, alert_state, at(seconds)) == is_late
 
 
 def test_a_resumed_job_gets_its_whole_time_again():
     job, _ = job_and_row(expect_within_seconds=60)
-    old = Watch(since=NOON, is_late=True, trouble={"": "failure", "n1": "failure"})
-    assert watch_after_job_change(job, old, at(90), resumed=True).since == at(90)
-    assert watch_after_job_change(job, old, at(90), resumed=False) == Watch(
+    old = AlertState(since=NOON, is_late=True, trouble={"": "failure", "n1": "failure"})
+    assert alert_state_after_job_change(job, old, at(90), resumed=True).since == at(90)
+    assert alert_state_after_job_change(job, old, at(90), resumed=False) == AlertState(
         since=NOON, is_late=True, trouble={"": "failure"}
     )
 
@@ -152,10 +154,10 @@ def test_a_resumed_job_gets_its_whole_time_again():
 def test_a_run_takes_too_long_once_and_only_while_it_runs():
     job, row = job_and_row(notify=Notify(too_long_seconds=10))
     running = msgspec.structs.replace(row, state=RunState.RUNNING, claimed_at=NOON)
-    assert takes_too_long(job, running, Watch(), at(11))
-    assert not takes_too_long(job, running, Watch(), at(10))
-    assert not takes_too_long(job, running, Watch(long_runs=(running.id,)), at(11))
-    assert not takes_too_long(job, row, Watch(), at(11))
+    assert takes_too_long(job, running, AlertState(), at(11))
+    assert not takes_too_long(job, running, AlertState(), at(10))
+    assert not takes_too_long(job, running, AlertState(long_runs=(running.id,)), at(11))
+    assert not takes_too_long(job, row, AlertState(), at(11))
 
 
 def test_a_channel_that_answers_and_refuses_is_asked_ever_more_rarely():

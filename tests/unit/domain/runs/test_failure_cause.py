@@ -2,8 +2,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from croncord.domain.notifications import text as notification
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications import text as notification_text
+from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.failure_cause import cause_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
@@ -97,5 +97,10 @@ def test_the_stored_error_decides_the_cause():
 
 @pytest.mark.parametrize("fields", [{"error": "disk full"}, {"excerpt": "disk full\ncleaning up"}])
 def test_a_notification_starts_with_the_error(fields):
-    notice = Notice(kind="failure", at=NOON, job="a", run_id="r", state="failed", **fields)
-    assert notification.text(notice).splitlines()[:2] == ["CronCord: a failed.", "Cause: disk full"]
+    notification = Notification(
+        kind="failure", at=NOON, job="a", run_id="r", state="failed", **fields
+    )
+    assert notification_text.text(notification).splitlines()[:2] == [
+        "CronCord: a failed.",
+        "Cause: disk full",
+    ]

@@ -222,10 +222,10 @@ async def test_a_restore_keeps_later_runs_and_their_logs_if_they_are_intact(is_d
         assert "Changes made after" in err
         assert ".backup" not in err.split("Delete them")[1]
         assert automatic_backups(path / "backups")
-        ledger = await RunHistoryStore.start(path / "ledger")
+        run_history = await RunHistoryStore.start(path / "ledger")
         logs = await LogStore.start(path / "logs")
-        found = ledger.get(run_id), logs.status(LogKey(run_id, 1))
-        await ledger.stop()
+        found = run_history.get(run_id), logs.status(LogKey(run_id, 1))
+        await run_history.stop()
         await logs.stop()
         assert [it is None for it in found] == [is_damaged] * 2
         assert (last_state(path).run(run_id) is None) == is_damaged
@@ -279,9 +279,9 @@ async def test_a_restore_expects_no_logs_from_other_members(has_output, capsys):
         words = ["cluster", "restore", f"{path}/file", f"--data-dir={path}", "--replace-data"]
         assert await asyncio.to_thread(main, words) == 0
         assert f"no logs for {1 if has_output else 2} run" in capsys.readouterr().err
-        ledger = await RunHistoryStore.start(path / "ledger")
-        has_replicas = [bool(ledger.get(it).replicas) for it in runs]
-        await ledger.stop()
+        run_history = await RunHistoryStore.start(path / "ledger")
+        has_replicas = [bool(run_history.get(it).replicas) for it in runs]
+        await run_history.stop()
         assert has_replicas == [has_output, True, False, True]
         logs = await LogStore.start(path / "logs")
         is_whole = [bool(it and it.info.complete) for it in logs.statuses(keys)]

@@ -89,9 +89,9 @@ async def test_the_last_good_copy_is_used_and_an_alert_is_sent(
     for _ in range(3):
         await look_later(backend, monkeypatch)
     assert words in held(backend).source.error
-    (notice,) = (delivery.notice for delivery in told.values())
-    assert headline(notice) == "the calendar freeze cannot be fetched from its URL"
-    assert words in notice.detail
+    (notification,) = (delivery.notice for delivery in told.values())
+    assert headline(notification) == "the calendar freeze cannot be fetched from its URL"
+    assert words in notification.detail
     server.status, server.body = good
     await look_later(backend, monkeypatch)
     assert held(backend).source.error == ""

@@ -10,7 +10,7 @@ from croncord.domain.feature_level import needed_level
 from croncord.domain.heartbeats import expected_ping
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job
-from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.model import AlertState
 from croncord.errors import Invalid
 from croncord.features.notifications.alerts.missed_pings import PER_JOB_MAX, MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
@@ -76,7 +76,7 @@ def test_next_ping_allows_for_clock_skew_weekends_and_dst(schedule, success, exp
     since = datetime.fromisoformat(f"2026-{success}").astimezone(UTC)
     job = Timetable.if_saved(spec, None, {}, since).job
     assert job.next_due is None
-    assert expected_ping(job, Watch(since=since), {}).at == datetime.fromisoformat(
+    assert expected_ping(job, AlertState(since=since), {}).at == datetime.fromisoformat(
         f"2026-{expected}"
     )
 

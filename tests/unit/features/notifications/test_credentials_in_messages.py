@@ -4,12 +4,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK, payload
 from croncord.domain.runs.record import Messages
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.problems import ProblemsQuery
-from croncord.service.problems.masking import masked_notice
+from croncord.service.problems.masking import masked_notification
 from croncord.service.problems.service import ProblemService
 from croncord.text.error_line import shortened
 from croncord.text.script_outputs import PASSES_CREDENTIAL
@@ -29,8 +29,10 @@ async def failed(backend, **result):
 
 
 def sent(backend, **fields):
-    notice = Notice(**{"kind": "failure", "at": AT, "state": "failed"} | fields)
-    return masked_notice(backend.replica.state, backend.services.ledger.get, notice)
+    notification = Notification(**{"kind": "failure", "at": AT, "state": "failed"} | fields)
+    return masked_notification(
+        backend.replica.state, backend.services.run_history.get, notification
+    )
 
 
 async def problem_details(backend):
@@ -64,9 +66,9 @@ async def test_a_credential_in_an_item_is_masked_downstream(backend, variables, 
     await backend.finish(run.id, "failed", error=error)
 
     (failure,) = (await backend.services.failures.list(ADMIN, FailuresQuery())).items
-    notice = sent(backend, job_id=job.id, run_id=run.id, error=error, work=f"item {PASSWORD}")
-    assert (failure.work, notice.work) == ("item ***", "item ***")
-    for text in (failure.message, notice.error, *await problem_details(backend)):
+    notification = sent(backend, job_id=job.id, run_id=run.id, error=error, work=f"item {PASSWORD}")
+    assert (failure.work, notification.work) == ("item ***", "item ***")
+    for text in (failure.message, notification.error, *await problem_details(backend)):
         assert text.startswith(shown)
 
 
@@ -92,8 +94,8 @@ async def test_error_of_a_version_that_is_no_longer_kept_is_withheld(backend):
 )
 async def test_no_part_of_a_cut_or_split_value_is_sent(backend, fields):
     job, run = await failed(backend)
-    notice = sent(backend, job_id=job.id, run_id=run.id, **fields)
-    body = str(payload("id", notice, cluster_id="c", url=""))
+    notification = sent(backend, job_id=job.id, run_id=run.id, **fields)
+    body = str(payload("id", notification, cluster_id="c", url=""))
     assert "***" in body
     assert PASSWORD[:8] not in body
     assert PASSWORD[8:] not in body
@@ -116,5 +118,5 @@ async def test_stored_cause_is_masked_after_the_job_was_edited_and_deleted(backe
 
 
 async def test_log_of_a_purged_job_is_withheld(backend):
-    notice = sent(backend, job_id="purged", run_id="gone", error=PASSWORD, excerpt=PASSWORD)
-    assert (notice.error, notice.excerpt) == ("", "")
+    notification = sent(backend, job_id="purged", run_id="gone", error=PASSWORD, excerpt=PASSWORD)
+    assert (notification.error, notification.excerpt) == ("", "")

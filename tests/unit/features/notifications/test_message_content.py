@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.notifications.model import Notice, ProblemChange
+from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK, headline, link_to, payload, text
 from croncord.features.notifications.channels.context import base_url, job_facts, with_output
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
@@ -32,7 +32,9 @@ async def outputs(backend, printed, result="succeeded", **notify):
 
 async def sent_output(backend, delivery):
     channel, services = backend.replica.state.channels["ops"], backend.services
-    return (await with_output(delivery, channel, services.ledger, services.logs)).notice.excerpt
+    return (
+        await with_output(delivery, channel, services.run_history, services.logs)
+    ).notice.excerpt
 
 
 @pytest.mark.parametrize(
@@ -74,10 +76,10 @@ async def test_the_excerpt_is_sent_without_a_record_or_log(backend, missing):
 
 async def test_an_alert_has_the_owner_description_and_local_time(backend):
     job = await backend.job(owner="DBA", description="word\n" * 100, timezone="Europe/Berlin")
-    notice = Notice(
+    notification = Notification(
         kind="too_long", at=AT + timedelta(seconds=25207), job_id=job.id, nominal_time=AT
     )
-    message = text(notice, "", job_facts(backend.replica.state, notice))
+    message = text(notification, "", job_facts(backend.replica.state, notification))
     assert "since 2027-07-01 14:00:00 CEST (7 h)" in message
     assert message.endswith(f"Owner: DBA\nDescription: {'word ' * 60}…")
 
@@ -102,8 +104,8 @@ RUNBOOK = "https://wiki.example/0f8fad5bd9cb469fa16570867728950e"
 async def test_an_alert_masks_credentials_of_a_crontab_line(backend, line, description, expected):
     origin = {"crontab": "app on n1", "line": line} if line else {}
     job = await backend.job(description=description, origin=origin)
-    notice = Notice(kind="failure", at=AT, job_id=job.id, nominal_time=AT)
-    message = text(notice, "", job_facts(backend.replica.state, notice))
+    notification = Notification(kind="failure", at=AT, job_id=job.id, nominal_time=AT)
+    message = text(notification, "", job_facts(backend.replica.state, notification))
     assert message.endswith(f"Description: {expected}")
 
 
@@ -117,8 +119,8 @@ async def test_links_use_the_node_unless_a_url_is_set(backend, own, url):
 
 
 def test_a_recovery_has_its_duration_and_keeps_since_null():
-    notice = Notice(kind="recovery", at=AT + timedelta(hours=3), since=AT)
-    body = payload("d", notice, cluster_id="c", url="")
+    notification = Notification(kind="recovery", at=AT + timedelta(hours=3), since=AT)
+    body = payload("d", notification, cluster_id="c", url="")
     assert "The problem ended after 3 h." in body["text"]
     assert body["since"] is None
     assert datetime.fromisoformat(body["problem_since"]) == AT
@@ -136,7 +138,7 @@ def test_a_recovery_has_its_duration_and_keeps_since_null():
     ],
 )
 def test_headlines_of_pauses_and_other_ends(kind, fields, expected):
-    assert headline(Notice(kind=kind, at=AT, job="a", **fields)) == expected
+    assert headline(Notification(kind=kind, at=AT, job="a", **fields)) == expected
 
 
 async def test_a_team_sees_only_its_part_of_a_combined_message(backend):
@@ -147,9 +149,9 @@ async def test_a_team_sees_only_its_part_of_a_combined_message(backend):
         )
         for it in jobs
     )
-    notice = Notice(kind="problems", at=AT, problems=changes, problem_counts={"new": 2})
-    assert link_to("http://n1", notice) == "http://n1/"
-    post(backend.replica.state, "d", "ops", notice, AT)
+    notification = Notification(kind="problems", at=AT, problems=changes, problem_counts={"new": 2})
+    assert link_to("http://n1", notification) == "http://n1/"
+    post(backend.replica.state, "d", "ops", notification, AT)
 
     async def history(caller, job=""):
         page = await backend.notification_service.list_deliveries(
@@ -160,7 +162,7 @@ async def test_a_team_sees_only_its_part_of_a_combined_message(backend):
     def team(tag):
         return Caller("user:tim", "viewer", "", grants=(Grant(role="viewer", tags=(tag,)),))
 
-    assert await history(ADMIN, "web") == [headline(notice)]
+    assert await history(ADMIN, "web") == [headline(notification)]
     assert await history(team("web"), "web") == await history(team("web")) == ["web failed"]
     assert await history(team("other")) == []
 
@@ -171,18 +173,18 @@ async def test_a_team_sees_only_its_part_of_a_combined_message(backend):
 )
 def test_a_message_links_to_the_page_of_its_problems(keys, path):
     changes = (ProblemChange(status="new", key=it, name=it, summary="", since=AT) for it in keys)
-    notice = Notice(kind="problems", at=AT, problems=tuple(changes))
-    assert link_to("https://cron", notice) == f"https://cron{path}"
+    notification = Notification(kind="problems", at=AT, problems=tuple(changes))
+    assert link_to("https://cron", notification) == f"https://cron{path}"
 
 
 def test_a_run_missed_in_an_outage_names_the_misfire_window_and_no_quorum():
-    message = text(Notice(kind="missed", at=AT, job="a", state="missed", reason="no_quorum"))
+    message = text(Notification(kind="missed", at=AT, job="a", state="missed", reason="no_quorum"))
     assert "--misfire-window" in message
     assert "quorum" not in message
 
 
 def test_the_problem_of_a_missed_run_begins_at_its_scheduled_time():
     due = AT - timedelta(hours=7)
-    missed = Notice(kind="missed", at=AT, nominal_time=due, source="schedule")
+    missed = Notification(kind="missed", at=AT, nominal_time=due, source="schedule")
     assert problem_start(missed) == due
     assert problem_start(replace(missed, kind="failure")) == AT

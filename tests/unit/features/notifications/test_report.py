@@ -55,7 +55,7 @@ def test_a_report_is_due_at_its_hour_where_its_readers_are(now, zone, due):
 
 
 async def test_a_report_says_what_failed_and_what_took_longer_although_records_are_deleted(backend):
-    history, until = backend.ledger, NOON + timedelta(minutes=1)
+    history, until = backend.run_history, NOON + timedelta(minutes=1)
     runs = [row("mail", NOON, "missed"), row("paused", NOON, "skipped")]
     for number in range(3):
         at = NOON - timedelta(hours=number)
@@ -84,8 +84,8 @@ async def test_a_report_says_what_failed_and_what_took_longer_although_records_a
 async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wished(backend):
     async with open_harness() as harness:
         seat = harness.join("n1", leads=True)
-        ledger = backend.ledger
-        report = WeeklyReport(name="n1", replica=seat, clock=harness.clock, ledger=ledger)
+        run_history = backend.run_history
+        report = WeeklyReport(name="n1", replica=seat, clock=harness.clock, run_history=run_history)
         mail = Channel(
             name="mail", kind="email", shown="", to=("a@x.example",), updated_at=NOON, updated_by=""
         )
@@ -97,7 +97,7 @@ async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wishe
         for _ in range(2):
             await harness.clock.advance(7 * 86400)
             now = harness.clock.now()
-            ledger.put([row("job", now - timedelta(days=8, minutes=n)) for n in range(700)])
+            run_history.put([row("job", now - timedelta(days=8, minutes=n)) for n in range(700)])
             for _ in range(2):
                 await asyncio.gather(report.run_once(), harness.passes(2))
         assert harness.sink.kinds() == ["report", "report"]

@@ -23,8 +23,8 @@ async def add_silent_runs(backend, *, finished, queued):
     state = backend.replica.state
     job, now = state.job_named("silent"), backend.clock.now() + timedelta(hours=1)
     times = [now + timedelta(seconds=n) for n in range(finished)]
-    backend.ledger.put([row(job, at, RunState.SUCCEEDED, None) for at in times])
-    await backend.ledger.flush()
+    backend.run_history.put([row(job, at, RunState.SUCCEEDED, None) for at in times])
+    await backend.run_history.flush()
     for n in range(queued):
         run = row(job, now + timedelta(seconds=n + 0.5), RunState.PENDING, None)
         state.put_run(msgspec.structs.replace(run, claimed_at=None, finished_at=None))

@@ -16,7 +16,7 @@ from tests.support.backend.source_checks import (
     check_idle,
     kinds,
     names,
-    notices,
+    notifications,
     notifying_source,
     other_member,
 )
@@ -104,7 +104,7 @@ async def test_rollback_outlasts_unrelated_commits_and_its_end_is_notified(backe
     shop.push(other="")
     shown = await shop.poll()
     assert (shown.state, names(backend)) == ("synced", ["bad", "other", "report"])
-    (notice,) = notices(backend)
+    (notice,) = notifications(backend)
     assert f"rollback to commit {shop.first[:10]} ended, because the jobs changed" in text(notice)
     assert shown.warnings[0].text == notice.detail
 

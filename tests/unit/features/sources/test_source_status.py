@@ -15,7 +15,7 @@ from croncord.state.sources.commands import source_event
 from croncord.state.sources.table import SOURCES
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR
-from tests.support.backend.source_checks import kinds, names, notices, notifying_source
+from tests.support.backend.source_checks import kinds, names, notifications, notifying_source
 
 pytestmark = pytest.mark.heavy
 
@@ -71,7 +71,7 @@ async def test_discarded_override_is_notified_and_shown_until_the_next_change(ba
     await shop.sync()
     ((job, text),) = warnings(await shop.show())
     assert (job, "override" in text, kinds(backend)) == ("report", True, ["warning"])
-    assert f"override of job 'report' by {ADMIN.name} (outage)" in notices(backend)[0].detail
+    assert f"override of job 'report' by {ADMIN.name} (outage)" in notifications(backend)[0].detail
     shop.push(other="")
     assert warnings(await shop.poll()) == []
 

@@ -20,7 +20,7 @@ from tests.support.backend.source_checks import (
     check_idle,
     kinds,
     names,
-    notices,
+    notifications,
     notifying_source,
     other_member,
 )
@@ -67,14 +67,14 @@ async def test_broken_commit_changes_nothing_and_is_notified_once(backend, shop)
     await shop.set(every_seconds=5)
     with pytest.raises(Invalid, match=r"jobs/bad\.toml:3"):
         await shop.sync()
-    (notice,) = notices(backend)
+    (notice,) = notifications(backend)
     assert "jobs/bad.toml:3: bad: schedule" in notice.detail
     assert link_to("https://cron", notice) == "https://cron/sources/shop"
     assert [it.detail for it in cluster_alerts(backend.replica.state, notice.at)] == [notice.detail]
     assert names(backend) == ["report"]
     shop.push(bad="")
     assert (await shop.poll()).state == "synced"
-    assert headline(notices(backend)[1]) == "the git source shop recovered"
+    assert headline(notifications(backend)[1]) == "the git source shop recovered"
     assert not list(cluster_alerts(backend.replica.state, notice.at))
 
 
@@ -253,7 +253,7 @@ async def test_deletion_releases_jobs_and_resolves_the_alert(backend, shop):
     await shop.poll()
     await shop.delete()
     await backend.services.jobs.patch(ADMIN, "report", {"script": "false"})
-    assert headline(notices(backend)[1]) == "the git source shop was deleted"
+    assert headline(notifications(backend)[1]) == "the git source shop was deleted"
 
 
 @pytest.mark.full

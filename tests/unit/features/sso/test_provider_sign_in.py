@@ -101,7 +101,7 @@ async def test_another_node_may_answer_the_way_back(page_client, company, tmp_pa
     backend = page_client.backend
     again = Backend(
         backend.replica,
-        backend.ledger,
+        backend.run_history,
         backend.logs,
         backend.clock,
         None,

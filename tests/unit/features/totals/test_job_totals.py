@@ -23,9 +23,9 @@ GOOD, BAD = (RunState.SUCCEEDED, None), (RunState.FAILED, None)
 
 
 async def without_records(backend, runs):
-    backend.ledger.put(runs)
-    await backend.ledger.flush()
-    await backend.ledger.delete([it.id for it in runs])
+    backend.run_history.put(runs)
+    await backend.run_history.flush()
+    await backend.run_history.delete([it.id for it in runs])
 
 
 async def old_job(backend, by_age, *, counted_days=500):
@@ -40,7 +40,7 @@ async def old_job(backend, by_age, *, counted_days=500):
         for number, end in enumerate(ends)
     ]
     await without_records(backend, runs)
-    await backend.ledger.totals.declare_complete(milliseconds(now - counted_days * DAY))
+    await backend.run_history.totals.declare_complete(milliseconds(now - counted_days * DAY))
     return job, today
 
 
@@ -71,7 +71,7 @@ async def test_days_of_an_outage_with_too_many_misses_to_record_are_not_green(ba
 async def test_late_result_changes_a_day_that_was_read_before(backend):
     job, today = await old_job(backend, {30: [(RunState.LOST, None)]})
     assert (await totals(backend)).total.summary == "1 lost"
-    backend.ledger.put([row(job, start_of(today - 30 * DAY, ZONE), *GOOD)])
+    backend.run_history.put([row(job, start_of(today - 30 * DAY, ZONE), *GOOD)])
     assert (await totals(backend)).total.summary == "1 succeeded"
 
 
@@ -90,7 +90,7 @@ async def test_calendar_shows_each_kind_of_day_and_leads_to_its_runs(page_client
     backend, ends = page_client.backend, {age: it for age, (_, it) in kinds.items()}
     job, today = await old_job(backend, ends, counted_days=100)
     kept = row(job, start_of(today - 3 * DAY, ZONE), *GOOD)
-    backend.ledger.put([kept])
+    backend.run_history.put([kept])
     await page_client.sign_in("viewer")
     paths = ("", "/days", f"/days/{today - 3 * DAY}")
     page, table, day = [await page_client.text(f"/jobs/backup{it}") for it in paths]
@@ -113,7 +113,7 @@ async def test_overview_counts_all_failures_and_calls_no_deleted_job_recovered(p
     job, now = backend.replica.state.jobs[(await backend.job()).id], backend.clock.now()
     await without_records(backend, [row(job, now - it * MINUTE, *BAD) for it in range(264)])
     gone = replace(job, id="0" * 16, spec=replace(job.spec, name="gone"))
-    backend.ledger.put([row(gone, now, *BAD), row(job, now - DAY - MINUTE, *BAD)])
+    backend.run_history.put([row(gone, now, *BAD), row(job, now - DAY - MINUTE, *BAD)])
     await page_client.sign_in("viewer")
     text = re.sub(r"<[^>]+>", "", await page_client.text("/"))
     assert re.search(r"Recovered: backup \(264 failed\)\s*Deleted[\w ]+: gone \(1 failed\)", text)
@@ -123,7 +123,7 @@ async def test_overview_counts_all_failures_and_calls_no_deleted_job_recovered(p
 async def test_overview_calls_no_heartbeat_job_recovered_without_a_success(page_client):
     backend = page_client.backend
     job = backend.replica.state.jobs[(await backend.job(script="", heartbeat=True)).id]
-    backend.ledger.put([row(job, backend.clock.now(), RunState.MISSED, None)])
+    backend.run_history.put([row(job, backend.clock.now(), RunState.MISSED, None)])
     await page_client.sign_in("viewer")
     page = await page_client.text("/")
     assert ("Missed pings" in page, "Recovered" in page) == (True, False)

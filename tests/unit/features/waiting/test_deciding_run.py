@@ -107,15 +107,15 @@ async def with_gap(backend, *results, is_rerun=False):
     await backend.start("load")
     first = await backend.end("load", results[0])
     await (rerun(backend, first) if is_rerun else backend.start("load"))
-    pages = [[], [backend.ledger.get((await backend.end("load", results[1])).id)]]
-    await backend.ledger.delete([pages[1][0].id])
+    pages = [[], [backend.run_history.get((await backend.end("load", results[1])).id)]]
+    await backend.run_history.delete([pages[1][0].id])
     peers = SimpleNamespace(
-        ledger_days=AsyncMock(return_value={f"{NOON:%Y%m%d}": (2, 0)}),
-        ledger_parts=AsyncMock(side_effect=NotFound("no parts")),
-        ledger_rows=AsyncMock(side_effect=reversed(pages)),
+        run_history_days=AsyncMock(return_value={f"{NOON:%Y%m%d}": (2, 0)}),
+        run_history_parts=AsyncMock(side_effect=NotFound("no parts")),
+        run_history_rows=AsyncMock(side_effect=reversed(pages)),
     )
     return RunHistorySync(
-        backend.ledger,
+        backend.run_history,
         peers,
         clock=backend.clock,
         addresses=lambda: {"n2": ""},
@@ -126,13 +126,13 @@ async def with_gap(backend, *results, is_rerun=False):
 async def test_a_leader_fills_its_history_before_it_trusts_a_success(backend):
     sync = await with_gap(backend, "succeeded", "failed")
     await backend.job("report", **WAIT)
-    backend.ledger.lacks_rows.set()
+    backend.run_history.lacks_rows.set()
     await backend.start("report")
     task = asyncio.create_task(sync.run())
-    while backend.ledger.sync_revision() is None and not task.done():
+    while backend.run_history.sync_revision() is None and not task.done():
         await asyncio.sleep(0)
         await backend.clock.advance(0.01)
-        await ResultSearch(backend.replica, backend.clock, backend.ledger).run_once()
+        await ResultSearch(backend.replica, backend.clock, backend.run_history).run_once()
     task.cancel()
     view = await backend.services.runs.get(ADMIN, backend.runs("report")[0].id)
     assert view.wait.conditions[0].status == "its last run failed"
@@ -143,7 +143,7 @@ async def test_a_record_that_arrives_later_meets_the_condition(backend, is_rerun
     sync = await with_gap(backend, "failed", "succeeded", is_rerun=is_rerun)
     await backend.job("report", **WAIT)
     await backend.start("report")
-    search = ResultSearch(backend.replica, backend.clock, backend.ledger)
+    search = ResultSearch(backend.replica, backend.clock, backend.run_history)
     await search.run_once()
     assert backend.runs("report")[0].is_waiting
     await sync.fill()

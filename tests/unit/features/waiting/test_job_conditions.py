@@ -199,7 +199,7 @@ async def test_a_backfill_uses_records_without_a_business_date(backend, monkeypa
     await backfills.start(ADMIN, "load", **period)
     await backend.schedule()
     ended = [await backend.end("load", it) for it in ("failed", "succeeded", "succeeded")]
-    backend.ledger.put(
+    backend.run_history.put(
         [msgspec.structs.replace(it, business_date=None) for it in backend.runs("load")]
     )
     await backend.job("report", schedule="0 6 * * *", wait_for=[{"job": "load"}])
@@ -215,7 +215,7 @@ async def test_a_backfill_uses_records_without_a_business_date(backend, monkeypa
 
 async def test_a_result_outlasts_its_run_record(backend):
     await jobs(backend)
-    await backend.ledger.delete([(await finish(backend, "load")).id])
+    await backend.run_history.delete([(await finish(backend, "load")).id])
     await backend.start("report")
     assert states(backend) == ["running"]
 
@@ -406,7 +406,9 @@ async def test_a_restore_skips_waiting_runs_and_forgets_results(backend):
     parameters = RestoreParameters(
         at=now, backup_at=now, cluster_id="new", session_key=b"s", nodes=nodes, rows_per_job=1
     )
-    history = SimpleNamespace(row=backend.ledger.get, newest=lambda *_: [], holds=lambda *_: False)
+    history = SimpleNamespace(
+        row=backend.run_history.get, newest=lambda *_: [], holds=lambda *_: False
+    )
     steps = Restoring(backend.state, parameters, history).steps()
     assert [run.reason for step in steps for run in step] == ["restored"]
     assert not date_results.RESULTS.of(backend.state)

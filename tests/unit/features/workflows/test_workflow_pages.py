@@ -125,7 +125,7 @@ async def test_a_step_shows_a_failure_on_one_node(backend, page_client):
     job = await add(backend, "start", target={"every_node": True})
     await execute(backend, "start", "n2")
     (run,) = (await workflow(backend)).runs
-    assert backend.ledger.get(run.steps[job.id].run).target == "n2"
+    assert backend.run_history.get(run.steps[job.id].run).target == "n2"
     await page_client.sign_in()
     assert "<p>failed on 1 of 2 nodes</p>" in await page(page_client, "/workflows/start")
 
@@ -147,7 +147,7 @@ async def test_the_list_neither_follows_each_run_nor_evicts_cached_histories(
     await diamond(backend)
     await execute(backend, "start")
     await page_client.sign_in()
-    monkeypatch.delattr(type(backend.ledger), "newest")
+    monkeypatch.delattr(type(backend.run_history), "newest")
     assert 'data-live-jobs=""' in await page(page_client, "/workflows")
 
 

@@ -14,7 +14,7 @@ from croncord.domain.retention import RetentionLimits, stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Invalid, NotFound, StoreError
-from croncord.logs.history import run_history as ledger_module
+from croncord.logs.history import run_history as history_module
 from croncord.logs.history.counts import COUNTS, ROWS, is_complete
 from croncord.logs.history.keys import day_of_id
 from croncord.logs.history.run_history import RunHistoryStore
@@ -25,7 +25,7 @@ from croncord.logs.store import Reading, Store
 from croncord.state.groups.members import members_of
 from tests.support.log_samples import store_at
 from tests.support.manual_clock import ManualClock
-from tests.unit.logs.test_log_retention import NOW, OtherLedger, retention_of, row
+from tests.unit.logs.test_log_retention import NOW, OtherRunHistory, retention_of, row
 
 pytestmark = pytest.mark.heavy
 
@@ -34,14 +34,14 @@ JOBS = ("j1", "j2")
 
 
 @asynccontextmanager
-async def ledger_at(path, runs=()):
-    ledger = await RunHistoryStore.start(path)
+async def run_history_at(path, runs=()):
+    run_history = await RunHistoryStore.start(path)
     try:
-        ledger.put(runs)
-        await ledger.flush()
-        yield ledger
+        run_history.put(runs)
+        await run_history.flush()
+        yield run_history
     finally:
-        await ledger.stop()
+        await run_history.stop()
 
 
 @pytest.fixture
@@ -98,17 +98,17 @@ def plain_excess(runs, keep):
             started, size = started + (not is_full), size + stored_bytes(run)
 
 
-def plain_days(ledger):
+def plain_days(run_history):
     days = {}
-    for key, value in ledger.rows(b"", b"~", 10**6):
+    for key, value in run_history.rows(b"", b"~", 10**6):
         count, check = days.get(day := day_of_id(key.decode()), (0, 0))
         days[day] = count + 1, check ^ zlib.crc32(value)
     return days
 
 
-async def assert_matches_plain_computation(ledger, rng):
-    runs = await ledger.rows_from("", "~")
-    assert await ledger.days() == plain_days(ledger)
+async def assert_matches_plain_computation(run_history, rng):
+    runs = await run_history.rows_from("", "~")
+    assert await run_history.days() == plain_days(run_history)
     for _ in range(12):
         keep = RetentionLimits(
             runs_per_job=rng.choice([1, 3, 8, 100]),
@@ -117,14 +117,14 @@ async def assert_matches_plain_computation(ledger, rng):
         )
         for job in JOBS:
             expected = plain_excess([run for run in runs if run.job_id == job], keep)
-            assert sorted(await ledger.excess({job: keep}, NOW + SOON)) == sorted(expected)
-    assert await ledger.days() == plain_days(ledger)
+            assert sorted(await run_history.excess({job: keep}, NOW + SOON)) == sorted(expected)
+    assert await run_history.days() == plain_days(run_history)
 
 
-async def change_at_random(ledger, rng):
-    ledger.put([random_run(rng) for _ in range(20)])
-    await ledger.delete([random_run(rng).id for _ in range(10)])
-    await ledger.flush()
+async def change_at_random(run_history, rng):
+    run_history.put([random_run(rng) for _ in range(20)])
+    await run_history.delete([random_run(rng).id for _ in range(10)])
+    await run_history.flush()
 
 
 def overwrite(path, table, key, value):
@@ -135,9 +135,9 @@ def overwrite(path, table, key, value):
     store.close()
 
 
-def corrupt(ledger, table, key):
+def corrupt(run_history, table, key):
     """Change a value as a failing disk does, without invalidating the counts."""
-    with ledger._change() as (writing, _):
+    with run_history._change() as (writing, _):
         writing.put(table, key, writing.get(table, key)[:-1] + b"?")
 
 
@@ -145,96 +145,96 @@ def corrupt(ledger, table, key):
 async def test_counts_match_the_records_across_changes_and_restarts(tmp_path, seed):
     rng = random.Random(seed)
     for _ in range(3):
-        async with ledger_at(tmp_path) as ledger:
+        async with run_history_at(tmp_path) as run_history:
             for _ in range(2):
-                await change_at_random(ledger, rng)
-                await assert_matches_plain_computation(ledger, rng)
+                await change_at_random(run_history, rng)
+                await assert_matches_plain_computation(run_history, rng)
 
 
 async def test_counts_are_rebuilt_in_steps_after_an_older_release_wrote(tmp_path, monkeypatch):
-    monkeypatch.setattr(ledger_module, "COUNTED_AT_ONCE", 7)
-    monkeypatch.setattr(ledger_module, "COUNTING_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(history_module, "COUNTED_AT_ONCE", 7)
+    monkeypatch.setattr(history_module, "COUNTING_PAUSE_SECONDS", 0)
     rng = random.Random(1)
     runs = [random_run(rng) for _ in range(80)]
-    async with ledger_at(tmp_path, runs):
+    async with run_history_at(tmp_path, runs):
         pass
     overwrite(tmp_path, ROWS, runs[0].id.encode(), None)
     for _ in range(3):
-        async with ledger_at(tmp_path) as ledger:
-            assert await ledger.days() == plain_days(ledger)
-            assert not ledger._count_more()
-            ledger.put([run for _ in range(20) if (run := random_run(rng)).id != runs[0].id])
-    async with ledger_at(tmp_path) as ledger:
-        await assert_matches_plain_computation(ledger, rng)
-        assert await ledger.inspect(is_complete)
+        async with run_history_at(tmp_path) as run_history:
+            assert await run_history.days() == plain_days(run_history)
+            assert not run_history._count_more()
+            run_history.put([run for _ in range(20) if (run := random_run(rng)).id != runs[0].id])
+    async with run_history_at(tmp_path) as run_history:
+        await assert_matches_plain_computation(run_history, rng)
+        assert await run_history.inspect(is_complete)
 
 
 async def test_corrupted_counts_delete_nothing_and_are_rebuilt(tmp_path):
     rng = random.Random(2)
-    async with ledger_at(tmp_path, [random_run(rng) for _ in range(60)]) as ledger:
-        corrupt(ledger, COUNTS, b"jj1")
+    async with run_history_at(tmp_path, [random_run(rng) for _ in range(60)]) as run_history:
+        corrupt(run_history, COUNTS, b"jj1")
         with pytest.raises(StoreError):
-            await ledger.excess({"j1": RetentionLimits(runs_per_job=1)}, NOW)
-        await assert_matches_plain_computation(ledger, rng)
-        corrupt(ledger, COUNTS, b"jj1")
-        await change_at_random(ledger, rng)
-        await assert_matches_plain_computation(ledger, rng)
+            await run_history.excess({"j1": RetentionLimits(runs_per_job=1)}, NOW)
+        await assert_matches_plain_computation(run_history, rng)
+        corrupt(run_history, COUNTS, b"jj1")
+        await change_at_random(run_history, rng)
+        await assert_matches_plain_computation(run_history, rng)
 
 
 async def test_the_cost_of_retention_does_not_depend_on_the_limit(tmp_path, local, reads):
     costs = []
     for limit in (20, 600):
         runs = [row(0, minute=n) for n in range(1, limit + 1)]
-        async with ledger_at(tmp_path / str(limit), runs):
+        async with run_history_at(tmp_path / str(limit), runs):
             pass
-        async with ledger_at(tmp_path / str(limit)) as ledger:
+        async with run_history_at(tmp_path / str(limit)) as run_history:
             settings = {"j1": model.Retention(runs=limit, days=30), "j2": model.Retention(days=200)}
             clock = ManualClock(NOW)
-            retention = retention_of(local, ledger, clock, overrides=settings.copy)
+            retention = retention_of(local, run_history, clock, overrides=settings.copy)
             reads.clear()
             await retention.apply()
-            await ledger.days()
-            ledger.put([row(0)])
+            await run_history.days()
+            run_history.put([row(0)])
             await clock.advance(TRIM_SECONDS)
             await retention.apply()
-            await ledger.days()
+            await run_history.days()
             costs.append(reads.total())
-            assert ledger.get(runs[-1].id) is None
-            assert ledger.get(runs[-2].id) is not None
+            assert run_history.get(runs[-1].id) is None
+            assert run_history.get(runs[-2].id) is not None
     assert costs[1] <= costs[0] + 5
 
 
 async def test_a_pass_without_changes_reads_nothing_per_job(tmp_path, local, reads):
     runs = [row(0, job=f"j{n}") for n in range(100)]
-    async with ledger_at(tmp_path / "ledger", runs) as ledger:
+    async with run_history_at(tmp_path / "ledger", runs) as run_history:
         settings = {"j1": model.Retention(days=200)}
-        retention = retention_of(local, ledger, ManualClock(NOW), overrides=settings.copy)
+        retention = retention_of(local, run_history, ManualClock(NOW), overrides=settings.copy)
         await retention.apply()
         reads.clear()
         await retention.apply()
         assert reads["job_id"] == 0
-        ledger.put([old := row(100, job="j2")])
+        run_history.put([old := row(100, job="j2")])
         await retention.apply()
-        assert ledger.get(old.id) is None
+        assert run_history.get(old.id) is None
 
 
-class CountingPeer(OtherLedger):
+class CountingPeer(OtherRunHistory):
     records = 0
 
-    async def ledger_rows(self, address, first, last):
-        runs = await super().ledger_rows(address, first, last)
+    async def run_history_rows(self, address, first, last):
+        runs = await super().run_history_rows(address, first, last)
         self.records += len(runs)
         return runs
 
 
 class OlderPeer(CountingPeer):
-    async def ledger_parts(self, _address, _day):
+    async def run_history_parts(self, _address, _day):
         raise NotFound("no such route")
 
 
-async def fill(ledger, peer):
+async def fill(run_history, peer):
     filler = RunHistorySync(
-        ledger,
+        run_history,
         peer,
         clock=ManualClock(NOW),
         addresses=lambda: {"n2": "http://n2"},
@@ -248,23 +248,29 @@ async def test_only_the_differing_parts_of_a_day_are_fetched(tmp_path, peer_type
     runs = [row(0, minute=n) for n in range(1000)]
     around_midnight = (900, 901)
     held = [run for n, run in enumerate(runs) if n not in (0, 500, *around_midnight)]
-    async with ledger_at(tmp_path / "a", held) as ledger, ledger_at(tmp_path / "b", runs) as other:
-        await fill(ledger, peer := peer_type(other))
-        assert await ledger.days() == await other.days()
+    async with (
+        run_history_at(tmp_path / "a", held) as run_history,
+        run_history_at(tmp_path / "b", runs) as other,
+    ):
+        await fill(run_history, peer := peer_type(other))
+        assert await run_history.days() == await other.days()
         assert peer.records <= most
         with pytest.raises(Invalid):
-            await ledger.parts("yesterday")
+            await run_history.parts("yesterday")
 
 
 async def test_the_scrub_finds_a_corrupted_record_and_it_is_fetched_again(tmp_path, local):
     runs = [row(days) for days in range(5)]
-    async with ledger_at(tmp_path / "a", runs) as ledger, ledger_at(tmp_path / "b", runs) as other:
-        corrupt(ledger, ROWS, runs[-1].id.encode())
-        await Scrub(local, ledger).scrub_share(runs[-1].nominal_time.toordinal() % SHARES)
-        assert ledger.lacks_rows.is_set()
-        await fill(ledger, OtherLedger(other))
-        assert ledger.get(runs[-1].id) == runs[-1]
-        assert await ledger.excess({"j1": RetentionLimits(runs_per_job=4)}, NOW + SOON) == [
+    async with (
+        run_history_at(tmp_path / "a", runs) as run_history,
+        run_history_at(tmp_path / "b", runs) as other,
+    ):
+        corrupt(run_history, ROWS, runs[-1].id.encode())
+        await Scrub(local, run_history).scrub_share(runs[-1].nominal_time.toordinal() % SHARES)
+        assert run_history.lacks_rows.is_set()
+        await fill(run_history, OtherRunHistory(other))
+        assert run_history.get(runs[-1].id) == runs[-1]
+        assert await run_history.excess({"j1": RetentionLimits(runs_per_job=4)}, NOW + SOON) == [
             runs[-1].id
         ]
 
@@ -275,6 +281,6 @@ async def test_the_limit_on_runs_does_not_split_a_run_group(tmp_path, state):
         members_of(replace(row(1, job="j1", minute=minute), state=state), items="abcd")
         for minute in (2, 1)
     )
-    async with ledger_at(tmp_path / "history", old + new) as ledger:
-        excess = await ledger.excess({"j1": RetentionLimits(runs_per_job=3)}, NOW)
+    async with run_history_at(tmp_path / "history", old + new) as run_history:
+        excess = await run_history.excess({"j1": RetentionLimits(runs_per_job=3)}, NOW)
     assert set(excess) == {run.id for run in old}

@@ -25,13 +25,13 @@ async def test_of_a_time_that_never_was_only_what_ran_stays(tmp_path):
     cluster.finish(early)
     cluster.run_until(at(130 + AHEAD))
     cluster.set_back(at(130))
-    ledger = await RunHistoryStore.start(tmp_path / "ledger")
-    ledger.put(cluster.rows)
-    await ledger.flush()
+    run_history = await RunHistoryStore.start(tmp_path / "ledger")
+    run_history.put(cluster.rows)
+    await run_history.flush()
     clock = ManualClock(cluster.now)
-    await RetractedRecords(ledger, clock, SimpleNamespace(state=cluster.state)).apply()
-    kept = ledger.page(RunFilter(), limit=5000)
-    await ledger.stop()
+    await RetractedRecords(run_history, clock, SimpleNamespace(state=cluster.state)).apply()
+    kept = run_history.page(RunFilter(), limit=5000)
+    await run_history.stop()
     assert len(cluster.rows) > AHEAD / 60
     told = [(f"{row.nominal_time:%d %H:%M:%S}", str(row.state), row.reason) for row in kept]
     assert told == [

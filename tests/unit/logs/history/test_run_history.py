@@ -26,12 +26,12 @@ START = datetime(2026, 5, 1, 12, tzinfo=UTC)
 
 
 @asynccontextmanager
-async def ledger_at(path):
-    ledger = await RunHistoryStore.start(path)
+async def run_history_at(path):
+    run_history = await RunHistoryStore.start(path)
     try:
-        yield ledger
+        yield run_history
     finally:
-        await ledger.stop()
+        await run_history.stop()
 
 
 def row(minute=0, *, job="j1", state="succeeded", reason=None, node="n1", trigger="schedule"):
@@ -53,81 +53,81 @@ def row(minute=0, *, job="j1", state="succeeded", reason=None, node="n1", trigge
 
 
 async def test_a_record_is_visible_at_once_and_after_a_restart(tmp_path):
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row()])
-        assert ledger.get(row().id) == row()
-        assert ledger.page(RunFilter(job_id="j1"), limit=10) == [row()]
-        await ledger.flush()
-        assert ledger.get(row().id) == row()
-    async with ledger_at(tmp_path) as ledger:
-        assert ledger.get(row().id) == row()
-        assert ledger.page(RunFilter(), limit=10) == [row()]
-        assert ledger.get("") is None
-        assert ledger.get("0" * 24) is None
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row()])
+        assert run_history.get(row().id) == row()
+        assert run_history.page(RunFilter(job_id="j1"), limit=10) == [row()]
+        await run_history.flush()
+        assert run_history.get(row().id) == row()
+    async with run_history_at(tmp_path) as run_history:
+        assert run_history.get(row().id) == row()
+        assert run_history.page(RunFilter(), limit=10) == [row()]
+        assert run_history.get("") is None
+        assert run_history.get("0" * 24) is None
 
 
 async def test_a_page_is_newest_first_and_the_next_one_continues_below_it(tmp_path):
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(minute) for minute in range(25)])
-        await ledger.flush()
-        ledger.put([row(minute) for minute in range(25, 30)])
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row(minute) for minute in range(25)])
+        await run_history.flush()
+        run_history.put([row(minute) for minute in range(25, 30)])
         minutes = []
         before = ""
-        while page := ledger.page(RunFilter(job_id="j1"), limit=7, before=before):
+        while page := run_history.page(RunFilter(job_id="j1"), limit=7, before=before):
             minutes += [(run.nominal_time - START) // timedelta(minutes=1) for run in page]
             before = page[-1].id
         assert minutes == list(range(29, -1, -1))
 
 
 async def test_a_run_found_to_be_lost_and_then_to_have_failed_is_listed_once(tmp_path):
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(state="lost", reason="node_down")])
-        await ledger.flush()
-        ledger.put([row(state="failed")])
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row(state="lost", reason="node_down")])
+        await run_history.flush()
+        run_history.put([row(state="failed")])
         for _ in range(2):
-            assert ledger.page(RunFilter(state="lost"), limit=9) == []
-            assert ledger.page(RunFilter(reason="node_down"), limit=9) == []
-            assert ledger.page(RunFilter(state="failed"), limit=9) == [row(state="failed")]
-            await ledger.flush()
+            assert run_history.page(RunFilter(state="lost"), limit=9) == []
+            assert run_history.page(RunFilter(reason="node_down"), limit=9) == []
+            assert run_history.page(RunFilter(state="failed"), limit=9) == [row(state="failed")]
+            await run_history.flush()
 
 
 async def test_a_period_includes_its_start_and_excludes_its_end(tmp_path):
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(minute) for minute in range(5)])
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row(minute) for minute in range(5)])
         for _ in range(2):
             where = RunFilter(
                 since=START + timedelta(minutes=1), until=START + timedelta(minutes=3)
             )
-            assert ledger.page(where, limit=9) == [row(2), row(1)]
-            await ledger.flush()
+            assert run_history.page(where, limit=9) == [row(2), row(1)]
+            await run_history.flush()
         just_after = RunFilter(since=START + timedelta(minutes=4, microseconds=1))
-        assert ledger.page(just_after, limit=9) == []
+        assert run_history.page(just_after, limit=9) == []
         last = RunFilter(until=datetime.max.replace(tzinfo=UTC))
-        assert len(ledger.page(last, limit=9)) == 5
+        assert len(run_history.page(last, limit=9)) == 5
 
 
 async def test_a_value_too_long_for_a_key_is_found_all_the_same(tmp_path):
     long = row(node="ä" * 128 + "x" * 400)
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([long, row(1)])
-        await ledger.flush()
-        assert ledger.page(RunFilter(node=long.node), limit=9) == [long]
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([long, row(1)])
+        await run_history.flush()
+        assert run_history.page(RunFilter(node=long.node), limit=9) == [long]
 
 
 async def test_two_filters_that_never_agree_end_in_bounded_cost(tmp_path, monkeypatch):
     monkeypatch.setattr("croncord.logs.history.query.STEPS_MAX", 20)
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(m, node=f"n{m % 2}", job=f"j{m % 2}") for m in range(100)])
-        await ledger.flush()
-        assert ledger.page(RunFilter(node="n0", job_id="j1"), limit=9) == []
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row(m, node=f"n{m % 2}", job=f"j{m % 2}") for m in range(100)])
+        await run_history.flush()
+        assert run_history.page(RunFilter(node="n0", job_id="j1"), limit=9) == []
 
 
 async def test_skipped_runs_without_skipped_runs_are_none_before_and_after_the_disk(tmp_path):
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(state="skipped", reason="overlap")])
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row(state="skipped", reason="overlap")])
         for _ in range(2):
-            assert ledger.page(RunFilter(state="skipped", skipped=False), limit=9) == []
-            await ledger.flush()
+            assert run_history.page(RunFilter(state="skipped", skipped=False), limit=9) == []
+            await run_history.flush()
 
 
 rows = st.builds(
@@ -178,19 +178,19 @@ def expected(model, where, limit, before):
 def test_whatever_is_put_pages_equal_a_filtered_sorted_list(tmp_path_factory, steps, limit, data):
     async def play():
         model = {}
-        async with ledger_at(tmp_path_factory.mktemp("ledger")) as ledger:
+        async with run_history_at(tmp_path_factory.mktemp("ledger")) as run_history:
             for step in steps:
                 if step == "flush":
-                    await ledger.flush()
+                    await run_history.flush()
                 elif isinstance(step, RunFilter):
                     before = data.draw(st.sampled_from(["", *model]))
-                    page = ledger.page(step, limit=limit, before=before)
+                    page = run_history.page(step, limit=limit, before=before)
                     assert page == expected(model, step, limit, before)
                 else:
-                    ledger.put(step)
+                    run_history.put(step)
                     model |= {run.id: run for run in step}
-            await ledger.flush()
-            assert ledger.page(RunFilter(), limit=100) == expected(model, RunFilter(), 100, "")
+            await run_history.flush()
+            assert run_history.page(RunFilter(), limit=100) == expected(model, RunFilter(), 100, "")
 
     asyncio.run(play())
 
@@ -207,65 +207,65 @@ async def test_the_failed_runs_of_a_job_that_rarely_fails_are_found_without_read
     rows += [row(n, job="j2", state="failed") for n in range(300)]
     seeks = []
     below = Reading.below
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put(rows)
-        await ledger.flush()
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put(rows)
+        await run_history.flush()
         monkeypatch.setattr(Reading, "below", lambda *args: seeks.append(1) or below(*args))
-        found = ledger.page(RunFilter(job_id="j1", state="failed"), limit=100)
+        found = run_history.page(RunFilter(job_id="j1", state="failed"), limit=100)
     assert found == [rows[101], rows[100]]
     assert len(seeks) <= 4
 
 
 async def test_a_run_history_of_an_older_version_gets_its_missing_index_when_it_is_opened(tmp_path):
     rows = [row(minute) for minute in range(30)]
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put(rows)
-        await ledger.flush()
-        with ledger._store.write() as writing:
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put(rows)
+        await run_history.flush()
+        with run_history._store.write() as writing:
             writing.delete_prefix(PAIR, b"")
-    async with ledger_at(tmp_path) as ledger:
-        found = ledger.page(RunFilter(job_id="j1", state="succeeded"), limit=100)
+    async with run_history_at(tmp_path) as run_history:
+        found = run_history.page(RunFilter(job_id="j1", state="succeeded"), limit=100)
     assert found == rows[::-1]
 
 
 async def test_unchanged_days_are_counted_once_while_stored_counts_are_missing(tmp_path):
     counted = []
-    async with ledger_at(tmp_path) as ledger:
-        ledger._stored_digests = lambda _read: None
-        ledger.put([row(minute) for minute in (0, 1, 3 * 1440)])
-        await ledger.flush()
-        first = await ledger.days()
+    async with run_history_at(tmp_path) as run_history:
+        run_history._stored_digests = lambda _read: None
+        run_history.put([row(minute) for minute in (0, 1, 3 * 1440)])
+        await run_history.flush()
+        first = await run_history.days()
         assert sorted(count for count, _ in first.values()) == [1, 2]
-        count = ledger._count
-        ledger._count = lambda day: counted.append(day) or count(day)
-        assert await ledger.days() == first
+        count = run_history._count
+        run_history._count = lambda day: counted.append(day) or count(day)
+        assert await run_history.days() == first
         assert counted == []
-        ledger.put([row(2)])
-        await ledger.flush()
-        second = await ledger.days()
+        run_history.put([row(2)])
+        await run_history.flush()
+        second = await run_history.days()
         assert len(counted) == 1
         assert second[counted[0]][0] == 3
-        await ledger.delete([row(2).id])
-        assert await ledger.days() == first
+        await run_history.delete([row(2).id])
+        assert await run_history.days() == first
 
 
 @pytest.mark.full
 async def test_the_records_of_a_job_are_the_same_while_its_revision_is(tmp_path):
     rng, seen = random.Random(1), {}
-    async with ledger_at(tmp_path) as ledger:
+    async with run_history_at(tmp_path) as run_history:
         for _ in range(600):
             job, asked = rng.choices(["j1", "j2", "j3"], [5, 5, 1], k=2)
             changed = row(rng.randrange(12), job=job, state=rng.choice(["lost", "succeeded"]))
             if rng.random() < 0.25:
                 others = [row(100 + it).id for it in range(rng.choice([0, 0, 0, 300]))]
-                await ledger.delete([changed.id, *others])
+                await run_history.delete([changed.id, *others])
             else:
-                ledger.put([changed])
+                run_history.put([changed])
             for job_id in (asked, ""):
-                page = ledger.page(RunFilter(job_id=job_id), limit=50)
-                assert seen.setdefault((job_id, ledger.revision(job_id)), page) == page
-            assert ledger.newest(asked, 3) == [
-                summary_of(run) for run in ledger.page(RunFilter(job_id=asked), limit=3)
+                page = run_history.page(RunFilter(job_id=job_id), limit=50)
+                assert seen.setdefault((job_id, run_history.revision(job_id)), page) == page
+            assert run_history.newest(asked, 3) == [
+                summary_of(run) for run in run_history.page(RunFilter(job_id=asked), limit=3)
             ]
     assert sum(bool(job_id) for job_id, _ in seen) < 550, "other jobs' changes keep the revision"
 
@@ -273,28 +273,28 @@ async def test_the_records_of_a_job_are_the_same_while_its_revision_is(tmp_path)
 async def test_records_share_a_commit_and_only_other_nodes_force_it(tmp_path, monkeypatch):
     monkeypatch.setattr(RunHistoryStore, "SPACING_SECONDS", 3600)
     rows = [row(minute) for minute in range(10)]
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put(rows[:1])
-        await ledger.flush()
-        before = ledger.changes.end().transaction
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put(rows[:1])
+        await run_history.flush()
+        before = run_history.changes.end().transaction
         for run in rows[1:]:
-            ledger.put([run])
-            assert await ledger.paced_page(RunFilter(job_id="j1"), limit=1) == [run]
-        assert ledger.get_many([run.id for run in (*rows, row(99))]) == [*rows, None]
-        totals = await ledger.totals.by_job(START, START + timedelta(hours=1))
+            run_history.put([run])
+            assert await run_history.paced_page(RunFilter(job_id="j1"), limit=1) == [run]
+        assert run_history.get_many([run.id for run in (*rows, row(99))]) == [*rows, None]
+        totals = await run_history.totals.by_job(START, START + timedelta(hours=1))
         assert sum(totals["j1"].states.values()) == 10
-        assert ledger.changes.end().transaction == before
-        assert (await ledger.days())["20260501"][0] == 10
-        assert await ledger.rows_from("0", "~") == rows
-        assert ledger.changes.end().transaction == before + 1
+        assert run_history.changes.end().transaction == before
+        assert (await run_history.days())["20260501"][0] == 10
+        assert await run_history.rows_from("0", "~") == rows
+        assert run_history.changes.end().transaction == before + 1
 
 
 async def test_a_full_batch_does_not_wait_in_memory(tmp_path, monkeypatch):
     monkeypatch.setattr(RunHistoryStore, "SPACING_SECONDS", 3600)
     monkeypatch.setattr(day_store, "BATCH_RECORDS", 3)
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row()])
-        await ledger.flush()
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row()])
+        await run_history.flush()
         for minute in (1, 2, 3):
-            ledger.put([row(minute)])
-        await eventually(lambda: len(ledger.rows(b"", b"~", 10)) == 4)
+            run_history.put([row(minute)])
+        await eventually(lambda: len(run_history.rows(b"", b"~", 10)) == 4)

@@ -9,7 +9,7 @@ import pytest
 from croncord.logs.history import query
 from croncord.logs.store import READERS_MAX, Reading
 from croncord.protocol.ports import RunFilter
-from tests.unit.logs.history.test_run_history import START, expected, ledger_at, row
+from tests.unit.logs.history.test_run_history import START, expected, row, run_history_at
 
 JOBS = [f"j{number}" for number in range(500)]
 TEAM = frozenset(JOBS[::5])
@@ -49,19 +49,19 @@ def random_filter(rng, jobs):
 async def test_pages_equal_a_filtered_list(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(query, "STEPS_AT_ONCE", 7)
     rng, jobs, model = random.Random(seed), JOBS[:60], {}
-    async with ledger_at(tmp_path) as ledger:
+    async with run_history_at(tmp_path) as run_history:
         for count in (600, 30):
-            await ledger.flush()
+            await run_history.flush()
             records = [random_record(rng, jobs) for _ in range(count)]
-            ledger.put(records)
+            run_history.put(records)
             model |= {run.id: run for run in records}
         for _ in range(150):
             where, limit = random_filter(rng, jobs), rng.choice([1, 5, 30, 1000])
             before = rng.choice(["", rng.choice(list(model))])
             own = {key: run for key, run in model.items() if run.job_id in where.job_ids}
             wanted = expected(own, where, limit, before)
-            assert ledger.page(where, limit=limit, before=before) == wanted
-            assert await ledger.paced_page(where, limit=limit, before=before) == wanted
+            assert run_history.page(where, limit=limit, before=before) == wanted
+            assert await run_history.paced_page(where, limit=limit, before=before) == wanted
 
 
 @pytest.fixture
@@ -102,11 +102,13 @@ async def test_page_costs_the_cheaper_of_scan_and_merge(
     tmp_path, lookups, history, where, count, most
 ):
     fields = ((minute, job, history(minute, job)) for minute in range(6) for job in JOBS)
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(minute, job=job, **it) for minute, job, it in fields if it is not None])
-        await ledger.flush()
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put(
+            [row(minute, job=job, **it) for minute, job, it in fields if it is not None]
+        )
+        await run_history.flush()
         lookups.clear()
-        assert len(ledger.page(where, limit=10)) == count
+        assert len(run_history.page(where, limit=10)) == count
     assert len(lookups) <= most
 
 
@@ -119,21 +121,23 @@ async def test_long_query_has_a_checkpoint_after_each_batch(tmp_path, lookups, m
         lookups.clear()
 
     monkeypatch.setattr("croncord.logs.history.run_history.checkpoint", checkpoint)
-    async with ledger_at(tmp_path) as ledger:
+    async with run_history_at(tmp_path) as run_history:
         nodes = {job: "ours" if job in TEAM else "theirs" for job in JOBS}
-        ledger.put([row(minute, job=job, node=nodes[job]) for minute in range(6) for job in JOBS])
-        await ledger.flush()
-        assert await ledger.paced_page(RunFilter(job_ids=TEAM, node="theirs"), limit=10) == []
+        run_history.put(
+            [row(minute, job=job, node=nodes[job]) for minute in range(6) for job in JOBS]
+        )
+        await run_history.flush()
+        assert await run_history.paced_page(RunFilter(job_ids=TEAM, node="theirs"), limit=10) == []
     assert max(between) < 2 * query.STEPS_AT_ONCE < sum(between)
 
 
 async def test_pages_free_their_reader_slots_without_a_garbage_collection(tmp_path):
-    async with ledger_at(tmp_path) as ledger:
-        ledger.put([row(minute, job=JOBS[0]) for minute in range(3)])
-        await ledger.flush()
+    async with run_history_at(tmp_path) as run_history:
+        run_history.put([row(minute, job=JOBS[0]) for minute in range(3)])
+        await run_history.flush()
         gc.disable()
         try:
             for where in [RunFilter(), RunFilter(job_ids=TEAM)] * (READERS_MAX + 1):
-                assert len(ledger.page(where, limit=1)) == 1
+                assert len(run_history.page(where, limit=1)) == 1
         finally:
             gc.enable()

@@ -68,7 +68,7 @@ class Node(Member):
         keeper = RequiredCopies(
             name=self.name,
             replica=self.agreed,
-            ledger=self.agreed,
+            run_history=self.agreed,
             follower=self.replicator,
             held=self.store.local,
         )

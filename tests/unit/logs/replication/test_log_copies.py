@@ -65,7 +65,9 @@ class Node:
         self.asked = {}
         self.starts_in = {}
         self.given_up = False
-        self.keeper = RequiredCopies(name=name, replica=self, ledger=self, follower=self, held=self)
+        self.keeper = RequiredCopies(
+            name=name, replica=self, run_history=self, follower=self, held=self
+        )
 
     def get(self, run_id):
         return next(run for run in self.rows if run.id == run_id)

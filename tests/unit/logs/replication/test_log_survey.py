@@ -49,8 +49,8 @@ class Surveyor(Member):
     async def start(self):
         await super().start()
         site, local = self.site, self.store.local
-        self.ledger = await RunHistoryStore.start(site.root / f"{self.name}-ledger")
-        common = {"name": self.name, "replica": site, "ledger": self.ledger}
+        self.run_history = await RunHistoryStore.start(site.root / f"{self.name}-ledger")
+        common = {"name": self.name, "replica": site, "run_history": self.run_history}
         self.keeper = keeper = RequiredCopies(**common, follower=self.replicator, held=local)
         keeper.start()
         needs = keeper.needs
@@ -73,12 +73,12 @@ class Surveyor(Member):
         return self
 
     async def stop(self):
-        await self.ledger.stop()
+        await self.run_history.stop()
         await super().stop()
 
     async def record(self, runs):
-        self.ledger.put(runs)
-        await self.ledger.flush()
+        self.run_history.put(runs)
+        await self.run_history.flush()
 
     async def settle(self):
         await self.survey.catch_up()
@@ -172,14 +172,14 @@ async def test_an_interrupted_scan_resumes(site, monkeypatch):
     n3 = site.n3
     await n3.record(await site.ran(30, on=[n3]))
     monkeypatch.setattr(survey, "PASS_SECONDS", 0)
-    page = n3.ledger.page
+    page = n3.run_history.page
 
     def crash_halfway(*args, **options):
         if len(n3.checked) > 20:
             raise InterruptedError
         return page(*args, **options)
 
-    monkeypatch.setattr(n3.ledger, "page", crash_halfway)
+    monkeypatch.setattr(n3.run_history, "page", crash_halfway)
     with pytest.raises(InterruptedError):
         await n3.survey.catch_up()
     await n3.restart()
@@ -188,7 +188,7 @@ async def test_an_interrupted_scan_resumes(site, monkeypatch):
 
 
 async def write_as_older_release(member, runs):
-    with member.ledger._store.write() as writing:
+    with member.run_history._store.write() as writing:
         for run in runs:
             writing.put(ROWS, run.id.encode(), pack_run(run))
 
@@ -215,7 +215,7 @@ async def test_random_histories_end_with_every_log_that_a_full_scan_would_find(s
                 if event == "restore" and saved.exists():
                     shutil.copytree(saved, directory)
             await n3.start()
-            await n3.record([run for run in runs if n3.ledger.get(run.id) is None])
+            await n3.record([run for run in runs if n3.run_history.get(run.id) is None])
     await n3.settle()
     assert [run.id for run in runs if not n3.holds(run)] == []
 
@@ -253,7 +253,7 @@ async def test_logs_that_the_others_deleted_are_given_up_permanently_and_block_n
     await n3.restart()
     await n3.settle()
     assert (n3.checked, site.n1.server.asked, n3.gaps()) == ([], [], {Absence.DELETED: count})
-    await n3.ledger.delete([run.id for run in deleted])
+    await n3.run_history.delete([run.id for run in deleted])
     await n3.settle()
     assert n3.gaps() == {}
 

@@ -39,8 +39,8 @@ async def services(backend):
             at = now.replace(microsecond=0) - timedelta(minutes=age)
             records.append(row(job, at, *rng.choice(ENDS)))
             put_finished(state, records[-1])
-    backend.ledger.put(records)
-    await backend.ledger.flush()
+    backend.run_history.put(records)
+    await backend.run_history.flush()
     return backend.services
 
 

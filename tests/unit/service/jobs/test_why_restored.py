@@ -37,7 +37,7 @@ async def test_a_scheduled_time_in_the_gap_says_that_a_restore_passed_over_it():
         rows_per_job=1000,
     )
     for rows in Restoring(cluster.state, beginning, NoHistory()).steps():
-        cluster.ledger.put(rows)
+        cluster.run_history.put(rows)
     told = await cluster.why(at(120))
     assert told.reason == "restored"
     assert "the old cluster may have run it" in text_of(told)

@@ -36,7 +36,7 @@ async def test_a_job_that_never_ran_has_no_time_of_success(backend):
 async def test_the_last_success_is_reported_after_any_number_of_failures(backend):
     await backend.job()
     run_id = await backend.ran(state="succeeded")
-    ended_at = backend.ledger.get(run_id).finished_at.timestamp()
+    ended_at = backend.run_history.get(run_id).finished_at.timestamp()
     assert (await figures(backend))["last_success_timestamp_seconds", "backup"] == ended_at
     for _ in range(7):
         await backend.ran(state="failed")
@@ -44,7 +44,7 @@ async def test_the_last_success_is_reported_after_any_number_of_failures(backend
     assert told["last_success_timestamp_seconds", "backup"] == ended_at
     assert told["consecutive_failures", "backup"] == 7
     assert told["open_failures", "backup"] == 1
-    again = backend.ledger.get(await backend.ran(state="succeeded")).finished_at.timestamp()
+    again = backend.run_history.get(await backend.ran(state="succeeded")).finished_at.timestamp()
     assert (await figures(backend))["last_success_timestamp_seconds", "backup"] == again
 
 
@@ -55,7 +55,7 @@ async def test_a_success_and_its_failures_between_two_looks_are_not_overlooked(b
     run_id = await backend.ran(state="succeeded")
     for _ in range(6):
         await backend.ran(state="failed")
-    ended_at = backend.ledger.get(run_id).finished_at.timestamp()
+    ended_at = backend.run_history.get(run_id).finished_at.timestamp()
     assert (await figures(backend))["last_success_timestamp_seconds", "backup"] == ended_at
 
 
@@ -68,9 +68,9 @@ async def test_a_scrape_reads_only_the_jobs_that_have_changed(backend, monkeypat
     backend.replica.state.results.clear()  # as after an upgrade
     assert sum("last_success_timestamp_seconds" in name for name, _ in await figures(backend)) == 2
     await backend.ran("two", state="failed")
-    asked, page = [], backend.ledger.page
+    asked, page = [], backend.run_history.page
     monkeypatch.setattr(
-        backend.ledger, "page", lambda it, **more: asked.append(it) or page(it, **more)
+        backend.run_history, "page", lambda it, **more: asked.append(it) or page(it, **more)
     )
     assert (await figures(backend))["consecutive_failures", "two"] == 6
     assert [it.job_id for it in asked] == [backend.replica.state.job_named("two").id]

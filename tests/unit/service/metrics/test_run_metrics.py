@@ -42,7 +42,7 @@ async def test_ends_are_counted_by_state_reason_and_trigger(backend):
 
 async def test_a_record_whose_log_is_committed_later_is_not_counted_twice(backend):
     await backend.job()
-    row = backend.ledger.get(await backend.ran())
+    row = backend.run_history.get(await backend.ran())
     tally = backend.services.metrics._tally
     tally._applied(9, CloseLogs(at=backend.clock.now(), closures=()), Outcome(rows=(row,)))
     assert await counts(backend, "croncord_runs_ended_total") == {("succeeded",): 1}
@@ -50,7 +50,7 @@ async def test_a_record_whose_log_is_committed_later_is_not_counted_twice(backen
 
 async def test_lateness_counts_for_scheduled_runs_and_duration_for_all(backend):
     await backend.job()
-    row = backend.ledger.get(await backend.ran())
+    row = backend.run_history.get(await backend.ran())
     tally = backend.services.metrics._tally
     assert await bucket(backend, "croncord_run_start_lateness_seconds", "+Inf") == 0, (
         "it was manual"

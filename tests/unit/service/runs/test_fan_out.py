@@ -11,7 +11,7 @@ from croncord.domain.runs.annotations import MessageReader
 from croncord.errors import Conflict, Invalid
 from croncord.features.backfills.service import BackfillService
 from croncord.service import Caller
-from croncord.state.groups.handover import HANDOVERS
+from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.runs import starting
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.workflows.upstream_runs import upstream_ids
@@ -216,7 +216,7 @@ async def test_a_continued_group_passes_on_items_and_outputs_of_all_members(back
     ended = await backend.end_all()
     await repeat(backend, "rerun", ended[0].id)
     assert [upstream_ids(run) for run in (*ended, *backend.running())] == [(a, b)] * 3
-    assert not HANDOVERS.of(backend.state)
+    assert not FAN_OUT_DATA.of(backend.state)
 
 
 @pytest.mark.parametrize(("count", "message"), [(501, "more than 1000 items"), (2, "combines")])

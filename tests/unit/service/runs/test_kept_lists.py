@@ -23,7 +23,7 @@ async def test_a_teams_list_is_read_again_only_after_a_run_of_that_team():
             await finish_a_run(backend, team)
         await backend.services.runs.list(RED, RunsQuery())
         with mock.patch.object(
-            backend.ledger, "paced_page", wraps=backend.ledger.paced_page
+            backend.run_history, "paced_page", wraps=backend.run_history.paced_page
         ) as read:
             for team, shown in (("blue", ["red"]), ("red", ["red", "red"])):
                 await finish_a_run(backend, team)

@@ -373,7 +373,7 @@ async def test_a_node_with_an_outdated_history_cannot_continue_a_group_again(bac
     assert len(await backend.end_all()) == 2
     for module in (reruns, workflow_records):
         monkeypatch.setattr(
-            module, "workflow_runs", lambda *_: [backend.ledger.get(it.id) for it in failed]
+            module, "workflow_runs", lambda *_: [backend.run_history.get(it.id) for it in failed]
         )
     backend.services.cache.clear()
     with pytest.raises(Conflict, match="just been continued"):
@@ -447,7 +447,7 @@ async def test_an_entry_says_when_its_inputs_are_gone(backend, monkeypatch):
     for _ in range(5):
         await ran(backend, "succeeded")
     assert [it.cannot_rerun for it in await failures(backend)] == [""]
-    monkeypatch.setattr(backend.ledger, "get", lambda _run_id: None)
+    monkeypatch.setattr(backend.run_history, "get", lambda _run_id: None)
     (failure,) = await failures(backend)
     assert failure.work == f"business date {LAST_WEEK}"
     assert await rerun(backend, job="load") == [failure.cannot_rerun] != [""]

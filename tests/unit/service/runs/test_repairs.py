@@ -100,7 +100,7 @@ async def test_a_failure_is_rerun_after_the_record_of_its_killed_retry_has_expir
     while backend.state.run(killed.id):
         await backend.start("load")
         await backend.end("load")
-    await backend.ledger.delete([killed.id])
+    await backend.run_history.delete([killed.id])
     assert await repair(backend) == ["load"]
     assert not backend.state.failures
 
@@ -301,7 +301,7 @@ async def test_a_job_that_became_a_join_keeps_its_record_for_a_loss(backend):
     await backend.finish(lost, node="n2")
     await backend.wait(1)
     await backend.end_all()
-    assert backend.ledger.get(first.id).state == "failed"
+    assert backend.run_history.get(first.id).state == "failed"
 
 
 async def test_a_workflow_is_incomplete_until_an_unsuccessful_rerun_is_acknowledged(backend):
@@ -359,7 +359,7 @@ async def test_a_backfill_keeps_its_repaired_result_when_records_expire(backend,
     await backend.end_all()
     assert await backfills(backend) == [("succeeded", 2, 0, 0)]
     await BackfillRecorder(backend.services).run_once()
-    await backend.ledger.delete([it.id for it in backend.runs("load")[deleted]])
+    await backend.run_history.delete([it.id for it in backend.runs("load")[deleted]])
     assert await backfills(backend) == [("succeeded", 2, 0, 0)]
 
 
@@ -381,7 +381,7 @@ async def test_a_backfill_without_steps_does_not_complete_one_with_steps(backend
     await recorder.run_once()
     await backfill(backend, "succeeded", "succeeded", job="extract")
     await recorder.run_once()
-    await backend.ledger.delete([it.id for it in backend.runs("extract")])
+    await backend.run_history.delete([it.id for it in backend.runs("extract")])
     assert (await backfills(backend, "extract"))[0] == ("incomplete", 2, 0, 2)
 
 
@@ -390,7 +390,10 @@ async def test_a_second_backfill_with_nothing_to_do_repairs_nothing(backend, sha
     await backend.job("load", schedule="@daily", **IDLE, **shape)
     failed, _ = await backfill(backend, "failed", "succeeded")
     repeated = await backfill(backend, "nothing", "nothing")
-    assert [backend.ledger.get(it.id).reason for it in repeated] == ["warning", "nothing_to_do"]
+    assert [backend.run_history.get(it.id).reason for it in repeated] == [
+        "warning",
+        "nothing_to_do",
+    ]
     assert [it.run.id for it in backend.state.failures.values()] == [failed.id]
     assert await backfills(backend) == [("failed", 1, 1, 0)] * 2
     assert await repair(backend) == ["load"]
@@ -403,7 +406,7 @@ async def test_a_run_for_a_failed_date_with_nothing_to_do_repairs_nothing(backen
     for run, reason in (done, "nothing_to_do"), (failed, "warning"):
         await backend.start("load", business_date=str(run.business_date))
         idle = await end(backend, "load", "nothing")
-        assert backend.ledger.get(idle.id).reason == reason
+        assert backend.run_history.get(idle.id).reason == reason
         assert await backfills(backend) == [("failed", 1, 1, 0)]
 
 
@@ -502,7 +505,7 @@ async def expire(backend, *jobs):
     """Delete the records that no open failure keeps."""
     await BackfillRecorder(backend.services).run_once()
     ids = (it.id for job in jobs for it in backend.runs(job))
-    await backend.ledger.delete([it for it in ids if not backend.state.failures.of_run(it)])
+    await backend.run_history.delete([it for it in ids if not backend.state.failures.of_run(it)])
 
 
 @pytest.mark.parametrize("has_steps", [False, True])

@@ -177,8 +177,8 @@ async def test_a_step_whose_record_was_deleted_counts_unless_its_dependency_is_n
     run = await backend.start("first")
     await backend.end("first")
     failed = await backend.end("second", "failed")
-    await backend.ledger.flush()
-    await backend.ledger.delete([failed.id])
+    await backend.run_history.flush()
+    await backend.run_history.delete([failed.id])
     await backend.wait(60)
     await backend.services.jobs.patch(ADMIN, "second", {"owner": "ops"})
     await backend.services.jobs.patch(ADMIN, "third", {"after": after("first")})
@@ -280,7 +280,7 @@ async def test_a_join_does_not_start_without_the_node_whose_run_was_skipped(back
     await backend.services.reruns.resume(ADMIN, skipped.id)
     await backend.schedule()
     merge = (await backend.end_all())[-1]
-    assert [backend.ledger.get(it).node for it in merge.joined] == ["n1", "n2", "n3"]
+    assert [backend.run_history.get(it).node for it in merge.joined] == ["n1", "n2", "n3"]
 
 
 async def test_a_skipped_step_stops_counting_when_its_reruns_on_all_nodes_succeed(backend):
@@ -302,7 +302,7 @@ async def test_each_node_continues_with_its_own_next_step(backend):
     await backend.job("install", target=EVERY_NODE, after=after("fetch"))
     run = await backend.start("fetch")
     await backend.end_all()
-    pairs = [(backend.ledger.get(it.upstream).node, it.node) for it in backend.runs("install")]
+    pairs = [(backend.run_history.get(it.upstream).node, it.node) for it in backend.runs("install")]
     assert sorted(pairs) == [(node, node) for node in ("n1", "n2", "n3")]
     assert (await backend.outcome(run))[0] == "succeeded"
 

@@ -56,7 +56,7 @@ def test_alerts_for_three_dropped_runs_and_again_after_a_success(trigger, state,
         assert (job.id in cluster.state.watches) == bool(alerts)
         cluster.record(job, "succeeded")
     assert cluster.kinds() == (["missed"] * alerts + ["recovery"] if alerts else []) * 2
-    assert all((it.state, it.reason) == (state, reason) for it in cluster.notices("missed"))
+    assert all((it.state, it.reason) == (state, reason) for it in cluster.notifications("missed"))
     assert job.id not in cluster.state.watches
 
 
@@ -85,7 +85,7 @@ def test_overlapping_scheduled_runs_alert_once_when_the_active_run_is_an_hour_ol
     cluster.run_until(at(3 * 3600))
     assert cluster.timeline() == [(80, "missed")]
     assert cluster.state.watches[job.id].trouble == {"": "missed"}
-    said = text(cluster.notices()[0])
+    said = text(cluster.notifications()[0])
     assert "a scheduled run of sync was skipped because another run of the job was still" in said
     assert "Further skips like this one are not reported" in said
     cluster.complete(job)
@@ -116,7 +116,7 @@ def test_runs_that_are_dropped_after_the_first_delivery_share_a_second_one():
     cluster.do(RecordDeliveries(at=NOON, term=cluster.term, results=results))
     for _ in range(50):
         cluster.record(job, "skipped", Reason.QUEUE_FULL)
-    assert [it.more for it in cluster.notices()] == [49]
+    assert [it.more for it in cluster.notifications()] == [49]
 
 
 def test_an_alert_after_a_recovery_is_delivered_after_it():

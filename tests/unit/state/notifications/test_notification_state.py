@@ -60,9 +60,13 @@ def test_a_failure_and_its_recovery_are_sent_to_every_channel_of_the_job():
     job = cluster.add_job("job", "@manual")
     run = ends(cluster, job, "failed", excerpt="no space left")
     assert told(cluster) == [("failure", "ops"), ("failure", "mail")]
-    notice = waiting(cluster)[0].notice
-    assert (notice.run_id, notice.exit_code, notice.excerpt) == (run.id, 1, "no space left")
-    assert notice.failures == 1
+    notification = waiting(cluster)[0].notice
+    assert (notification.run_id, notification.exit_code, notification.excerpt) == (
+        run.id,
+        1,
+        "no space left",
+    )
+    assert notification.failures == 1
     ends(cluster, job, "succeeded", key="again")
     ends(cluster, job, "succeeded", key="and again")
     assert told(cluster)[2:] == [("recovery", "ops"), ("recovery", "mail")]

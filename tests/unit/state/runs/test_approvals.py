@@ -165,13 +165,13 @@ def test_the_channels_of_the_job_are_notified_once(muted):
     target = Target(every_node=True)
     job = cluster.add_job("job", "@manual", approver="operator", notify=notify, target=target)
     run = cluster.trigger(job, environment={"CUSTOMER": "4711"})
-    notices = [each.notice for each in cluster.state.deliveries.values()]
+    notifications = [each.notice for each in cluster.state.deliveries.values()]
     if muted:
-        assert not notices
+        assert not notifications
     else:
-        (notice,) = notices
-        assert (notice.kind, notice.run_id) == ("approval", run.id)
-        assert notice.detail == (
+        (notification,) = notifications
+        assert (notification.kind, notification.run_id) == ("approval", run.id)
+        assert notification.detail == (
             "user:ada requested this run. The request expires at 2026-11-25 12:00 UTC.\n"
             'CUSTOMER="4711"'
         )

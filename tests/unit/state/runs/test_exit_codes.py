@@ -200,7 +200,7 @@ def test_warning_replaces_the_success_notification_but_not_the_recovery():
         "sync succeeded with a warning",
         "sync had nothing to do",
     ]
-    assert jobs.notices("warning")[1].detail == "disk at 91%"
+    assert jobs.notifications("warning")[1].detail == "disk at 91%"
 
 
 def test_nothing_to_do_neither_prevents_nor_ends_a_missed_run_alert():

@@ -32,7 +32,7 @@ def test_two_assignments_of_one_job_both_take_effect_only_if_it_may_overlap(over
     first, second = (cluster.trigger(job, key=key) for key in "ab")
     assert assign(cluster, first, "n2") == (first.id,)
     assert assign(cluster, second, "n3") == (second.id,) * (in_hand - 1)
-    assert sum(run.is_active for run in cluster.open_runs()) == in_hand
+    assert sum(run.has_node for run in cluster.open_runs()) == in_hand
     assert assign(cluster, first, "n3") == (first.id,), "it is not in its own way"
 
 
@@ -44,7 +44,7 @@ def test_runs_on_every_node_overlap_on_their_own_node_only():
     runs = cluster.open_runs()
     for run in runs:
         assign(cluster, run, run.target)
-    in_hand = [run.target for run in cluster.open_runs() if run.is_active]
+    in_hand = [run.target for run in cluster.open_runs() if run.has_node]
     assert len(runs) == 2 * len(in_hand)
     assert set(in_hand) == {run.target for run in runs}
 
@@ -101,4 +101,4 @@ def test_a_scheduled_run_decided_for_a_node_waits_when_another_run_turns_out_to_
     cluster.now = tick
     cluster.finish(*cluster.claim_all())
     cluster.decide()
-    assert cluster.state.open_runs[waits.id].is_active
+    assert cluster.state.open_runs[waits.id].has_node

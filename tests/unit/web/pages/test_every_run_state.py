@@ -84,7 +84,7 @@ async def test_no_run_record_breaks_a_page(page_client, state, fill, capsys):
     rows = [fill(row) for row in bare_rows(job, state, backend.clock.now())]
     for row in rows:
         put_finished(backend.replica.state, row)
-    backend.ledger.put(rows)
+    backend.run_history.put(rows)
     runs = [f"/runs/{row.id}" for row in rows]
     for path in [*PAGES, *runs]:
         check_html(await page_client.text(path))

@@ -279,7 +279,7 @@ async def test_every_failure_is_reachable_and_its_record_is_read_once(page_clien
         runs.update(re.findall(r'href="/runs/(\w+)"', page))
         todo += map(html.unescape, re.findall(r'rel="next" href="([^"]+)"', page))
     assert len(runs) == 67
-    with mock.patch.object(backend.ledger, "get") as get:
+    with mock.patch.object(backend.run_history, "get") as get:
         await groups(backend)
     get.assert_not_called()
 

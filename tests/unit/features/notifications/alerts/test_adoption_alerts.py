@@ -25,11 +25,11 @@ def test_a_conflict_sends_one_alert_and_one_recovery_whatever_events_the_job_wan
     change(cluster, **CONFLICT)
     change(cluster, alert="cron runs the entry in another file")
     change(cluster, **NO_ALERT)
-    assert [text(it) for it in cluster.notices()] == [
+    assert [text(it) for it in cluster.notifications()] == [
         "CronCord: job is in conflict with cron or systemd on n1.\nCron runs the entry again.",
         "CronCord: job is no longer in conflict with cron or systemd on n1.\nThe job owns the entry.",
     ]
-    body = payload("d1", cluster.notices()[0], cluster_id="c1", url=URL)
+    body = payload("d1", cluster.notifications()[0], cluster_id="c1", url=URL)
     assert (body["event"], body["node"], body["run"]) == ("adoption_problem", "n1", None)
     assert (body["job"]["name"], body["link"]) == ("job", f"{URL}/jobs/id-job")
 
@@ -52,7 +52,7 @@ def test_the_recovery_of_an_unfinished_handover_says_how_it_ended(end, outcome):
         "the handover of job on n1 has not finished",
         "the handover of job on n1 has ended",
     ]
-    assert cluster.notices()[1].detail.startswith(outcome)
+    assert cluster.notifications()[1].detail.startswith(outcome)
 
 
 def test_the_recovery_of_a_deleted_job_reaches_the_channel_that_got_the_alert():
@@ -64,18 +64,18 @@ def test_the_recovery_of_a_deleted_job_reaches_the_channel_that_got_the_alert():
     cluster.do(DeleteJob(at=NOON, job_id=job.id))
     change(cluster, **NO_ALERT)
     assert [it.channel for it in cluster.state.deliveries.values()] == ["shop", "shop"]
-    assert cluster.notices()[1].detail == "the job was deleted"
+    assert cluster.notifications()[1].detail == "the job was deleted"
 
 
 def test_an_entry_without_a_job_alerts_the_default_channels():
     cluster = AlertCluster()
     change(cluster, "unknown", has_job=False, phase="releasing", alert="the node is down")
     assert cluster.headlines() == ["the handover of an entry on n1 has not finished"]
-    assert link_to(URL, cluster.notices()[0]) == f"{URL}/discover?node=n1"
+    assert link_to(URL, cluster.notifications()[0]) == f"{URL}/discover?node=n1"
 
 
 def test_a_muted_job_sends_nothing():
     cluster = AlertCluster()
     cluster.add_job(notify=Notify(muted=True))
     change(cluster, **CONFLICT)
-    assert cluster.notices() == []
+    assert cluster.notifications() == []

@@ -58,7 +58,7 @@ def states(harness):
     return [run.state for run in records(harness)]
 
 
-def notices(harness):
+def notifications(harness):
     return [delivery.notice for delivery in harness.state.deliveries.values()]
 
 
@@ -86,7 +86,7 @@ async def test_a_repeated_check_changes_nothing(harness):
     digest = harness.state.digest()
     await harness.do(command)
     assert harness.state.digest() == digest == through_snapshot(harness.state).digest()
-    assert [it.must_end_by for it in notices(harness)] == [None, NOON + timedelta(seconds=5)]
+    assert [it.must_end_by for it in notifications(harness)] == [None, NOON + timedelta(seconds=5)]
 
 
 async def test_an_alert_links_to_the_job_and_a_success_resolves_it(harness):
@@ -94,7 +94,7 @@ async def test_an_alert_links_to_the_job_and_a_success_resolves_it(harness):
     await ping(harness, "start")
     await check_after(harness, 4)
     run = await ping(harness, "success")
-    alert, recovery = notices(harness)
+    alert, recovery = notifications(harness)
     assert (alert.kind, alert.run_id, recovery.kind) == ("too_long", run.id, "recovery")
     assert link_to("https://cron.example", alert) == f"https://cron.example/jobs/{JOB}"
 
@@ -106,8 +106,8 @@ async def test_the_default_timeout_applies_and_the_notification_has_the_last_mes
     await check_after(harness, DEFAULT_TIMEOUT_SECONDS - 1)
     assert states(harness) == []
     await check_after(harness, 1)
-    (notice,) = notices(harness)
-    assert (notice.kind, notice.state, notice.excerpt) == (
+    (notification,) = notifications(harness)
+    assert (notification.kind, notification.state, notification.excerpt) == (
         "failure",
         "timed_out",
         "copying table 7",
@@ -128,7 +128,7 @@ async def test_a_second_start_does_not_hide_the_first(harness, rids):
     assert second.finished_at - second.started_at == timedelta(seconds=5)
     await check_after(harness, 35)
     assert states(harness) == ["timed_out", "succeeded"]
-    assert [it.kind for it in notices(harness)] == ["failure"]
+    assert [it.kind for it in notifications(harness)] == ["failure"]
 
 
 @pytest.mark.parametrize("rid", ["", "a"])
@@ -142,7 +142,7 @@ async def test_a_late_success_follows_the_timeout_and_starts_downstream_jobs(har
     late = await ping(harness, "success", rid=rid)
     assert states(harness) == ["timed_out", "succeeded"]
     assert late.finished_at - late.started_at == timedelta(seconds=7300)
-    assert [it.kind for it in notices(harness) if it.job == "dump"] == ["failure", "recovery"]
+    assert [it.kind for it in notifications(harness) if it.job == "dump"] == ["failure", "recovery"]
     assert [run.upstream for run in harness.state.runs_of_job("id-load")] == [late.id]
 
 
@@ -162,7 +162,7 @@ async def test_the_state_of_a_ping_url_is_bounded(harness):
         await ping(harness, "start", rid=str(number))
     runs = harness.state.external_runs[URL]
     assert (len(runs.active), len(runs.ended)) == (RUNS_MAX, RUNS_MAX)
-    assert [it.state for it in notices(harness)] == ["timed_out"] * (RUNS_MAX + 5)
+    assert [it.state for it in notifications(harness)] == ["timed_out"] * (RUNS_MAX + 5)
 
 
 @pytest.mark.parametrize(
@@ -175,7 +175,7 @@ async def test_the_runs_of_a_removed_ping_url_are_forgotten(harness, removal):
     await harness.do(removal)
     await check_after(harness, 5)
     assert not harness.state.external_runs
-    assert not notices(harness)
+    assert not notifications(harness)
 
 
 async def test_a_start_below_level_4_is_not_checked_and_keeps_its_duration(harness):

@@ -78,7 +78,7 @@ async def test_a_node_that_stays_down_causes_one_alert_with_its_jobs_and_one_rec
     await cluster.passes(58)
     assert cluster.kinds() == []
     await cluster.passes(6)
-    (alert,) = cluster.notices()
+    (alert,) = cluster.notifications()
     assert text(alert).split("\n") == [
         "CronCord: node n2 is down.",
         "Down since 2026-11-24 12:00:06 UTC.",
@@ -100,7 +100,7 @@ async def test_an_alert_names_a_limited_number_of_jobs():
         cluster.add_job(f"job{number:02}", "@manual", target=Target(nodes=("n2",)))
     cluster.down = {"n2"}
     await cluster.passes(64)
-    assert text(cluster.notices()[0]).endswith("job18, job19 and 2 more.")
+    assert text(cluster.notifications()[0]).endswith("job18, job19 and 2 more.")
 
 
 async def test_removing_the_node_ends_the_alert_and_draining_it_does_not():
@@ -144,7 +144,7 @@ async def test_an_undrained_node_has_a_minute_to_start_and_keeps_its_down_time()
     await cluster.passes(50)
     assert cluster.kinds() == []
     await cluster.passes(10)
-    assert [it.since for it in cluster.notices()] == [NOON + timedelta(seconds=6)]
+    assert [it.since for it in cluster.notifications()] == [NOON + timedelta(seconds=6)]
 
 
 @pytest.mark.heavy
@@ -155,7 +155,7 @@ async def test_fifty_nodes_that_fail_together_cause_one_message():
         await cluster.passes(6)
     await cluster.passes(90)
     assert cluster.headlines() == ["50 nodes are down"]
-    assert "w49" in text(cluster.notices()[0])
+    assert "w49" in text(cluster.notifications()[0])
     for start in range(0, 50, 10):
         cluster.down -= {*cluster.workers[start : start + 10]}
         await cluster.passes(6)

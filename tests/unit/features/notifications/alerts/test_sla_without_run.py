@@ -44,7 +44,7 @@ def test_a_hanging_upstream_step_causes_one_alert_and_a_recovery():
         cluster.wait(1)
         cluster.complete(job)
     assert cluster.timeline() == [(10, "too_long"), (23, "recovery")]
-    assert text(cluster.notices()[0]).splitlines() == [
+    assert text(cluster.notifications()[0]).splitlines() == [
         "CronCord: report missed its deadline of 2026-11-24 12:10:00 UTC.",
         "Scheduled for 2026-11-24 12:00:00 UTC.",
         "The job has not run, because the earlier step extract is still running.",
@@ -66,7 +66,7 @@ def test_a_failure_that_is_not_fixed_causes_an_alert_at_the_deadline(failing, de
     cluster.restart()
     cluster.wait(30)
     assert cluster.timeline() == [(0, "failure"), (10, "too_long")]
-    assert cluster.notices()[1].detail == detail
+    assert cluster.notifications()[1].detail == detail
     assert cluster.state.watches[jobs[2].id].unmet == ()
 
 
@@ -135,7 +135,7 @@ def test_a_failure_handler_has_a_deadline_only_once_it_is_needed():
     cluster.complete(extract)
     cluster.complete(load, RunState.FAILED)
     cluster.wait(1)
-    assert "report" in {it.job for it in cluster.notices("too_long")}
+    assert "report" in {it.job for it in cluster.notifications("too_long")}
 
 
 def test_a_join_misses_its_deadline_while_one_branch_hangs():
@@ -146,7 +146,7 @@ def test_a_join_misses_its_deadline_while_one_branch_hangs():
     cluster.complete(load)
     cluster.wait(20)
     assert deadline_alerts(cluster) == [10]
-    assert "side is still running" in cluster.notices()[0].detail
+    assert "side is still running" in cluster.notifications()[0].detail
 
 
 def test_a_run_without_dependents_sets_no_deadline_for_them():
@@ -208,7 +208,7 @@ def test_the_alert_does_not_name_a_distant_job_of_another_team():
     cluster, extract, *_ = workflow(tags=("billing",))
     cluster.start(extract)
     cluster.wait(10)
-    assert "extract" not in text(cluster.notices()[0])
+    assert "extract" not in text(cluster.notifications()[0])
 
 
 def test_an_upgrade_repeats_no_alert_and_reports_no_old_deadline():
@@ -218,7 +218,7 @@ def test_an_upgrade_repeats_no_alert_and_reports_no_old_deadline():
     cluster.start(extract)
     cluster.start(alone)
     cluster.wait(20)
-    assert [(it.job, it.kind) for it in cluster.notices()] == [("alone", "too_long")]
+    assert [(it.job, it.kind) for it in cluster.notifications()] == [("alone", "too_long")]
     cluster.now += timedelta(days=2)
     cluster.state.level = 4
     cluster.wait(2)

@@ -19,14 +19,16 @@ class Nights:
         self.harness = harness
         self.seat = Seat(harness.replica, "n1")
         self.seat.leads = True
-        self.ledger = RowsInMemory([])
-        harness.replica.subscribe(lambda _index, _command, outcome: self.ledger.put(outcome.rows))
+        self.run_history = RowsInMemory([])
+        harness.replica.subscribe(
+            lambda _index, _command, outcome: self.run_history.put(outcome.rows)
+        )
         self.unusual = self.watch()
 
     def watch(self):
         """Return what looks for unusual runs on a node that begins to."""
         clock = self.harness.clock
-        return UnusualRuns(name="n1", replica=self.seat, clock=clock, ledger=self.ledger)
+        return UnusualRuns(name="n1", replica=self.seat, clock=clock, run_history=self.run_history)
 
     async def pass_days(self, *minutes, name="job"):
         """Run once a day for so long; return what the last run's row says."""
@@ -58,7 +60,7 @@ async def test_a_run_that_ends_far_sooner_is_notified_once_until_a_run_is_normal
     assert not await nights.pass_days(1)
     assert nights.told() == [f"unusual run of job: {said}"]
     row = nights.harness.state.recent["id-job"][-2]
-    assert nights.ledger.get(row.id).unusual == said
+    assert nights.run_history.get(row.id).unusual == said
 
 
 async def test_an_unusually_long_run_is_notified_while_it_is_active(nights):

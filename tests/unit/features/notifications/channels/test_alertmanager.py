@@ -8,7 +8,7 @@ import pytest
 
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
-from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
+from croncord.domain.notifications.model import Delivery, Notification, Notify, NotifySettings
 from croncord.features.notifications.channels.alertmanager import (
     LIFETIME,
     RESEND_SECONDS,
@@ -77,8 +77,8 @@ class Cluster:
 
     async def send(self, kind, *, by=None, key="id", **fields):
         at, state = self.harness.clock.now(), self.harness.state
-        notice = Notice(kind=kind, at=at, **fields)
-        delivery = Delivery(id=key, channel="ops", notice=notice, created_at=at, next_at=at)
+        notification = Notification(kind=kind, at=at, **fields)
+        delivery = Delivery(id=key, channel="ops", notice=notification, created_at=at, next_at=at)
         return await self.nodes[by or self.leader].send(state, state.channels["ops"], delivery)
 
     async def deliver(self):
@@ -259,8 +259,8 @@ async def test_new_tags_replace_the_alert(failing, harness):
 
 
 async def test_a_missed_run_does_not_resolve_a_failure(failing, harness):
-    watch = harness.state.watches["id-job"]
-    harness.state.watches["id-job"] = msgspec.structs.replace(watch, trouble={"": "missed"})
+    alert_state = harness.state.watches["id-job"]
+    harness.state.watches["id-job"] = msgspec.structs.replace(alert_state, trouble={"": "missed"})
     assert await failing.resend() == [FAILED, LATE]
 
 

@@ -12,7 +12,7 @@ from croncord.domain.notifications.model import (
     SMTP_SEAL,
     Channel,
     Delivery,
-    Notice,
+    Notification,
     NotifySettings,
     Smtp,
     SmtpOAuth,
@@ -79,8 +79,8 @@ async def send(senders, server, *, secret=SECRET, to="ops@example.com", **fields
     state = ClusterState()
     state.notify_settings[NOTIFY_KEY] = NotifySettings(smtp=smtp)
     channel = Channel(name="ops", kind="email", shown="", to=(to,), updated_at=NOON, updated_by="")
-    notice = Notice(kind="test", at=NOON)
-    delivery = Delivery(id="d", channel="ops", notice=notice, created_at=NOON, next_at=NOON)
+    notification = Notification(kind="test", at=NOON)
+    delivery = Delivery(id="d", channel="ops", notice=notification, created_at=NOON, next_at=NOON)
     return await senders.send(state, channel, delivery)
 
 

@@ -16,7 +16,7 @@ from croncord.domain.notifications.model import (
     Channel,
     Delivery,
     Heartbeat,
-    Notice,
+    Notification,
     NotifySettings,
     Smtp,
 )
@@ -53,8 +53,10 @@ def delivery(kind="failure", **fields):
         about = {"node": "n1"}
     if kind == "late":
         about = {"job_id": "j1", "job": "backup", "since": NOON - timedelta(hours=1)}
-    notice = Notice(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
-    return Delivery(id=f"id-{kind}", channel="ops", notice=notice, created_at=NOON, next_at=NOON)
+    notification = Notification(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
+    return Delivery(
+        id=f"id-{kind}", channel="ops", notice=notification, created_at=NOON, next_at=NOON
+    )
 
 
 def channel(kind, url="", **fields):

@@ -9,7 +9,7 @@ from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     Channel,
     Delivery,
-    Notice,
+    Notification,
     NotifySettings,
     Outage,
 )
@@ -68,8 +68,10 @@ def delivery(kind="failure", **fields):
     if kind.startswith("adoption_"):
         about = {"job_id": "j1", "job": "nightly_backup", "node": "n1", "adoption": "j1"}
         about |= {"reason": "conflict", "detail": "cron runs the entry in /etc/cron.d/<b> again"}
-    notice = Notice(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
-    return Delivery(id=f"id-{kind}", channel="ops", notice=notice, created_at=NOON, next_at=NOON)
+    notification = Notification(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
+    return Delivery(
+        id=f"id-{kind}", channel="ops", notice=notification, created_at=NOON, next_at=NOON
+    )
 
 
 def test_each_kind_is_served_and_has_its_rules():

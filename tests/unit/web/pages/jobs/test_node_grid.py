@@ -30,8 +30,8 @@ async def store(backend, nodes, hours, failures):
             )
     for run in runs.values():
         record_run(backend.replica.state, run, run.nominal_time)
-    backend.ledger.put(list(runs.values()))
-    await backend.ledger.flush()
+    backend.run_history.put(list(runs.values()))
+    await backend.run_history.flush()
     return {key: run.id for key, run in runs.items()}
 
 

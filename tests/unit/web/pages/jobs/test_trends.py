@@ -25,8 +25,8 @@ async def job_with(backend, runs, *, now=NOW, **fields):
     for age, seconds, more in runs:
         run = row(job, now - age, RunState.SUCCEEDED, None)
         records.append(replace(run, finished_at=now - age + timedelta(seconds=seconds), **more))
-    backend.ledger.put(records)
-    await backend.ledger.flush()
+    backend.run_history.put(records)
+    await backend.run_history.flush()
     return replace(job, created_at=now - 365 * DAY)
 
 
@@ -86,7 +86,7 @@ async def test_page_names_the_setting_that_shortens_the_metrics(page_client, ret
     runs = [(n * (DAY + HOUR / 60), 1, more) for n in range(1, 9)]
     job = await job_with(backend, runs, now=backend.clock.now(), retention=retention)
     backend.replica.state.put_job(job)
-    stores = (backend.logs.local, backend.ledger)
+    stores = (backend.logs.local, backend.run_history)
     await Retention(*stores, backend.clock, lambda: backend.replica.state).apply()
     await page_client.sign_in("viewer")
     page = await page_client.text("/jobs/backup?days=30")

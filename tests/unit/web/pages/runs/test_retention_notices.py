@@ -16,7 +16,9 @@ HOUR = timedelta(hours=1)
 async def trimmed_job(backend, limit=1000):
     job = await backend.job()
     at = backend.replica.state.jobs[job.id].created_at + HOUR
-    backend.services.ledger.cutoffs.advance(job.id, [RunState.SUCCEEDED], Cutoff(at, "runs", limit))
+    backend.services.run_history.cutoffs.advance(
+        job.id, [RunState.SUCCEEDED], Cutoff(at, "runs", limit)
+    )
     return at
 
 

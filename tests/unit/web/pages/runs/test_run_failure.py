@@ -65,8 +65,8 @@ async def history(backend, results, node="", start=START, **fields):
                 run, id=run_id(job.id, at, target=node), node=node, target=node, shard_count=2
             )
         runs.append(run)
-    backend.ledger.put(runs)
-    await backend.ledger.flush()
+    backend.run_history.put(runs)
+    await backend.run_history.flush()
     return runs
 
 
@@ -185,7 +185,7 @@ async def test_successes_on_other_nodes_do_not_count(page_client, backend):
 @pytest.mark.usefixtures("fixed_date")
 async def test_failures_before_a_pruned_success_do_not_count(page_client, backend):
     old = await history(backend, "FF")
-    await backend.ledger.delete([await backend.ran()])
+    await backend.run_history.delete([await backend.ran()])
     runs = await history(backend, "FF", start=datetime(2100, 1, 1, tzinfo=UTC))
     text = await cause(page_client, f"/runs/{runs[1].id}")
     assert "Failing since Fri 1 Jan 00:00 UTC or earlier" in text
@@ -206,8 +206,10 @@ async def test_a_successful_rerun_follows_the_failure(page_client, backend):
 async def test_a_year_of_history_is_not_scanned(backend):
     await backend.job()
     runs = await history(backend, "." * 1000 + "F" * 6760 + "." * 1000)
-    ledger = backend.ledger
-    with mock.patch.object(ledger, "_decode_or_none", wraps=ledger._decode_or_none) as decode:
+    run_history = backend.run_history
+    with mock.patch.object(
+        run_history, "_decode_or_none", wraps=run_history._decode_or_none
+    ) as decode:
         found = await context(backend, runs[5000])
     related = (found.last_success, found.first_failure, found.next, found.next_success)
     assert [it.id for it in related] == [runs[it].id for it in (999, 1000, 5001, 7760)]

@@ -50,7 +50,7 @@ async def history(backend, letters, reasons=REASONS):
             decided_at=at,
         )
         rows.append(row)
-    backend.ledger.put(rows)
+    backend.run_history.put(rows)
     return rows
 
 
@@ -86,7 +86,7 @@ async def test_skipped_runs_of_paused_jobs_are_listed_on_request(page_client):
 @pytest.mark.parametrize("reason", sorted({*Reason} - {Reason.PAUSED, Reason.WARNING}))
 async def test_the_unpaused_filter_hides_only_the_skips_of_paused_jobs(backend, reason):
     rows = await history(backend, "sxsr", REASONS | {"x": reason})
-    await backend.ledger.flush()  # unwritten records are found without the indexes
+    await backend.run_history.flush()  # unwritten records are found without the indexes
     answer = await backend.services.runs.list(ADMIN, RunsQuery(skipped="unpaused"))
     assert [it.id for it in answer.items] == [rows[1].id, rows[3].id]
 

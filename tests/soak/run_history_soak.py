@@ -1,6 +1,6 @@
 """Real nodes under real faults: is every tick accounted for?
 
-    python -m tests.soak.ledger_soak --minutes 30
+    python -m tests.soak.run_history_soak --minutes 30
 
 Three `croncord serve` processes on loopback run 200 jobs on one-second to one-minute schedules
 while this program kills them with SIGKILL, stops them with SIGSTOP for longer than every timeout,
@@ -98,7 +98,7 @@ class Soak:
         self.echo("  scheduling is NOT back after 60 s")
         return None
 
-    def ledger_of(self, node: FleetNode) -> list[dict]:
+    def run_history_of(self, node: FleetNode) -> list[dict]:
         """Return every row of a node's own ledger, and what is open."""
         rows, cursor = [], ""
         while True:
@@ -135,7 +135,7 @@ def _settle(soak: Soak) -> float:
     fleet.leader().post("/api/v1/cluster/pause")
     deadline = time.time() + 120
     while time.time() < deadline:
-        rows = [row for node in fleet.nodes for row in soak.ledger_of(node)]
+        rows = [row for node in fleet.nodes for row in soak.run_history_of(node)]
         if not any(map(is_active, rows)):
             break
         time.sleep(2)
@@ -158,9 +158,9 @@ def run(minutes: float, count: int, seed: int, directory: Path) -> int:
             time.sleep(rng.uniform(*CALM_SECONDS))
             soak.break_something()
         stopped = _settle(soak)
-        ledgers = {node.name: soak.ledger_of(node) for node in fleet.nodes}
+        run_historys = {node.name: soak.run_history_of(node) for node in fleet.nodes}
     lives = {name: (born[name], stopped - HORIZON_SECONDS) for name in jobs}
-    verdict = judge(jobs, lives, read_witness(witness), ledgers)
+    verdict = judge(jobs, lives, read_witness(witness), run_historys)
     return _report(verdict, soak)
 
 

@@ -1,6 +1,6 @@
-"""What a ledger of a million rows costs: writing, pages of any kind, why, comparing, deleting.
+"""What a run history of a million rows costs: writing, pages of any kind, why, comparing, deleting.
 
-    python benchmarks/ledger/rows.py [--rows 1000000] [--directory /var/tmp]
+    python benchmarks/run_history/rows.py [--rows 1000000] [--directory /var/tmp]
 
 200 jobs on three nodes over 80 days; one row in 50 failed, one in 500 was skipped, one in 5,000 was
 missed, one in 100,000 is lost. Everything runs on this machine and through the product's own classes.
@@ -97,7 +97,7 @@ def _end(rng: random.Random) -> tuple[RunState, Reason | None]:
     return (RunState.FAILED, None) if dice < 1 / 50 else (RunState.SUCCEEDED, None)
 
 
-class Watch:
+class AlertState:
     """Sees how long the event loop could do nothing else."""
 
     def __init__(self) -> None:
@@ -112,13 +112,13 @@ class Watch:
 
 
 @contextlib.asynccontextmanager
-async def watched() -> AsyncIterator[Watch]:
+async def watched() -> AsyncIterator[AlertState]:
     """Watch the loop while something is done."""
-    watch = Watch()
-    task = asyncio.create_task(watch.run())
+    alert_state = AlertState()
+    task = asyncio.create_task(alert_state.run())
     await asyncio.sleep(0)
     try:
-        yield watch
+        yield alert_state
     finally:
         task.cancel()
 
@@ -145,19 +145,19 @@ def timed(deed: Callable[[], object], times: int) -> list[float]:
     return found
 
 
-async def write(ledger: RunHistoryStore, count: int) -> None:
+async def write(run_history: RunHistoryStore, count: int) -> None:
     """Put all rows as the agreed commands do, some thousand at a time."""
     begun = last = time.perf_counter()
     batch: list[Run] = []
     rates: list[float] = []
-    async with watched() as watch:
+    async with watched() as alert_state:
         for number, run in enumerate(rows(count), 1):
             batch.append(run)
             if number % 5000 == 0:
                 _SEEN.append(run.id)
             if len(batch) == BATCH or number == count:
-                ledger.put(batch)
-                await ledger.flush()
+                run_history.put(batch)
+                await run_history.flush()
                 batch = []
             if number % max(1, count // 10) == 0:
                 now = time.perf_counter()
@@ -166,11 +166,11 @@ async def write(ledger: RunHistoryStore, count: int) -> None:
     seconds = time.perf_counter() - begun
     echo(
         f"{count:,} rows in {seconds:.0f} s: {count / seconds:,.0f} a second;"
-        f" tenths from {min(rates):,.0f} to {max(rates):,.0f}; loop {1000 * watch.longest:.0f} ms"
+        f" tenths from {min(rates):,.0f} to {max(rates):,.0f}; loop {1000 * alert_state.longest:.0f} ms"
     )
 
 
-def pages(ledger: RunHistoryStore) -> None:
+def pages(run_history: RunHistoryStore) -> None:
     """Newest-first pages of each filter, and of the awkward pairs."""
     rng = random.Random(2)
 
@@ -178,7 +178,7 @@ def pages(ledger: RunHistoryStore) -> None:
         return f"{rng.randrange(JOBS):016x}"
 
     def first_page(where: Callable[[], RunFilter]) -> object:
-        return ledger.page(where(), limit=PAGE)
+        return run_history.page(where(), limit=PAGE)
 
     asked: dict[str, Callable[[], RunFilter]] = {
         "any row": RunFilter,
@@ -202,18 +202,18 @@ def pages(ledger: RunHistoryStore) -> None:
     }
     for what, where in asked.items():
         told(f"page: {what}", timed(partial(first_page, where), 100))
-    deep = [ledger.page(RunFilter(), limit=1, before=each)[0].id for each in _SEEN[:100]]
+    deep = [run_history.page(RunFilter(), limit=1, before=each)[0].id for each in _SEEN[:100]]
     before = iter(deep * 2)
     told(
         "page: any row, from anywhere",
-        timed(lambda: ledger.page(RunFilter(), limit=PAGE, before=next(before)), len(deep)),
+        timed(lambda: run_history.page(RunFilter(), limit=PAGE, before=next(before)), len(deep)),
     )
     ids = [rng.choice(_SEEN) for _ in range(1000)]
     wanted = iter(ids)
-    told("one row by its id", timed(lambda: ledger.get(next(wanted)), 1000))
+    told("one row by its id", timed(lambda: run_history.get(next(wanted)), 1000))
 
 
-def why(ledger: RunHistoryStore) -> None:
+def why(run_history: RunHistoryStore) -> None:
     """Look for the tick nearest to a time, as `why` does."""
     rng = random.Random(3)
     state = ClusterState()
@@ -239,24 +239,24 @@ def why(ledger: RunHistoryStore) -> None:
 
     def ask() -> None:
         at = NOW - timedelta(seconds=rng.randrange(DAYS * 86400))
-        nearest(state, ledger, rng.choice(jobs), at)
+        nearest(state, run_history, rng.choice(jobs), at)
 
     told("why: the nearest tick and its row", timed(ask, 200))
 
 
-async def compare(ledger: RunHistoryStore) -> None:
+async def compare(run_history: RunHistoryStore) -> None:
     """Count and check each day, as nodes do to find what they lack."""
     found = []
-    async with watched() as watch:
+    async with watched() as alert_state:
         for _ in range(3):
             begun = time.perf_counter()
-            days = await ledger.days()
+            days = await run_history.days()
             found.append(time.perf_counter() - begun)
-    note = f"{len(days)} days; loop {1000 * watch.longest:.0f} ms"
+    note = f"{len(days)} days; loop {1000 * alert_state.longest:.0f} ms"
     told("compare: count and checksum of each day", found, note)
 
 
-async def delete(ledger: RunHistoryStore, logs: LogStore, count: int) -> None:
+async def delete(run_history: RunHistoryStore, logs: LogStore, count: int) -> None:
     """Retention: first by number per job, then by age."""
     limit = count // JOBS * 4 // 5
     state = ClusterState()
@@ -265,25 +265,25 @@ async def delete(ledger: RunHistoryStore, logs: LogStore, count: int) -> None:
         ("delete: older than 40 days", model.Retention(runs=10**9, days=DAYS // 2)),
         ("delete: nothing to do", model.Retention(runs=10**9, days=DAYS // 2)),
     ):
-        before = sum(n for n, _ in (await ledger.days()).values())
+        before = sum(n for n, _ in (await run_history.days()).values())
         SetDefaultRetention(at=NOW, retention=keep).apply(state)
-        retention = Retention(logs.local, ledger, ManualClock(NOW), lambda: state)
-        async with watched() as watch:
+        retention = Retention(logs.local, run_history, ManualClock(NOW), lambda: state)
+        async with watched() as alert_state:
             begun = time.perf_counter()
             await retention.apply()
             seconds = time.perf_counter() - begun
-        gone = before - sum(n for n, _ in (await ledger.days()).values())
+        gone = before - sum(n for n, _ in (await run_history.days()).values())
         rate = f"{gone / seconds:,.0f} a second" if gone else ""
-        told(what, [seconds], f"{gone:,} rows, {rate}; loop {1000 * watch.longest:.0f} ms")
+        told(what, [seconds], f"{gone:,} rows, {rate}; loop {1000 * alert_state.longest:.0f} ms")
 
 
 async def run(count: int, directory: Path) -> None:
     """Measure everything."""
     echo(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
-    ledger = await RunHistoryStore.start(directory / "ledger")
+    run_history = await RunHistoryStore.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs")
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-    await write(ledger, count)
+    await write(run_history, count)
     size = (directory / "ledger" / "data.mdb").stat().st_size
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     echo(
@@ -291,17 +291,17 @@ async def run(count: int, directory: Path) -> None:
         f" memory peak {peak:,.0f} MiB, {before:,.0f} before (the file's pages count)"
     )
     echo(f"{'milliseconds':<44} {'n':>4} {'median':>9} {'p95':>9} {'longest':>9}")
-    pages(ledger)
-    why(ledger)
-    await compare(ledger)
-    await delete(ledger, logs, count)
+    pages(run_history)
+    why(run_history)
+    await compare(run_history)
+    await delete(run_history, logs, count)
     size = (directory / "ledger" / "data.mdb").stat().st_size
     echo(f"file {size / 2**20:,.0f} MiB after deleting (it does not shrink, pages are used again)")
-    await ledger.stop()
+    await run_history.stop()
     begun = time.perf_counter()
-    ledger = await RunHistoryStore.start(directory / "ledger")
+    run_history = await RunHistoryStore.start(directory / "ledger")
     told("open again", [time.perf_counter() - begun])
-    await ledger.stop()
+    await run_history.stop()
     await logs.stop()
 
 

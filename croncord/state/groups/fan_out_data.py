@@ -10,43 +10,43 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.record import Handover, Run
+from croncord.domain.runs.record import FanOutData, Run
 from croncord.state.state import ClusterState, FeatureTable
 from croncord.text.script_outputs import ITEMS_MAX, TOO_MANY_ITEMS
 
-HANDOVERS = FeatureTable("group_handovers", Handover)
+FAN_OUT_DATA = FeatureTable("group_handovers", FanOutData)
 """By `GROUP/INDEX`."""
 
 
-def handover_of(run: Run) -> Handover | None:
+def fan_out_data_of(run: Run) -> FanOutData | None:
     """Return what a finished run, or the record that stands for a group, passes on."""
     messages = run.messages
-    found = Handover(members=messages.members)
+    found = FanOutData(members=messages.members)
     if run.did_work:
         found = replace(found, items=messages.items, items_error=messages.items_error)
-    return None if found == Handover() else found
+    return None if found == FanOutData() else found
 
 
-def member_handover(run: Run) -> Handover | None:
-    found, messages = handover_of(run), run.messages
+def member_fan_out_data(run: Run) -> FanOutData | None:
+    found, messages = fan_out_data_of(run), run.messages
     if messages.outputs or messages.rejected_outputs or run.files.count or run.files.left_out:
-        return replace(found or Handover(), members=(run.id,))
+        return replace(found or FanOutData(), members=(run.id,))
     return found
 
 
-def combined(handovers: Iterable[Handover | None]) -> Handover:
-    parts = [it for it in handovers if it]
+def combined(member_data: Iterable[FanOutData | None]) -> FanOutData:
+    parts = [it for it in member_data if it]
     items = tuple(dict.fromkeys(item for it in parts for item in it.items))
     errors = (it.items_error for it in parts if it.items_error)
     error = next(errors, TOO_MANY_ITEMS if len(items) > ITEMS_MAX else "")
-    return Handover(
+    return FanOutData(
         items=() if error else items,
         items_error=error,
         members=tuple(run for it in parts for run in it.members),
     )
 
 
-def with_handovers(result: Run, of_members: Iterable[Handover | None]) -> Run:
+def with_fan_out_data(result: Run, of_members: Iterable[FanOutData | None]) -> Run:
     """Return the record that stands for a group with what all members pass on."""
     found = combined(of_members)
     messages = replace(
@@ -55,23 +55,25 @@ def with_handovers(result: Run, of_members: Iterable[Handover | None]) -> Run:
     return replace(result, messages=messages)
 
 
-def store_handover(state: ClusterState, group: str, index: int, handover: Handover | None) -> None:
-    if handover is None:
-        HANDOVERS.of(state).pop(f"{group}/{index}", None)
+def store_fan_out_data(
+    state: ClusterState, group: str, index: int, data: FanOutData | None
+) -> None:
+    if data is None:
+        FAN_OUT_DATA.of(state).pop(f"{group}/{index}", None)
     else:
-        HANDOVERS.of(state)[f"{group}/{index}"] = handover
+        FAN_OUT_DATA.of(state)[f"{group}/{index}"] = data
 
 
-def stored_handovers(state: ClusterState, group: str, size: int) -> list[Handover | None]:
-    return [HANDOVERS.of(state).get(f"{group}/{index}") for index in range(size)]
+def stored_fan_out_data(state: ClusterState, group: str, size: int) -> list[FanOutData | None]:
+    return [FAN_OUT_DATA.of(state).get(f"{group}/{index}") for index in range(size)]
 
 
-def drop_handovers(state: ClusterState, group: str, size: int) -> None:
+def drop_fan_out_data(state: ClusterState, group: str, size: int) -> None:
     for index in range(size):
-        store_handover(state, group, index, None)
+        store_fan_out_data(state, group, index, None)
 
 
-def has_handovers(state: ClusterState, flow_id: str) -> bool:
+def has_fan_out_data(state: ClusterState, flow_id: str) -> bool:
     """Whether the results that a workflow run's joins wait for include lists, which can be large."""
     flow = state.flows.get(flow_id)
     return flow is not None and any(it.handover for end in flow.ends.values() for it in end.steps)
@@ -79,7 +81,7 @@ def has_handovers(state: ClusterState, flow_id: str) -> bool:
 
 def evict_finished(state: ClusterState, flow_id: str) -> None:
     """Evict such a workflow run as soon as it has ended. A resume restores it."""
-    if state.runs_of_flow(flow_id) or not has_handovers(state, flow_id):
+    if state.runs_of_flow(flow_id) or not has_fan_out_data(state, flow_id):
         return
     if all(run.flow_id != flow_id for run in state.lost.values()):
         del state.flows[flow_id]
