@@ -50,47 +50,67 @@ def end_run(
     state: ClusterState, row: Run, command: Command, *, counts_failures: bool = True
 ) -> list[Run]:
     """Store a final run record. Return it and the records that it finalized in turn."""
-    rows: list[Run] = []
-    results = 0
-    todo = deque([row])
-    waiting: dict[tuple[str, str], Run] = {}
-    """Joins to evaluate, by workflow run and job ID, each with the latest upstream run to
-    finish."""
-    following: Iterable[Run]
-    while todo or waiting:
-        if todo:
-            row = todo.popleft()
-            (result, notified, is_correction, is_tolerated), repairs = _close(state, row, command)
-            rows.append(row)
-            if result is None:
-                if notified is not None:
-                    notify_run_finished(state, notified, command.at)
-                continue
-            record_result(state, row if counts_alone(row) else result)
-            return_unused_file(state, row)
-            row = result  # from here on, one record stands for a whole run group
-            results += 1
-            is_counted = counts_failures and not is_correction
-            todo += _count_failures(state, row, command, counts_failure=is_counted)
-            if notified is not None:
-                notify_run_finished(
-                    state, notified, command.at, is_tolerated=is_tolerated, repairs=repairs
-                )
-            record_delay(state, row, command.at)
-            for job_id in note_end(state, row):
-                waiting[row.flow_id, job_id] = row
-            following = () if is_correction else rows_after(state, row, command)
-        else:  # all direct downstream runs exist now, so joins see which are still active
-            (_, job_id), ended = waiting.popitem()
-            following = rows_of_join(state, job_id, ended, command)
-        if results < CASCADE_MAX:
-            for next_row in following:
-                if next_row.is_open:
-                    state.put_run(next_row)
-                else:
-                    todo.append(next_row)
+    rows = _Cascade(state, command, counts_failures=counts_failures).end(row)
     notify_output(state, rows, command.at)
     return rows
+
+
+class _Cascade:
+    """The records that one end finalizes: if `extract` fails, `load` and `report` are skipped."""
+
+    def __init__(self, state: ClusterState, command: Command, *, counts_failures: bool) -> None:
+        self._state = state
+        self._command = command
+        self._counts_failures = counts_failures
+        self._results = 0
+        self._unstored: deque[Run] = deque()
+        """Final records whose consequences are still to come."""
+        self._joins: dict[tuple[str, str], Run] = {}
+        """Joins to evaluate, by workflow run and job ID, with the last upstream run to finish."""
+
+    def end(self, first: Run) -> list[Run]:
+        rows: list[Run] = []
+        self._unstored.append(first)
+        while self._unstored or self._joins:
+            if self._unstored:
+                rows.append(self._unstored.popleft())
+                self._end_one(rows[-1])
+            else:  # all direct downstream runs exist now, so joins see which are still active
+                (_, job_id), ended = self._joins.popitem()
+                self._add_downstream(rows_of_join(self._state, job_id, ended, self._command))
+        return rows
+
+    def _end_one(self, row: Run) -> None:
+        state, command = self._state, self._command
+        (result, notified, is_correction, is_tolerated), repairs = _close(state, row, command)
+        if result is None:  # a member has ended, but its group has not
+            if notified is not None:  # its rollout has stopped
+                notify_run_finished(state, notified, command.at)
+            return
+        # `result` is the run itself, or one record that stands for its whole group.
+        record_result(state, row if counts_alone(row) else result)
+        return_unused_file(state, row)
+        self._results += 1
+        is_counted = self._counts_failures and not is_correction
+        self._unstored += _count_failures(state, result, command, counts_failure=is_counted)
+        if notified is not None:
+            notify_run_finished(
+                state, notified, command.at, is_tolerated=is_tolerated, repairs=repairs
+            )
+        record_delay(state, result, command.at)
+        for job_id in note_end(state, result):
+            self._joins[result.flow_id, job_id] = result
+        if not is_correction:  # the downstream runs were created when the run was lost
+            self._add_downstream(rows_after(state, result, command))
+
+    def _add_downstream(self, runs: Iterable[Run]) -> None:
+        if self._results >= CASCADE_MAX:
+            return
+        for run in runs:
+            if run.is_open:
+                self._state.put_run(run)
+            else:
+                self._unstored.append(run)
 
 
 def _close(state: ClusterState, row: Run, command: Command) -> tuple[Ending, bool]:
