@@ -46,6 +46,7 @@ def judge(cluster: ClusterFacts) -> Health:
 
 
 def _worst_verdict(checks: Sequence[HealthCheck]) -> Verdict:
+    """Ignore `spare`: a single node is healthy, although it cannot tolerate a failure."""
     verdicts = {check.verdict for check in checks if check.check != "spare"}
     if "bad" in verdicts:
         return "bad"

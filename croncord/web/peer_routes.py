@@ -82,9 +82,8 @@ _OFFSET_MAX = 1 << 48
 _log = logging.getLogger(__name__)
 
 VerifyAudit = Callable[[Sequence[Anchor]], Awaitable[ChainReport]]
-
-
 PeerRoutes = list[web.RouteDef]
+"""A name for the daemon to use, because it may not import `aiohttp.web`."""
 
 
 def peer_routes(

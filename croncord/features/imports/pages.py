@@ -16,6 +16,7 @@ from croncord.schedule import zone_names
 from croncord.text.files import decode_text
 from croncord.text.parsing import parse_list, parse_pairs
 from croncord.web import auth
+from croncord.web.errors import invalid_fields
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame
 
@@ -100,10 +101,9 @@ class ImportPage:
         self, request: web.Request, typed: Mapping[str, Any], error: CronCordError | None = None
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        if isinstance(error, Invalid):
-            for field_error in error.errors:
-                name = field_error.field if field_error.field in _TEXTS else ""
-                errors.setdefault(name, []).append(field_error.message)
+        for field_error in invalid_fields(error):
+            name = field_error.field if field_error.field in _TEXTS else ""
+            errors.setdefault(name, []).append(field_error.message)
         nodes = await self._frame.services.cluster.nodes(stale=True)
         context = {
             "typed": typed,

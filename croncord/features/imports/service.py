@@ -489,7 +489,7 @@ def _export(
         found, prefix=request.prefix, paused=request.paused, now=context.now, count=_TIMES
     )
     compare(items, context.jobs, context.level)
-    # The comparison does not list the changed fields, because the CLI does not print them.
+    # For an export, `compare` finds that a job changes, but not which of its fields.
     for item in items:
         if item.spec and item.change == "update":
             [change] = plan([item.spec], context.jobs.named(item.name), prune=False)

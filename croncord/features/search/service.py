@@ -120,12 +120,12 @@ class SearchService:
             if self._state_client.clock.monotonic() > give_up_at:
                 search.end = _Cursor(scan.before, 0, 0)
                 break
-        notification = None
+        notice = None
         if search.end is None:
-            notification = await retention_notice(
+            notice = await retention_notice(
                 self._state_client, self._run_history, caller, selection, STARTED, since=query.since
             )
-        yield msgspec.structs.replace(search.summary(), retention=notification)
+        yield msgspec.structs.replace(search.summary(), retention=notice)
 
     def holders(self, state: ClusterState, key: LogKey, replicas: Sequence[str]) -> list[str]:
         """Return the nodes to query in order of preference, omitting those that are down."""

@@ -109,7 +109,10 @@ class CronDaemon:
                 continue
             named = [it.partition("u")[2] or following for it, following in options if "u" in it]
             # Any user can start a process with these arguments, but only root can use -u.
-            is_for_owner = named[-1] == owner if named and uid == 0 else uid == account.uid
+            if named and uid == 0:
+                is_for_owner = named[-1] == owner
+            else:
+                is_for_owner = uid == account.uid
             if is_for_owner:
                 return True
         return False

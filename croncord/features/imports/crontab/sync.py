@@ -71,7 +71,7 @@ class _AdoptedLines:
         self._texts = {text.strip() for text, _ in marked}
 
     def has_line_of(self, job: ExistingJob) -> bool:
-        """Match by text too, because the comment may have the job ID of another cluster."""
+        """Whether a comment has the job's ID, or the job's line with another ID."""
         if job.job["id"] in self.job_ids:
             return True
         return job.entry is not None and job.entry.text.strip() in self._texts

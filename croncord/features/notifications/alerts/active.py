@@ -53,11 +53,9 @@ def is_one_off(notification: Notification) -> bool:
 
 def labels_of(state: ClusterState, notification: Notification) -> Labels:
     """Return the labels of the alert that a notification describes; empty if it describes none."""
-    named = (
-        _RATE_LIMITED
-        if notification.reason == "rate_limit"
-        else _NAME_AND_SEVERITY.get(notification.kind)
-    )
+    named = _NAME_AND_SEVERITY.get(notification.kind)
+    if notification.reason == "rate_limit":
+        named = _RATE_LIMITED
     if named is None or (notification.kind == "calendar" and not notification.detail):
         return frozenset()
     job = notified_job(state, notification.job_id)

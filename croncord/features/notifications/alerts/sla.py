@@ -136,9 +136,8 @@ class Deadlines:
         alert_state = state.watches.get(job.id, _NOTHING)
         last = alert_state.last_deadline
         known = bisect_right(dues, last, key=deadline_of) if last and last <= now else 0
-        if passed <= known and not (
-            alert_state.unmet and alert_state.unmet[0].due <= dues[passed - 1]
-        ):
+        has_passed_unmet = alert_state.unmet and alert_state.unmet[0].due <= dues[passed - 1]
+        if passed <= known and not has_passed_unmet:
             return
         missed = {
             at: due

@@ -64,12 +64,10 @@ async def with_output(
     notification = delivery.notice
     if notification.kind != "output" or channel.kind in INCIDENT_TOOLS:
         return delivery
-    if (
-        len(notification.excerpt) < EXCERPT_CHARACTERS
-        and notification.excerpt.count("\n") + 1 < _EXCERPT_LINES
-    ):
+    excerpt = notification.excerpt
+    if len(excerpt) < EXCERPT_CHARACTERS and excerpt.count("\n") + 1 < _EXCERPT_LINES:
         return delivery  # the excerpt is all of it
-    text = CUT_MARK + notification.excerpt
+    text = CUT_MARK + excerpt
     with suppress(CronCordError, TimeoutError):
         async with asyncio.timeout(READ_SECONDS):
             limits = _LONG if channel.kind in ("email", "command") else _SHORT

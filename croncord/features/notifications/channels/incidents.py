@@ -96,10 +96,8 @@ def _steps(
     notification = outbound.notice
     if notification.kind in ("unusual", "warning", "source_warning", "output", "problems"):
         return []
-    if (
-        notification.kind == "node_up" and notification.still
-    ):  # the incident is open for the other nodes
-        return []
+    if notification.kind == "node_up" and notification.still:
+        return []  # the incident is open for the other nodes
     if notification.kind == "test":
         return [opened, closed]
     return [closed if ends_incident(notification) else opened]
