@@ -137,13 +137,13 @@ class LiveLogs:
 
     def collect(self) -> Batch | None:
         """Return the next batch to commit; None if nothing is pending."""
+        records, blocks = self._collect_data()
         rows, self._rows = self._rows, {}
         deleted, self._deleted = self._deleted, []
         forgotten, self._forgotten = self._forgotten, []
         cuts, self._cuts = self._cuts, []
         floor, self._floor = self._floor, b""
         self._deleting = [*deleted, *forgotten]
-        records, blocks = self._collect_data(rows)
         if not (records or blocks or rows or self._deleting or self._in_flight or cuts or floor):
             return None
         needed = [log.first_entry for log in self._logs.values() if log.first_entry is not None]
@@ -161,10 +161,8 @@ class LiveLogs:
         self._sequence += bool(records)
         return batch
 
-    def _collect_data(
-        self, rows: dict[bytes, LogRow]
-    ) -> tuple[list[Record], list[tuple[bytes, Block]]]:
-        """Return the logs' new data as journal records and blocks. Add finished logs to `rows`."""
+    def _collect_data(self) -> tuple[list[Record], list[tuple[bytes, Block]]]:
+        """Return the new data as journal records and blocks, and queue the rows of finished logs."""
         records: list[Record] = []
         blocks: list[tuple[bytes, Block]] = []
         for log in self._logs.values():
@@ -174,7 +172,7 @@ class LiveLogs:
             new = log.hand_over()
             cut, rest, end = self._cut(log)
             if log.finished:
-                rows[log.raw_key] = _closed_row(log)
+                self._rows[log.raw_key] = _closed_row(log)
             blocks += [(log.raw_key, block) for block in cut]
             # After new blocks, the journal needs only what follows them.
             to_journal = rest if cut else new
