@@ -273,7 +273,15 @@ class SourceRules:
             stored = with_hidden_upstream(self._state, self.caller, spec, old)
         if old:
             step.change = "unchanged" if stored == old.spec else "update"
-        record = self._record_after(step, in_file, stored, before)
+        is_drifted = not is_same_definition(stored, in_file)
+        if is_drifted:
+            step.warnings.append(
+                "The job remains drifted: one of its upstream jobs was renamed with an override, "
+                "or the source cannot access it."
+            )
+        elif before and before.override and step.change == "update":
+            step.warnings.append("This replaces the changes that were made with an override.")
+        record = self._record_after(step, in_file, before, is_drifted=is_drifted)
         if record != before or step.change != "unchanged":
             change = replace(
                 RecordChange.of(step.job_id, old, record),
@@ -283,26 +291,17 @@ class SourceRules:
             self.records.append(change)
 
     def _record_after(
-        self, step: Step, in_file: JobSpec, stored: JobSpec, before: ManagedJob | None
+        self, step: Step, in_file: JobSpec, before: ManagedJob | None, *, is_drifted: bool
     ) -> ManagedJob:
-        """Return the job's record after the step, and warn if its drift remains or ends.
-
-        `stored` is the definition that the job will have.
-        """
+        """Return the job's record after the step. That of a drifted job holds the file's definition."""
         record = ManagedJob(
             source=self._source.name,
             file=step.location.file,
             commit=self._commit,
             paused=in_file.paused,
         )
-        if not is_same_definition(stored, in_file):
+        if is_drifted:
             record = replace(record, definition=in_file, override=before and before.override)
-            step.warnings.append(
-                "The job remains drifted: one of its upstream jobs was renamed with an override, "
-                "or the source cannot access it."
-            )
-        elif before and before.override and step.change == "update":
-            step.warnings.append("This replaces the changes that were made with an override.")
         if before and step.change == "unchanged" and before.definition == record.definition:
             record = replace(record, commit=before.commit)  # the one that last changed the job
         return record
