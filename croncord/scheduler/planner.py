@@ -97,7 +97,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         passed_over=facts.passed_over,
     )
     catch_ups = HostCatchUps(state, facts, placer)
-    # These two kinds of runs move or end before they block others.
+    # Stranded runs and superseded catch-up runs move or end before they block newer runs.
     if stranded := StrandedRuns(state, facts, placer).commands(limits.batch):
         return _ended_early(facts, *commands, *stranded)
     if superseded := catch_ups.ends(lateness, facts.now + horizon, limits):

@@ -34,7 +34,8 @@ NOT_SKIPPED: Final = tuple(sorted({*RunState} - OPEN_STATES - {RunState.SKIPPED}
 SKIPPING: Final = tuple(sorted({*Reason} - {Reason.PAUSED, Reason.WARNING}))
 """Every reason that a skipped run of a job that is not paused may have, in any release.
 
-An unused reason costs only two lookups. But only successes have `warning`, and they can be many.
+A query that hides the skips of paused jobs looks up each of these reasons. `warning` is left out,
+because only successes have it, and they can be many.
 """
 
 _VALUE_BYTES_MAX = 256

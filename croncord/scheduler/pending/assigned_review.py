@@ -15,9 +15,7 @@ from croncord.domain.runs.record import Run
 from croncord.scheduler.holds import Holds
 from croncord.state.cluster.worker_orders import was_given_to_worker
 from croncord.state.cluster.zone_rules import zone_revision
-from croncord.state.runs.concurrency import (
-    running_beside,
-)
+from croncord.state.runs.concurrency import running_beside
 from croncord.state.state import ClusterState
 
 _SHORTEST_WINDOW = timedelta(seconds=start_window.LATE_AFTER_SECONDS)

@@ -162,14 +162,11 @@ class ConcurrencyPolicy:
         """Whether the run is skipped instead of waiting for the job's assigned run."""
         if job.spec.overlap != "skip" or run.attempt > 1 or queues(run):
             return False
-        if (
-            is_for_boot_or_join(run)
-            and assigned.claimed_at
-            and assigned.claimed_at < run.decided_at
-        ):
-            return False  # the reboot has ended it, and its result follows
-        if is_for_boot_or_join(run) and not assigned.target and not assigned.claimed_at:
-            return False  # it may be from before the reboot, and too late to start
+        if is_for_boot_or_join(run):
+            if assigned.claimed_at and assigned.claimed_at < run.decided_at:
+                return False  # the reboot has ended it, and its result follows
+            if not assigned.target and not assigned.claimed_at:
+                return False  # it may be from before the reboot, and too late to start
         node = self._state.nodes.get(assigned.delegated_to)
         if node and (assigned.late_report or run.decided_at < node.changed_at):
             return False  # a run that is reported after an outage may have ended long ago

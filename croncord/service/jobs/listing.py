@@ -163,7 +163,7 @@ def _check_choices(query: ops.JobsQuery) -> None:
 
 
 def _filter_of(state: ClusterState, query: ops.JobsQuery) -> JobFilter:
-    """Raise Invalid if the query names an unknown node."""
+    """Return the query's conditions on job definitions. Raises Invalid for an unknown node."""
     nodes = []
     for name in values_of(query.node):
         if name not in state.nodes:

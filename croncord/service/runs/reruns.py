@@ -202,10 +202,8 @@ class RerunService:
         return run
 
     def _known_retry(self, run: Run) -> Run | None:
-        if retry := self._run_history.get(
-            _retry_id(run)
-        ):  # the record outlasts the idempotency key
-            return retry
+        if retry := self._run_history.get(_retry_id(run)):
+            return retry  # the record outlasts the idempotency key
         # A user opens an old alert, and retries a run that *Run again* has repaired since.
         records = workflow_records(self._state_client, self._run_history, run)
         last = records.last_try(run)

@@ -139,7 +139,7 @@ class RunService:
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
         listed = FINISHED.intersection(states or FINISHED)
-        notification = await retention_notice(
+        retention = await retention_notice(
             self._state_client,
             self._run_history,
             caller,
@@ -155,7 +155,7 @@ class RunService:
             ],
             next_cursor=next_cursor,
             skipped=[series_view(each) for each in series],
-            retention=notification,
+            retention=retention,
         )
 
     async def _page_of_job(

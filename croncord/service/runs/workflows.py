@@ -107,9 +107,8 @@ class WorkflowService:
 
     def workflow(self, run_id: str) -> WorkflowOutcome:
         """Return the outcome of the workflow run that a run belongs to. Checks no permission."""
-        return self._records(
-            run_record(self._state_client.state, self._run_history, run_id)
-        ).outcome
+        run = run_record(self._state_client.state, self._run_history, run_id)
+        return self._records(run).outcome
 
     async def outcome_of(self, run: Run) -> WorkflowOutcome:
         """Like `workflow`, for callers that read many: it has checkpoints and keeps no records."""
