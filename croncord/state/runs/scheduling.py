@@ -4,7 +4,7 @@
 from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from itertools import groupby
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -72,6 +72,17 @@ class JobDecisions(Part, frozen=True, kw_only=True):
     """Of the business calendars from which `next_due` was computed."""
 
 
+class _AfterDelegation(NamedTuple):
+    """What recording a job's delegated times leaves for its other runs."""
+
+    decisions: Sequence[Decision]
+    """Those that no delegation covers."""
+    first_ids: dict[datetime, str]
+    """By scheduled time, its first run. The runs on other nodes join that workflow run."""
+    rows: list[Run]
+    """The records that became final."""
+
+
 class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="DecideTicks"):
     """A batch of scheduling decisions for several jobs."""
 
@@ -94,10 +105,7 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         self, state: ClusterState, job: Job, decisions: Sequence[Decision]
     ) -> list[Run]:
         """Create the runs of one job's decisions. Return the records that became final."""
-        rows: list[Run] = []
-        first_ids: dict[datetime, str] = {}
-        """By scheduled time, its first run. The runs on other nodes join that workflow run."""
-        decisions = self._undelegated(state, job, decisions, first_ids, rows)
+        decisions, first_ids, rows = self._record_delegated(state, job, decisions)
         if state.has(Rule.ACTIVE_RUNS_FIRST):  # as in `store_runs`
             decisions = sorted(decisions, key=lambda it: it.state is not RunState.PENDING)
         for decision in decisions:
@@ -128,43 +136,44 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
             rows += skip_pending(state, runs, reason, self)
         return rows
 
-    def _undelegated(
-        self,
-        state: ClusterState,
-        job: Job,
-        decisions: Sequence[Decision],
-        first_ids: dict[datetime, str],
-        rows: list[Run],
-    ) -> Sequence[Decision]:
-        """Record delegated times as unreported, whatever was decided. Return the other decisions."""
+    def _record_delegated(
+        self, state: ClusterState, job: Job, decisions: Sequence[Decision]
+    ) -> _AfterDelegation:
+        """Record delegated times as unreported, whatever was decided."""
         if not state.delegations.of_job(job.id) and job.id not in RECLAIMED.of(state):
-            return decisions
+            return _AfterDelegation(decisions, {}, [])
         rest: list[Decision] = []
+        first_ids: dict[datetime, str] = {}
+        rows: list[Run] = []
         for time, group in groupby(decisions, lambda it: it.nominal_time):
-            made = {it.target: it for it in group}
-            first = next(iter(made.values()))
+            by_target = {it.target: it for it in group}
+            first = next(iter(by_target.values()))
             owners = owners_at(state, job.id, first.earlier[0].first if first.earlier else time)
             if not owners:
-                rest += made.values()
+                rest += by_target.values()
                 continue
             head = owners[min(owners)].terms.target
             if job.spec.target.every_node:
                 first_ids[time] = tick_run_id(job, time, head)
             for name in sorted(owners):
-                decision = made.get(name) or msgspec.structs.replace(first, target="")
-                undecided = msgspec.structs.replace(
-                    decision, state=RunState.PENDING, node=None, detail="", is_deferred=False
-                )
-                row = _decided_row(state, job, undecided, self)
+                decision = by_target.get(name) or msgspec.structs.replace(first, target="")
+                row = _decided_row(state, job, _as_undecided(decision), self)
                 rows += expect(
                     state, owners[name], row, earlier=first.earlier, first_node=head, command=self
                 )
-            rest += _for_other_nodes(state, job, made, owners)
+            rest += _for_other_nodes(state, job, by_target, owners)
         forget_reclaimed(state, state.jobs[job.id])
-        return rest
+        return _AfterDelegation(rest, first_ids, rows)
 
     def affected_run_ids(self) -> Iterable[str]:
         return (decision.run_id for batch in self.jobs for decision in batch.decisions)
+
+
+def _as_undecided(decision: Decision) -> Decision:
+    """Drop the leader's verdict: the node that has the delegation starts, skips or misses the run."""
+    return msgspec.structs.replace(
+        decision, state=RunState.PENDING, node=None, detail="", is_deferred=False
+    )
 
 
 def _for_other_nodes(

@@ -54,10 +54,11 @@ def fallback(_right, state, runs, _command):
     return _as_ordinary(state, runs)
 
 
-@mistake(scheduling.DecideTicks, "_undelegated", "true", MEMBERS_OFF)
-def leader_catches_up(right, self, state, job, decisions, *rest):
+@mistake(scheduling.DecideTicks, "_record_delegated", "true", MEMBERS_OFF)
+def leader_catches_up(right, self, state, job, decisions):
     late = [it for it in decisions if (self.at - it.nominal_time).total_seconds() > 30]
-    return [*late, *right(self, state, job, decisions[len(late) :], *rest)]
+    after = right(self, state, job, decisions[len(late) :])
+    return after._replace(decisions=[*late, *after.decisions])
 
 
 @mistake(expecting, "_as_lost", "true", CUT_OFF)
