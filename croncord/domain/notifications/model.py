@@ -1,10 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Immutable notification values of the replicated state.
 
-- A `Notification` is a notification about an event.
+- A `Notification` describes an event, such as a failed run.
 - A `Channel` is a destination: a chat, a pager, email addresses or a program.
 - A `Delivery` is one notification for one channel. It stays pending until a leader confirms it.
-- An `AlertState` is a job's alert state, which ensures that each alert and recovery is sent once.
+- An `AlertState` holds a job's open alerts, so that each alert and recovery is sent once.
 """
 
 from collections.abc import Mapping

@@ -169,9 +169,8 @@ def _job_lines(notification: Notification, facts: JobFacts) -> list[str]:
     lines = []
     if notification.is_paused and notification.kind != "output":
         lines.append(f"To resume it, run: croncord job resume {shlex.quote(notification.job)}")
-    if (
-        needs_action(notification) and notification.kind != "approval"
-    ):  # it lists only what is approved
+    # An approval request lists only what is to be approved.
+    if needs_action(notification) and notification.kind != "approval":
         named = {"Owner": _brief(facts.owner), "Description": _brief(facts.description)}
         lines += [f"{title}: {words}" for title, words in named.items() if words]
     return lines

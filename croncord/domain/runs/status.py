@@ -231,10 +231,8 @@ def describe_runs(runs: Collection[NodeRun]) -> str:
     states = [run.state for run in counted]
     worst = min(counted, key=rank_of)
     if status(worst).shown in _SUCCESS_WORDS:
-        words, count = (
-            state_words(worst.state, worst.reason),
-            sum(run.reason is worst.reason for run in counted),
-        )
+        words = state_words(worst.state, worst.reason)
+        count = sum(run.reason is worst.reason for run in counted)
         return words if len(counted) == 1 else f"{words} in {count} of {len(counted)} runs"
     if len({run.target for run in counted}) == len(states):
         left = len(runs) - len(counted)

@@ -125,9 +125,7 @@ class RemoveUser(Command[User], frozen=True, kw_only=True, tag="RemoveUser"):
         user = state.users.pop(self.name, None)
         if user is None:
             return refuse("not_found", "no such user")
-        state.views.pop(
-            f"user:{self.name}", None
-        )  # a future token with this name must not inherit them
+        state.views.pop(f"user:{self.name}", None)  # a new user of that name must not get them
         drop_join_tokens_of(state, f"user:{self.name}")
         return Outcome(user)
 

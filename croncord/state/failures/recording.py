@@ -292,7 +292,7 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
         yield from state.failures.of_job(job.id, prefix)
     if run.item:  # one member does not know the whole list
         return
-    if not run.rerun_of:
+    if not run.rerun_of:  # a continued group may have done an item before it failed elsewhere
         yield from _unlisted_items(state, run, keys)
     elif state.has(Rule.REPLACED_STEPS):
         yield from _items_of_earlier_list(state, run)
@@ -301,8 +301,8 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
 def _unlisted_items(state: ClusterState, run: Run, keys: Collection[str]) -> Iterator[OpenFailure]:
     """Yield the failures of the items that a complete group lacks, such as a deleted customer.
 
-    Only failures from before the group's creation count. An overlapping group, like a continued
-    one, may have done the item before that failed in another group.
+    Only failures from before the group's creation count. A group that overlaps another may have
+    done an item before the other one failed it.
     """
     items = state.failures.of_job(run.job_id, _ITEMS)
     tolerated = {it.work.item for it in items if it.group == run.group}

@@ -66,7 +66,7 @@ def _store_progress(state: ClusterState, group: Group, run: Run) -> Ending:
     is_stoppable = not group.stop_cause and not group.has_ended
     if is_stoppable and (cause := _stop_cause(group, run)):
         groups[run.group] = replace(group, stop_cause=cause)
-        return Ending(notified=_stop_notice(group, run, cause))
+        return Ending(notified=_result_of_stop(group, run, cause))
     groups[run.group] = group
     return Ending()
 
@@ -166,7 +166,7 @@ def _stop_cause(group: Group, run: Run) -> str:
     return f"{plural(failed, 'run')} {what}, and rollout.max_failures is {limit}"
 
 
-def _stop_notice(group: Group, run: Run, cause: str) -> Run:
+def _result_of_stop(group: Group, run: Run, cause: str) -> Run:
     text = f"the rollout stopped after {group.tally.total} of {group.size} runs: {cause}"
     return _for_group(run, text)
 

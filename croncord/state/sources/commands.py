@@ -190,9 +190,8 @@ def _held_commits(
 
 def notify_warning(state: ClusterState, source: Source, detail: str, at: datetime) -> None:
     notification = Notification(kind="source_warning", at=at, git_source=source.name, detail=detail)
-    notify_cluster(
-        state, notification, f"{source.stamp}/warning", at
-    )  # a recovery has the plain stamp
+    key = f"{source.stamp}/warning"  # a recovery has the plain stamp
+    notify_cluster(state, notification, key, at)
 
 
 def source_event(name: str, change: str) -> Event:

@@ -280,7 +280,7 @@ def _decide(state: ClusterState, job: Job, row: Run, branches: Sequence[_Branch]
     elif unmet and not _has_work(branches):
         # Only empty lists are left. They meet `success`, provided that another branch had work.
         return [omitted(row, is_empty=True)]
-    passed = {it.job.name: _handover(it) for it in branches}
+    passed = {it.job.name: _fan_out_data(it) for it in branches}
     row = msgspec.structs.replace(row, upstream_members=combined(passed.values()).members)
     return decide_step(state, job, row, passed.get(job.spec.for_each.from_job), starts=not failed)
 
@@ -305,7 +305,7 @@ def _with_cause(row: Run, failed: _Branch) -> Run:
     return msgspec.structs.replace(row, upstream=cause, detail=detail)
 
 
-def _handover(branch: _Branch) -> FanOutData:
+def _fan_out_data(branch: _Branch) -> FanOutData:
     return combined(it.handover for it in sorted(branch.steps, key=lambda it: it.slot))
 
 
