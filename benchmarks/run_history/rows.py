@@ -80,10 +80,14 @@ def rows(count: int) -> Iterator[Run]:
             started_at=nominal if ran else None,
             finished_at=finished,
             ended_by="node:n2",
-            exit_code=0 if state is RunState.SUCCEEDED else 1 if ran else None,
+            exit_code=_exit_code(state) if ran else None,
             log=LogInfo(bytes=800, lines=12, sha256="ab" * 32, complete=True) if ran else LogInfo(),
             excerpt="copied 1,234 objects\nall is well\n" if ran else "",
         )
+
+
+def _exit_code(state: RunState) -> int:
+    return 0 if state is RunState.SUCCEEDED else 1
 
 
 def _end(rng: random.Random) -> tuple[RunState, Reason | None]:

@@ -6,11 +6,10 @@ import pytest
 
 from tests import ROOT
 from tests.house.test_replicated_state import LINE
-from tests.house.test_structure import MODULES, is_in
 
 LIMIT = 20
 LIMIT_ON_THE_PATH_OF_A_RUN = 15
-PATH_OF_A_RUN = ("croncord.scheduler", "croncord.node.agent")
+PATH_OF_A_RUN = ("croncord/scheduler", "croncord/node/agent")
 """Together with the replicated files."""
 
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
@@ -53,17 +52,20 @@ def findings(source, limit):
             yield f"{node.lineno}: a nested conditional expression"
 
 
-def limit_of(module, source):
-    if source.startswith(LINE) or is_in(module, *PATH_OF_A_RUN):
+def limit_of(path):
+    is_replicated = path.read_text().startswith(LINE)
+    if is_replicated or any(path.is_relative_to(ROOT / it) for it in PATH_OF_A_RUN):
         return LIMIT_ON_THE_PATH_OF_A_RUN
     return LIMIT
 
 
-def test_functions_are_plain():
+@pytest.mark.parametrize("folder", ["croncord", "deploy", "docs", "benchmarks"])
+def test_functions_are_plain(folder):
+    paths = sorted((ROOT / folder).rglob("*.py"))
+    assert paths
     found = []
-    for module, path in MODULES.items():
-        source = path.read_text()
-        for finding in findings(source, limit_of(module, source)):
+    for path in paths:
+        for finding in findings(path.read_text(), limit_of(path)):
             found.append(f"{path.relative_to(ROOT)}:{finding}")
     assert not found, "\n".join([*found, 'See "Code structure" in CONTRIBUTING.md.'])
 
@@ -87,9 +89,6 @@ def test_each_dense_form_is_found(source, expected):
 
 
 def test_the_path_of_a_run_has_the_lower_limit():
-    def limit(module):
-        return limit_of(module, MODULES[module].read_text())
-
-    strict = ("croncord.state.jobs", "croncord.scheduler.planner", "croncord.node.agent.agent")
-    assert {limit(it) for it in strict} == {15}
-    assert limit("croncord.web.errors") == 20
+    strict = ("state/jobs.py", "scheduler/planner.py", "node/agent/agent.py")
+    assert {limit_of(ROOT / "croncord" / it) for it in strict} == {15}
+    assert limit_of(ROOT / "croncord/web/errors.py") == 20
