@@ -46,7 +46,7 @@ from croncord.node.autonomous.ports import LocalHost
 from croncord.node.files.launch_check import LaunchCheck
 from croncord.node.task_set import TaskSet
 from croncord.protocol.file_checks import FileCheck
-from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores, Vault
+from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, Runner, SecretStores, Vault
 from croncord.state.cluster.worker_orders import was_given_to_worker
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.claims import Claim, ClaimRuns
@@ -370,8 +370,7 @@ class Agent:
             if run.state is RunState.PENDING:
                 pending[key] = run
             elif key not in self._tasks and key not in self._reported:
-                if self._is_caught_up and self._has_identity() and not self._take_over(key):
-                    self._start_task(key, self._resume_attempt(key, run.claimed_by))
+                self._track(key, run)
             elif run.kill is not None and key in self._launched:
                 is_reported = run.kill.signalled_at is not None
                 self._end(key, run.kill.grace_seconds, report=not is_reported)
@@ -382,6 +381,14 @@ class Agent:
             self._reconnect(lost)
         else:
             self._claim_due(pending)
+
+    def _track(self, key: LogKey, run: Run) -> None:
+        """Create the task for a claimed attempt, unless the state may be stale."""
+        if not self._is_caught_up or not self._has_identity():
+            return
+        was_started_here = self._take_over(key)  # by an autonomous job, before the cluster knew
+        if not was_started_here:
+            self._start_task(key, self._start_and_follow(key, run.claimed_by))
 
     def _review_unassigned(self, keys: set[LogKey]) -> list[LogKey]:
         """Kill the unwanted ones of these attempts; return those marked lost that still run."""
@@ -601,8 +608,8 @@ class Agent:
             await asyncio.wait([earlier])
         return result
 
-    async def _resume_attempt(self, key: LogKey, claimed_by: str) -> RunResult:
-        """Start or adopt an attempt that the state assigns to this node and that is untracked."""
+    async def _start_and_follow(self, key: LogKey, claimed_by: str) -> RunResult:
+        """Run a claimed attempt. If its script may have started before a restart, it is lost."""
         note = self._journal.note(key)
         if note is Note.STARTING and not self._is_surely_unstarted(key):
             return self._lost(key, "the node restarted while the run was starting or running")
@@ -620,7 +627,9 @@ class Agent:
         if not self._runs_jobs:
             detail = f"{self._name} is configured to run no jobs (run_jobs = false)"
             return unstarted(key, RunState.FAILED, Reason.START_FAILED, self._leader_now(), detail)
-        return await self._starter.start(key) or await self._follow(key)
+        if not_started := await self._starter.start(key):
+            return not_started
+        return await self._follow(key)
 
     def _is_surely_unstarted(self, key: LogKey) -> bool:
         """Check whether a script unknown to the runner is certain never to have started.
@@ -641,17 +650,26 @@ class Agent:
             self._wakeup.set()
 
     async def _follow(self, key: LogKey) -> RunResult:
+        """Wait until the attempt has ended, and return its result."""
         end = await self._runner.wait(key)
+        state = self._replica.state
+        run = state.open_runs.get(key.run_id)
+        return result_of(
+            end,
+            ahead=self._clock_offset(end, run),
+            vault=self._vault,
+            sealed_for=audience(state, state.run(key.run_id)),
+            restarts=is_restarted_at_boot(state, run),
+        )
+
+    def _clock_offset(self, end: ProcessEnd, run: Run | None) -> timedelta:
+        """Return what to subtract from the attempt's times to get those of the leader's clock."""
         # A finish time in the future means that this host's clock was set back during the run.
-        ahead = self._ahead() + max(timedelta(), end.finished_at - self._clock.now())
-        run = self._replica.state.open_runs.get(key.run_id)
-        if run is not None and end.started_at is not None:
-            # The run waited until it was due, but the clock offset is accurate only to a few
-            # milliseconds.
-            ahead = min(ahead, end.started_at - run.due_at)
-        sealed_for = audience(self._replica.state, self._replica.state.run(key.run_id))
-        again = is_restarted_at_boot(self._replica.state, run)
-        return result_of(end, ahead=ahead, vault=self._vault, sealed_for=sealed_for, restarts=again)
+        offset = self._ahead() + max(timedelta(), end.finished_at - self._clock.now())
+        if run is None or end.started_at is None:
+            return offset
+        # The offset can be a few milliseconds off. A run due at 02:00 must not show 01:59:59.998.
+        return min(offset, end.started_at - run.due_at)
 
     def _lost(self, key: LogKey, detail: str) -> RunResult:
         return unstarted(key, RunState.LOST, Reason.NODE_RESTARTED, self._leader_now(), detail)

@@ -30,20 +30,25 @@ class ProcessExecutor:
         return await self._pace.to_thread(partial(self._launch, request, now_ms, supervision))
 
     def _launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        """Write the run directory and request a shim. Return a function that awaits the start.
+
+        A compiled shim is forked while the directory is written. A Python shim is requested after.
+        """
         runs = supervision.directory.parent
         draft = launch_spec.draw_up(runs, request, now_ms, self._home, self._groups)
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)
-        with self._launcher.ask_ahead(draft.directory, cgroup, plan) as early:
+        with self._launcher.ask_ahead(draft.directory, cgroup, plan) as compiled:
             try:
                 launch_spec.write(draft)
                 supervision.order = draft.order
                 supervision.open_spool()
             except OSError as error:
-                if early is None:
+                if compiled is None:
                     raise
-                return partial(_answer_after_failure, early, error)
-        return early or self._launcher.ask(draft.directory, cgroup)
+                # The shim exists already, and only it knows whether the script has started.
+                return partial(_answer_after_failure, compiled, error)
+        return compiled or self._launcher.ask(draft.directory, cgroup)
 
     async def stop(self) -> None:
         await self._launcher.stop()

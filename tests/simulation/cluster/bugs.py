@@ -89,7 +89,7 @@ def launch_before_commit(patch: Patch) -> None:
         await self._journal.write(Note.CLAIMING, keys)
         for key in keys:
             if key not in self._tasks:
-                self._start_task(key, self._resume_attempt(key, ""))
+                self._start_task(key, self._start_and_follow(key, ""))
         await claim(self, keys)
 
     patch(agent.Agent, "_claim", hasty)
@@ -105,7 +105,7 @@ def unknown_outcome_taken_for_a_claim(patch: Patch) -> None:
         for key in keys:
             run = self._replica.state.open_runs.get(key.run_id)
             if run is not None and run.state is RunState.PENDING and key not in self._tasks:
-                self._start_task(key, self._resume_attempt(key, ""))
+                self._start_task(key, self._start_and_follow(key, ""))
 
     patch(agent.Agent, "_claim", hopeful)
 
@@ -161,7 +161,7 @@ def forgotten_open_runs(patch: Patch) -> None:
         self._machine.take_orders()
         return []
 
-    patch(agent.Agent, "_resume_attempt", shrugs)
+    patch(agent.Agent, "_start_and_follow", shrugs)
     patch(SimulatedRunner, "start", finds_nothing)
 
 
