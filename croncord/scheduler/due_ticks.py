@@ -37,7 +37,7 @@ class DueTicks(NamedTuple):
     timetable: Timetable
     ticks: dict[datetime, list[datetime]]
     """The ticks to decide, in order, each with the earlier ticks that get the same decision."""
-    launched: frozenset[datetime]
+    caught_up: frozenset[datetime]
     """The late ticks that are caught up."""
     next_due: datetime | None
     cost: int
@@ -73,8 +73,9 @@ def select_ticks(
     selected: list[DueTicks] = []
     failures: dict[str, str] = {}
     current, late = current_and_late_jobs(state, lateness, limits.batch + len(postponed))
-    # Late jobs that can run soonest come first.
-    for jobs in current, sorted(late, key=lambda job: not _may_use_backlog(state, job)):
+    # A job that can record its missed ticks later needs few records to run again, so it goes first.
+    late_in_order = sorted(late, key=lambda job: not _may_use_backlog(state, job))
+    for jobs in (current, late_in_order):
         room = limits.records
         for job in jobs:
             assert job.next_due is not None, "only jobs with a next tick are listed"
@@ -142,8 +143,8 @@ def due_ticks(
     assert job.next_due is not None, "only jobs with a next tick are due"
     has_backlog = lateness.is_late(job.next_due) and _may_use_backlog(state, job)
     limit = SERIES_MAX if has_backlog else TICKS_PER_JOB
-    batch, launched, next_due = _read(state, timetable, lateness, until, limit)
-    kinds = _kinds(state, timetable, lateness, batch, launched) if has_backlog else {}
+    batch, caught_up, next_due = _read(state, timetable, lateness, until, limit)
+    kinds = _kinds(state, timetable, lateness, batch, caught_up) if has_backlog else {}
     runs = _runs_per_tick(placer, job)
     steps = _records_of_steps(state, placer, job)
     ticks: dict[datetime, list[datetime]] = {}
@@ -158,26 +159,26 @@ def due_ticks(
         else:
             is_late = lateness.is_late(tick)
             # A dropped tick has one record, but a delegated one has a record for each node.
-            is_dropped = is_late and tick not in launched and not state.delegations.of_job(job.id)
+            is_dropped = is_late and tick not in caught_up and not state.delegations.of_job(job.id)
             cost = 1 + steps if is_dropped else runs + steps
             is_full = records + cost > room or len(ticks) >= TICKS_PER_JOB
-            if is_full and _may_end_before(ticks, launched, is_late=is_late):
+            if is_full and _may_end_before(ticks, caught_up, is_late=is_late):
                 next_due = tick
                 break
             ticks[tick] = []
             records += cost
         newest[kind] = tick
-    return DueTicks(timetable, ticks, launched, next_due, records + _reading_cost(job, batch))
+    return DueTicks(timetable, ticks, caught_up, next_due, records + _reading_cost(job, batch))
 
 
 def _may_end_before(
-    taken: dict[datetime, list[datetime]], launched: frozenset[datetime], *, is_late: bool
+    taken: dict[datetime, list[datetime]], caught_up: frozenset[datetime], *, is_late: bool
 ) -> bool:
     """Whether the tick after those `taken`, which `is_late` or not, may wait for the next command."""
     if not taken:
         return False
     # Only in the same command does the current tick queue behind a catch-up run.
-    follows_catch_up = next(reversed(taken)) in launched
+    follows_catch_up = next(reversed(taken)) in caught_up
     return is_late or not follows_catch_up
 
 
@@ -221,11 +222,11 @@ def _kinds(
     timetable: Timetable,
     lateness: Lateness,
     batch: Sequence[datetime],
-    launched: frozenset[datetime],
+    caught_up: frozenset[datetime],
 ) -> dict[datetime, Hashable]:
     """Return the ticks that may share a decision, with equal values for equal records."""
     spec, late_before = timetable.job.spec, lateness.now - lateness.after
-    dropped = [tick for tick in batch if tick < late_before and tick not in launched]
+    dropped = [tick for tick in batch if tick < late_before and tick not in caught_up]
     has_values = any(it.by_schedule for it in spec.parameters)
     kinds: dict[datetime, Hashable] = {}
     seen = Counter[Hashable]()

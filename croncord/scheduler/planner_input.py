@@ -64,7 +64,7 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     passed_over: tuple[datetime, datetime] | None = None
     """The interval skipped by a forward clock jump."""
     set_back_at: datetime | None = None
-    """When a possible backward clock jump was detected; None once it has been handled."""
+    """Set while plans look for times that a wrong clock has left in the future, as after an election."""
     knows_time: bool = True
     """False while a clock jump is unconfirmed. No ticks are decided then."""
     postponed: frozenset[str] = frozenset()

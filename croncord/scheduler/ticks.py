@@ -170,7 +170,7 @@ class _JobTicks:
         decisions = [
             msgspec.structs.replace(made, earlier=as_ranges(earlier)) if earlier else made
             for tick, earlier in batch.ticks.items()
-            for made in self._decide_tick(tick, batch.launched)
+            for made in self._decide_tick(tick, batch.caught_up)
         ]
         if due not in batch.ticks:  # the job has missed more runs than its history retains
             detail = with_omission(decisions[0].detail, due)
@@ -195,14 +195,14 @@ class _JobTicks:
     def _is_open(self, tick: datetime) -> bool:
         return self._timetable.allows(tick)
 
-    def _decide_tick(self, tick: datetime, launched: frozenset[datetime]) -> Iterator[Decision]:
+    def _decide_tick(self, tick: datetime, caught_up: frozenset[datetime]) -> Iterator[Decision]:
         late = self._lateness.is_late(tick)
-        # A tick that is due now queues behind the catch-up runs instead of being skipped.
-        follows = bool(launched) and waits_for_its_turn(self._job, is_late=True)
-        trigger = Trigger.CATCH_UP if late or follows else Trigger.SCHEDULE
+        # If catch-up runs take turns, a tick that is due now joins them instead of being skipped.
+        joins_catch_up = bool(caught_up) and waits_for_its_turn(self._job, is_late=True)
+        trigger = Trigger.CATCH_UP if late or joins_catch_up else Trigger.SCHEDULE
         if cause := skip_cause(self._state, self._job, GATES[Source.SCHEDULE], tick):
             yield self._final(tick, RunState.SKIPPED, cause[0], Trigger.SCHEDULE, detail=cause[1])
-        elif late and tick not in launched:
+        elif late and tick not in caught_up:
             reason, detail = self._lateness.reason(tick)
             if self._job.moved and tick in self._job.moved.overdue:
                 reason, detail = Reason.LATE, "a change of business days moved it into the past"
