@@ -105,28 +105,43 @@ def _repetition(current: list[Run], first: Run, repeated: list[Run]) -> GroupRep
     )
 
 
-def upstream_fan_out_data(
-    state: ClusterState, run: Run, rows: Collection[Run]
-) -> tuple[FanOutData | None, tuple[str, ...]]:
-    """Return the item list and the `upstream_members` for a repetition of a step.
+def upstream_members(run: Run, rows: Collection[Run]) -> tuple[str, ...]:
+    """Return the upstream group members whose outputs and artifacts a repeated step gets.
 
-    There is no list if its source did not succeed, or if retention has deleted a part of it.
+    `rows` are the records of its workflow run. A member that retention has deleted stays listed,
+    so that the node reports it as missing instead of starting the script with fewer inputs.
     """
-    direct = set(run.joined or (run.upstream,))
-    upstream = _with_their_groups(direct, rows)
-    results = sorted(with_group_results(upstream), key=lambda it: it.slot)
     known = {it.id for it in rows}
-    deleted = [it for it in run.upstream_members if it not in known]  # the node reports these
-    members = (*deleted, *combined(map(fan_out_data_of, results)).members)
+    deleted = [it for it in run.upstream_members if it not in known]
+    upstream = _with_their_groups(_direct_upstream(run), rows)
+    return (*deleted, *combined(map(fan_out_data_of, _results(upstream))).members)
+
+
+def upstream_item_list(state: ClusterState, run: Run, rows: Collection[Run]) -> FanOutData | None:
+    """Return the items over which a repeated step fans out, from the job that lists them."""
     job = state.jobs.get(run.job_id)
     source = state.job_named(job.spec.for_each.from_job) if job else None
-    if source is None or run.group or not direct <= known:
-        return None, members
-    runs = [it for it in upstream if it.job_id == source.id]
-    lists = [it for it in results if it.job_id == source.id]
-    if not lists or _lacks_members(runs) or not _all_succeeded(lists):
-        return None, members
-    return combined(map(fan_out_data_of, lists)), members
+    if source is None:
+        return None
+    if run.group:
+        return None  # the step has fanned out before, so its members are repeated
+    direct = _direct_upstream(run)
+    if not direct <= {it.id for it in rows}:
+        return None  # retention has deleted a record, and a partial list would omit work
+    source_runs = [it for it in _with_their_groups(direct, rows) if it.job_id == source.id]
+    results = _results(source_runs)
+    if not results or _lacks_members(source_runs) or not _all_succeeded(results):
+        return None
+    return combined(map(fan_out_data_of, results))
+
+
+def _direct_upstream(run: Run) -> set[str]:
+    return set(run.joined or (run.upstream,))
+
+
+def _results(runs: Collection[Run]) -> list[Run]:
+    """Return the runs by slot, with one record for each whole group."""
+    return sorted(with_group_results(runs), key=lambda it: it.slot)
 
 
 def _with_their_groups(run_ids: Collection[str], rows: Collection[Run]) -> list[Run]:

@@ -36,7 +36,7 @@ from croncord.service.auth.variable_permissions import (
     require_variables,
 )
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs.group_history import GroupHistory, upstream_fan_out_data
+from croncord.service.runs.group_history import GroupHistory, upstream_item_list, upstream_members
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, named_inputs, run_values
 from croncord.service.runs.service import RunService
@@ -286,7 +286,7 @@ class RerunService:
                 raise _superseded(rows)
             fruitless = fruitless_reruns(run, rows)
             rows = [it for it in rows if it.id not in fruitless]
-            listed, members = upstream_fan_out_data(state, run, rows)
+            listed, members = upstream_item_list(state, run, rows), upstream_members(run, rows)
             if fruitless or run.flow_id not in state.flows or has_fan_out_data(state, run.flow_id):
                 ends = _ends(state, rows)
         value = await self._state_client.propose(
