@@ -46,9 +46,11 @@ def outdated_runs(runs: Iterable[Run]) -> set[str]:
 
 
 def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
-    """Return the ids of the reruns upstream of a step that did no work, and of the steps that they skipped.
+    """Return the IDs of the upstream reruns that a repetition of a step ignores, with what they skipped.
 
-    A repetition of the step continues the workflow run as if those had not happened.
+    These are the reruns that produced nothing: they failed, were killed or had nothing to do. For
+    example, `extract` succeeds, `load` fails, and a rerun of `extract` finds nothing new. A retry of
+    `load` still gets the inputs from the first `extract`.
     """
     sources = _sources_of(step, runs)
     productive = {it.id for it in _productive(runs)}
@@ -92,13 +94,14 @@ def repeats(run: Run, earlier: Run) -> bool:
 def _productive(runs: Collection[Run]) -> list[Run]:
     """Return the runs that are active or did work. To list no items for a fan-out is no work."""
     empty = (it for it in runs if it.variant == "empty_list" and not it.never_started)
-    sources = {
+    # Of a join's upstream runs, only those of its own generation count; earlier ones keep their work.
+    listed_nothing = {
         (key, it.inherited.generation) for it in empty for key in it.joined or (it.upstream,)
     }
     return [
         it
         for it in runs
-        if it.is_open or (it.did_work and (it.id, it.inherited.generation) not in sources)
+        if it.is_open or (it.did_work and (it.id, it.inherited.generation) not in listed_nothing)
     ]
 
 

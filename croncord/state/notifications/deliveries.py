@@ -162,7 +162,7 @@ def _record(
     if state.has(Rule.PROBLEM_REPORTS):
         _count_attempt(state, delivery, attempt)
         may_have_arrived = not result.error or result.is_unconfirmed or result.left
-        if may_have_arrived:
+        if may_have_arrived:  # the receiver may have an open incident, and then needs its end
             note_received(state, delivery, command.at)
     refused = "; ".join(filter(None, (delivery.detail, result.refused)))
     tried = msgspec.structs.replace(
@@ -188,7 +188,8 @@ def _finish_delivered(
     finish(state, delivery, at)
     unreported = delivery.notice.more - result.more
     if unreported > 0:
-        # More missed runs were merged in during delivery. Report them in a new notification.
+        # More missed runs were merged in during delivery. Report them in a new notification, which
+        # itself stands for one of them.
         rest = msgspec.structs.replace(delivery.notice, more=unreported - 1)
         post(state, f"{delivery.id}.{unreported}", delivery.channel, rest, at)
 

@@ -76,28 +76,42 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
     too_long: tuple[str, ...] = ()
     """IDs of runs that exceed their job's duration threshold."""
     deadlines: Annotated[tuple[Deadline, ...], since(2)] = ()
-    """Deadlines that active runs have missed or will probably miss."""
+    """Deadlines that active runs will probably miss. Below feature level 4, also the missed ones."""
     unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
     missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
+    """Deadlines that have passed without a success, whether or not a run is still active."""
     ends_delay_alert: Annotated[bool, since(4)] = False
     reported: Annotated[tuple[tuple[str, Instant | None], ...], since(6)] = ()
     """The jobs whose late reports have arrived, each with the last deadline that it missed."""
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
-        """Raise the alerts that are new and still apply; the value is their job and run IDs."""
+        """Apply what the leader's timer has found; the value is the alerted job and run IDs."""
         if self.ends_delay_alert:
             end_delay_alert(state, self.at)
         for job_id, late_report_deadline in self.reported:
             release(state, job_id, late_report_deadline, self.at)
-        alerted = [it for it in self.late if self._mark_late(state, it)]
-        alerted += [it for it in self.too_long if self._mark_too_long(state, it)]
-        alerted += [it.run_id for it in self.deadlines if self._mark_deadline(state, it)]
-        alerted += [
-            it.job_id for it in self.missed_deadlines if settle_deadline(state, it, self.at)
-        ]
+        alerted = self._raise_overdue(state)
         unusual = self._mark_unusual_runs(state)
         alerted += [run.id for run in unusual]
+        # A finished run that was marked needs a new record in the run history.
         return Outcome(tuple(alerted), rows=tuple(run for run in unusual if not run.is_open))
+
+    def _raise_overdue(self, state: ClusterState) -> list[str]:
+        """Raise the alerts for jobs and runs that are still overdue, and return their IDs."""
+        alerted = []
+        for job_id in self.late:
+            if self._mark_late(state, job_id):
+                alerted.append(job_id)
+        for run_id in self.too_long:
+            if self._mark_too_long(state, run_id):
+                alerted.append(run_id)
+        for deadline in self.deadlines:
+            if self._mark_deadline(state, deadline):
+                alerted.append(deadline.run_id)
+        for missed in self.missed_deadlines:
+            if settle_deadline(state, missed, self.at):
+                alerted.append(missed.job_id)
+        return alerted
 
     def _mark_late(self, state: ClusterState, job_id: str) -> bool:
         job, alert_state = state.jobs.get(job_id), state.watches.get(job_id)

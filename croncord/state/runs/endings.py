@@ -62,7 +62,7 @@ class _Cascade:
         self._state = state
         self._command = command
         self._counts_failures = counts_failures
-        self._results = 0
+        self._result_count = 0
         self._unstored: deque[Run] = deque()
         """Final records whose consequences are still to come."""
         self._joins: dict[tuple[str, str], Run] = {}
@@ -82,7 +82,8 @@ class _Cascade:
 
     def _end_one(self, row: Run) -> None:
         state, command = self._state, self._command
-        (result, notified, is_correction, is_tolerated), repairs = _close(state, row, command)
+        ending, closes_failure = _close(state, row, command)
+        result, notified = ending.result, ending.notified
         if result is None:  # a member has ended, but its group has not
             if notified is not None:  # its rollout has stopped
                 notify_run_finished(state, notified, command.at)
@@ -90,21 +91,25 @@ class _Cascade:
         # `result` is the run itself, or one record that stands for its whole group.
         record_result(state, row if counts_alone(row) else result)
         return_unused_file(state, row)
-        self._results += 1
-        is_counted = self._counts_failures and not is_correction
+        self._result_count += 1
+        is_counted = self._counts_failures and not ending.is_correction
         self._unstored += _count_failures(state, result, command, counts_failure=is_counted)
         if notified is not None:
             notify_run_finished(
-                state, notified, command.at, is_tolerated=is_tolerated, repairs=repairs
+                state,
+                notified,
+                command.at,
+                is_tolerated=ending.is_tolerated,
+                repairs=closes_failure,
             )
         record_delay(state, result, command.at)
         for job_id in note_end(state, result):
             self._joins[result.flow_id, job_id] = result
-        if not is_correction:  # the downstream runs were created when the run was lost
+        if not ending.is_correction:  # the downstream runs were created when the run was lost
             self._add_downstream(rows_after(state, result, command))
 
     def _add_downstream(self, runs: Iterable[Run]) -> None:
-        if self._results >= CASCADE_MAX:
+        if self._result_count >= CASCADE_MAX:
             return
         for run in runs:
             if run.is_open:

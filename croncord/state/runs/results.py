@@ -126,14 +126,14 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
         is_from_node = by.startswith("node:")  # otherwise a user resolves a lost run
         if is_from_node and run.state is RunState.LOST and state.has(Rule.LOST_RUNS_RECONNECT):
             run = as_reconnected(state, run, self.at)
-        # A user cannot confirm a kill. Below feature level 4, any result did.
+        # Only the node's word confirms a kill or earns a late retry. Below feature level 4, any did.
         is_trusted = is_from_node or not state.has(Rule.NODES_CONFIRM_KILLS)
         kill = _kill_after(run, result) if is_trusted else run.kill
         ended = _judged(state, _with_result(run, result, state_after, by, kill), self.at)
         if state.has(Rule.ATTEMPT_DETAILS):
             ended = msgspec.structs.replace(ended, error=_error(ended, result))
         if is_trusted and is_owed_retry(state, ended):
-            reopen(state, run, self.at)
+            reopen(state, run, self.at)  # a lost run's node reports a failure, which is retried
         rows = skip_overlapped(state, ended, self)
         # The retry delay counts from the node's time, unless that is off by a day or more.
         is_plausible = abs(result.finished_at - self.at) < _DAY

@@ -105,9 +105,15 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         return self._repeat(state, job, run, key)
 
     def _repeat(self, state: ClusterState, job: Job, run: Run, key: str) -> Outcome[Run | str]:
+        """Void what followed the earlier run, and store its repetition.
+
+        The joins are restored before they are reset, and reset before a new run can reach them.
+        """
         rows: list[Run] = []
-        # Downstream steps follow a whole group, and stay valid if it does not start them again.
+        # Downstream steps follow a whole group, not its run for one node or item.
         step = msgspec.structs.replace(run, target="", item="") if run.group else run
+        # Later steps may have run despite a group's tolerated failure. If that member is repeated
+        # with `--no-dependents`, they stay. A single run always replaces all of their input.
         supersedes = run.fire_dependents or not run.group
         if state.has(Rule.RERUNS_SUPERSEDE) and (run.upstream or state.jobs_after(job.name)):
             if is_being_repeated(state, step):
