@@ -59,6 +59,7 @@ def check(settings: Settings) -> None:
         )
     _check_allowed_hosts(settings.allowed_host)
     _check_tls(settings)
+    _check_advertised_url(settings)
     _check_oidc(settings)
     _check_vault(settings)
     _check_secret_commands(settings)
@@ -205,6 +206,9 @@ def _check_tls(settings: Settings) -> None:
             "tls_mode is allow, but no TLS certificate is configured",
             hint="Set tls_cert, tls_key and tls_ca. Create the files with `croncord cluster init-tls`.",
         )
+
+
+def _check_advertised_url(settings: Settings) -> None:
     if settings.advertise_http and not settings.advertise_http.startswith(WEB_SCHEMES):
         raise ConfigError(
             f"advertise_http: {settings.advertise_http!r} is not an HTTP or HTTPS URL",

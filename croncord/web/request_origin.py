@@ -47,11 +47,11 @@ class ForwardedInfo(NamedTuple):
     scheme: str
 
 
-_VISIT: web.RequestKey[RequestOrigin] = web.RequestKey("visit", RequestOrigin)
+_ORIGIN: web.RequestKey[RequestOrigin] = web.RequestKey("origin", RequestOrigin)
 
 
 def visit_of(request: web.Request) -> RequestOrigin:
-    found: RequestOrigin | None = request.get(_VISIT)
+    found: RequestOrigin | None = request.get(_ORIGIN)
     if found is not None:
         return found
     host = request.headers.get("Host", "")
@@ -92,16 +92,17 @@ def resolve_proxies(
     if root:
         changes["rel_url"] = _without_prefix(request.rel_url, root)
     if public and public.is_at(host, with_port=proxied is None):
-        visit = RequestOrigin(
+        # Links need the public prefix, such as `/cron`, even if the proxy has removed it.
+        origin = RequestOrigin(
             public.origin, host, public.scheme == "https", public.path, is_public=True
         )
-    elif proxied and proxied.scheme:
-        visit = RequestOrigin(f"{proxied.scheme}://{host}", host, proxied.scheme == "https", root)
+    elif proxied and proxied.scheme:  # the browser may use HTTPS although the proxy sends HTTP
+        origin = RequestOrigin(f"{proxied.scheme}://{host}", host, proxied.scheme == "https", root)
     else:
-        visit = RequestOrigin(f"{request.scheme}://{host}", host, is_tls, root)
-    sent = request.clone(**changes) if changes else request
-    sent[_VISIT] = visit
-    return sent
+        origin = RequestOrigin(f"{request.scheme}://{host}", host, is_tls, root)
+    resolved = request.clone(**changes) if changes else request
+    resolved[_ORIGIN] = origin
+    return resolved
 
 
 def _requested_host(
@@ -184,12 +185,12 @@ def _is_trusted(address: str, trusted: Sequence[Network]) -> bool:
     return bool(plain) and any(ipaddress.ip_address(plain) in network for network in trusted)
 
 
-def add_path_prefix(visit: RequestOrigin, headers: CIMultiDict[str]) -> None:
+def add_path_prefix(origin: RequestOrigin, headers: CIMultiDict[str]) -> None:
     """Add the path prefix to redirects and cookie paths."""
-    if not visit.root:
+    if not origin.root:
         return
     location = headers.get("Location", "")
     if location.startswith("/"):
-        headers["Location"] = visit.root + location
+        headers["Location"] = origin.root + location
     for cookie in headers.popall("Set-Cookie", []):
-        headers.add("Set-Cookie", _WHOLE_SITE.sub(f"; Path={visit.root}", cookie))
+        headers.add("Set-Cookie", _WHOLE_SITE.sub(f"; Path={origin.root}", cookie))

@@ -39,7 +39,7 @@ from croncord.state.cluster.workers import identity_of
 from croncord.text.timestamps import iso_utc
 
 REQUEST_WINDOW_SECONDS: Final = 300
-"""Maximum clock skew of a node that joins with the cluster secret."""
+"""Maximum clock skew of a node that joins with the cluster secret. It limits replays of a request."""
 _NEW_TOKEN = "Create a new join token on a cluster member: croncord cluster join-token"  # noqa: S105 - a hint
 _ADDRESS_CHARACTERS_MAX = 300
 
@@ -205,14 +205,17 @@ class AdmissionService:
             )
 
     def _check_request(self, request: JoinRequest) -> None:
-        """Reject an unusable name, address, TLS setup or feature level."""
+        """Reject an unusable name, address, TLS setup or feature level.
+
+        `AdmitNode` checks what can change until the commit, such as whether the name is taken.
+        """
         is_member = request.role != "worker"
         errors = list(name_errors(request.name))
         if is_member:
             errors += _address_errors(request)
         errors += self._tls_errors(request)
         state = self._state_client.state
-        if request.level < state.level:
+        if request.level < state.level:  # reported first, because no setting can fix it
             raise Forbidden(
                 f"{request.name} runs CronCord {request.version}, which does not support cluster "
                 f"feature level {state.level}",
