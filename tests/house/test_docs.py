@@ -164,7 +164,7 @@ def test_the_map_lists_replicated_code_exactly_in_its_column():
 
 def test_each_function_of_the_tour_is_in_its_file():
     text = (DOCS / "internals/tour.md").read_text()
-    steps = re.findall(r"`([\w.]+)` (?:\||in) `([\w/]+)\.py`", text)
+    steps = re.findall(r"`([\w.]+)`\sin\s+`([\w/]+)\.py`", text)
     assert len(steps) > 20
     for function, file in steps:
         assert callable(pkgutil.resolve_name(f"croncord.{file.replace('/', '.')}:{function}"))
