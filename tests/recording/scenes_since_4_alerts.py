@@ -1,6 +1,7 @@
 """Alerts since feature level 4: dropped runs, and deadlines of jobs that have no run."""
 
 from croncord.domain.model import Dependency
+from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.notifications.timed_alerts import MissedDeadline, RaiseAlarms
 from croncord.state.runs.backfills import Backfill
@@ -44,4 +45,36 @@ def a_deadline_passes_without_a_run() -> Scene:
             cluster.finish(run)
             for step in cluster.state.runs_of_job(last.id):
                 cluster.finish(cluster.start(step))
+    return cluster
+
+
+@scene
+def an_alert_that_was_sent_outranks_one_that_was_not() -> Scene:
+    cluster = listened("chat")
+    job = cluster.job("a", notify=Notify(on=("failure", "recovery")))
+    for _ in range(2):
+        cluster.tick(job, state=RunState.MISSED, reason=Reason.LATE)
+        cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
+    cluster.tick(job, state=RunState.MISSED, reason=Reason.LATE)
+    assert cluster.state.watches[job.id].trouble == {"": "failure"}
+    return cluster
+
+
+@scene
+def a_missed_deadline_names_the_failed_run_of_its_job() -> Scene:
+    """The second is on the next day. Only a success for a later time ends the alert."""
+    cluster = listened("chat")
+    job = cluster.job("a", must_end_by="1m")
+    for _ in range(2):
+        cluster.wait(86400)
+        run = cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
+        cluster.wait(60)
+        missed = MissedDeadline(job_id=job.id, due=run.nominal_time, at=cluster.now, run_id=run.id)
+        cluster.do(RaiseAlarms, missed_deadlines=(missed,))
+        assert [*cluster.state.deliveries.values()][-1].notice.run_id == run.id
+    cluster.do(Backfill, job_id=job.id, backfill_id="old", ticks=(NOON,))
+    cluster.finish(cluster.start(*cluster.state.runs_of_job(job.id)))
+    assert cluster.state.watches[job.id].trouble
+    cluster.finish(cluster.start(cluster.run(job)))
+    assert not cluster.state.watches[job.id].trouble
     return cluster

@@ -1,7 +1,7 @@
 """Approvals since feature level 4: workflows, kills, delayed runs and the owners of tokens."""
 
 from croncord.domain.auth.credentials import Grant, JobAddress, Token, User
-from croncord.domain.model import Dependency, Parameter, Target
+from croncord.domain.model import Dependency, Parameter, Target, WaitCondition
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
@@ -12,6 +12,7 @@ from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.webhooks import PutJobAddress
 from tests.recording.scene import MINUTE, Scene, scene
+from tests.recording.scenes_of_notifications import listened
 from tests.recording.scenes_since_2_more import add_requester
 
 
@@ -128,4 +129,15 @@ def a_delayed_run_with_a_removed_parameter_asks_for_no_approval() -> Scene:
     cluster.wait(60)
     [row] = cluster.do(BeginLaterRuns, run_ids=(run.id,)).rows
     assert (row.state, row.reason) == (RunState.SKIPPED, Reason.START_FAILED)
+    return cluster
+
+
+@scene
+def an_approval_request_lists_its_options_and_its_first_inputs() -> Scene:
+    cluster = listened("chat")
+    job = cluster.job("deploy", approver="admin", wait_for=(WaitCondition(file="/in/a"),))
+    variables = {f"V{number}": "1" for number in range(42)}
+    cluster.run(job, environment=variables, business_date=cluster.now.date(), is_released=True)
+    [delivery] = cluster.state.deliveries.values()
+    assert delivery.notice.detail.endswith("and 2 more; see the run's page")
     return cluster

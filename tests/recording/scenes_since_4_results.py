@@ -27,3 +27,16 @@ def a_node_that_has_left_gives_no_result() -> Scene:
     cluster.conclude(cluster.run(job, node="n1"), RunState.SKIPPED, Reason.NODE_LEFT)
     assert cluster.state.result_of(job.id).worst is None
     return cluster
+
+
+@scene
+def a_job_has_succeeded_when_its_last_node_leaves() -> Scene:
+    cluster = Scene()
+    job = cluster.job("a", target=Target(every_node=True, nodes=("n1", "n2")))
+    cluster.run(job)
+    first, second = cluster.state.in_order(cluster.state.runs_of_job(job.id))
+    cluster.finish(cluster.start(first, first.target))
+    assert not cluster.state.result_of(job.id).succeeded_at
+    cluster.conclude(second, RunState.SKIPPED, Reason.NODE_LEFT)
+    assert cluster.state.result_of(job.id).succeeded_at
+    return cluster

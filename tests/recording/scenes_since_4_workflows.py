@@ -166,3 +166,15 @@ def a_step_on_the_same_node_gets_a_record_when_it_is_not_needed() -> Scene:
     reasons = {it.reason for it in cluster.state.recent[step.id]}
     assert reasons == {Reason.NODE_LEFT, Reason.NOTHING_TO_DO}
     return cluster
+
+
+@scene
+def a_failure_handler_runs_on_all_nodes() -> Scene:
+    """Other steps of an every-node job stay on the node of their upstream run."""
+    cluster = Scene()
+    cluster.run(cluster.job("deploy", target=EVERY_NODE))
+    after = (Dependency(job="deploy", on="failure"),)
+    rollback = cluster.job("rollback", after=after, target=EVERY_NODE)
+    _end(cluster, "deploy", RunState.FAILED)
+    assert len(cluster.state.runs_of_job(rollback.id)) == 3
+    return cluster

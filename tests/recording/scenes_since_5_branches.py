@@ -69,3 +69,20 @@ def an_omitted_last_step_gets_no_record() -> Scene:
     assert cluster.finish(run, RunState.FAILED, exit_code=99).needs_cleanup
     assert last.id not in cluster.state.recent
     return cluster
+
+
+@scene
+def a_join_is_omitted_if_no_branch_had_work() -> Scene:
+    """One follows only an empty list. A cleanup follows only a step that was not needed."""
+    cluster = Scene()
+    first = cluster.job("list")
+    cluster.job("each", after=after("list"), for_each=ForEach(from_job="list"))
+    merge = cluster.job("merge", after=after("each"), after_mode="all")
+    cluster.finish(cluster.start(cluster.run(first)))
+    assert [it.variant for it in cluster.state.recent[merge.id]] == ["empty_list"]
+    poll = cluster.job("poll", exit_codes=CODES)
+    cluster.job("load", after=after("poll"))
+    cleanup = cluster.job("cleanup", after=after("load", on="always"), after_mode="all")
+    cluster.finish(cluster.start(cluster.run(poll)), RunState.FAILED, exit_code=99)
+    assert [it.state for it in cluster.state.recent[cleanup.id]] == [RunState.SKIPPED]
+    return cluster

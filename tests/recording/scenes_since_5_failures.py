@@ -3,6 +3,7 @@
 from datetime import date
 
 from croncord.domain.model import Dependency, ForEach, Target
+from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
@@ -67,4 +68,27 @@ def a_late_success_opens_the_steps_that_were_skipped_for_it() -> Scene:
     run = cluster.start(cluster.run(job))
     cluster.conclude(run, RunState.LOST, Reason.NODE_DOWN)
     cluster.finish(run)
+    return cluster
+
+
+@scene
+def a_success_for_an_earlier_date_does_not_end_the_alert_of_a_missed_time() -> Scene:
+    cluster = listened("chat")
+    job = cluster.job("load")
+    cluster.tick(job, state=RunState.SKIPPED, reason=Reason.LOCK_HELD, business_date=TODAY)
+    cluster.finish(cluster.start(cluster.run(job, business_date=LAST_WEEK, is_date_given=True)))
+    assert cluster.state.watches[job.id].trouble
+    return cluster
+
+
+@scene
+def an_owed_step_notifies_only_if_its_job_notifies_of_missed_runs() -> Scene:
+    cluster = listened("chat")
+    job = cluster.job("extract")
+    load = cluster.job("load", after=(Dependency(job="extract"),), notify=Notify(on=("failure",)))
+    cluster.finish(
+        cluster.conclude(cluster.start(cluster.run(job)), RunState.LOST, Reason.NODE_DOWN)
+    )
+    assert cluster.state.failures.of_job(load.id)
+    assert all(it.notice.job == job.name for it in cluster.state.deliveries.values())
     return cluster

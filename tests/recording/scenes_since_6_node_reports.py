@@ -6,17 +6,20 @@ from msgspec.structs import replace
 
 from croncord.domain.delegation import Action, Entry
 from croncord.domain.model import Job, Target
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.cluster.clock import NextTick, RescheduleJobs
 from croncord.state.cluster.nodes import DrainNode, MarkNodes, PutNode, RemoveNode
 from croncord.state.delegations.expecting import ExpireReports
+from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import DeleteJob
+from croncord.state.runs.backlog import as_ranges
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.scheduling import Decision
 from tests.recording.scene import Scene, at, node, scene
 from tests.recording.scenes_since_5_dates import DAY, LOAD, _begin
 from tests.recording.scenes_since_5_deletions import restore
@@ -234,4 +237,28 @@ def a_restore_keeps_the_silence_of_the_nodes_that_have_not_reported() -> Scene:
     _report(cluster, job, _entry(60), until=at(60))
     restore(cluster, job)
     assert sorted(it.work.node for it in cluster.state.failures.values()) == ["n1", "n3"]
+    return cluster
+
+
+@scene
+def only_the_times_before_a_reclaim_are_lost() -> Scene:
+    """One command decides both kinds. Its first decision also stands for an earlier time."""
+    cluster, job = _delegated(nodes=("n2",))
+    cluster.do(MarkNodes, down=("n2",))
+    cluster.wait(150)
+    cluster.do(ReclaimJob, job_id=job.id, nodes=("n2",))
+    cluster.wait(30)
+    lost, later = (
+        Decision(
+            run_id=_entry(seconds).run_id(job.id, ""),
+            nominal_time=at(seconds),
+            due_at=at(seconds),
+            trigger=Trigger.SCHEDULE,
+            state=RunState.PENDING,
+        )
+        for seconds in (120, 180)
+    )
+    cluster.decide(job, replace(lost, earlier=as_ranges([at(60)])), later, next_due=at(240))
+    assert cluster.look(lost.run_id).state is RunState.LOST
+    assert not cluster.look(later.run_id).delegated_to
     return cluster

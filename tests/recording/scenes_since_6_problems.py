@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import ClusterProblem, Notification, Notify, ProblemChange
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.cluster_problems import SetClusterProblem
@@ -15,6 +15,7 @@ from croncord.state.notifications.reports import (
     Reported,
     ReportProblems,
 )
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from tests.recording.scene import Scene, scene
 from tests.recording.scenes_of_jobs import webhook
 from tests.recording.scenes_of_notifications import listened
@@ -77,4 +78,33 @@ def a_cluster_problem_notifies_once_per_stage() -> Scene:
         deliver(cluster)
     for _ in range(2):
         cluster.do(SetClusterProblem, problem=problem, has_ended=True)
+    return cluster
+
+
+@scene
+def a_success_of_an_auto_paused_job_is_no_recovery() -> Scene:
+    """A job that notifies of successes sends that instead."""
+    cluster = listened("program", on=("failure", "recovery", "success"))
+    job = cluster.job("load", pause_after_failures=1)
+    cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
+    for key in "ab":
+        cluster.finish(cluster.start(cluster.run(job, key)))
+    kinds = [it.notice.kind for it in cluster.state.deliveries.values()]
+    assert "recovery" not in kinds
+    assert kinds.count("success") == 2
+    return cluster
+
+
+@scene
+def a_new_alert_keeps_the_first_missed_time() -> Scene:
+    """The chat gets neither the alerts nor the recovery as events."""
+    cluster = listened("chat")
+    cluster.do(PutChannel, channel=replace(webhook("chat"), style="changes"))
+    job = cluster.job("load", expect_within_seconds=60)
+    first = cluster.tick(job, state=RunState.MISSED, reason=Reason.NO_QUORUM)
+    cluster.tick(job, state=RunState.MISSED, reason=Reason.LATE)
+    assert [it.since for it in NEW_ALERTS.of(cluster.state).values()] == [first.nominal_time]
+    cluster.do(RaiseAlarms, late=(job.id,))
+    cluster.finish(cluster.start(cluster.run(job)))
+    assert not cluster.state.deliveries
     return cluster
