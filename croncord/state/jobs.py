@@ -405,7 +405,8 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
     deleted = state.deleted_jobs.get(command.job_id) if command.restores else None
     earlier = deleted.job if deleted else old
     if unknown := _unknown_name(state, spec) or _unknown_awaited(state, spec, earlier):
-        return refuse("invalid", unknown[1], unknown[0])
+        field, message = unknown
+        return refuse("invalid", message, field)
     if error := secret_reference_error(state, spec):
         return refuse("invalid", error, "secrets")
     if old is None:

@@ -49,10 +49,14 @@ def has_future_timers(state: ClusterState, at: datetime) -> bool:
 
 def _counted_from(run: Run) -> datetime:
     """Return when the run was claimed, or else when it began to wait."""
-    last = run.attempts[-1].finished_at if run.attempts else None
+    if run.claimed_at is not None:
+        return run.claimed_at
+    if run.attempts and (retry_since := run.attempts[-1].finished_at):
+        return retry_since
+    if run.is_later:
+        return run.decided_at
     ready = (run.turn.given_at if run.turn else None, run.wait.ended_at if run.wait else None)
-    counted = () if run.is_later else filter(None, ready)
-    return run.claimed_at or last or max((run.decided_at, *counted))
+    return max((run.decided_at, *filter(None, ready)))
 
 
 class NextTick(Part, frozen=True, kw_only=True):
@@ -120,10 +124,11 @@ def _restart_timers(run: Run, at: datetime) -> Run:
     """Return the run with its timers restarted at `at`, keeping the length of any delay."""
     if run.claimed_at is not None:
         return msgspec.structs.replace(run, claimed_at=at)
-    *before, last = run.attempts or (None,)
-    attempts = (*before, msgspec.structs.replace(last, finished_at=at)) if last else ()
-    if run.is_later:
+    if run.is_later:  # it keeps the start time that the user requested
         return msgspec.structs.replace(run, decided_at=at)
+    attempts = run.attempts
+    if attempts:
+        attempts = (*attempts[:-1], msgspec.structs.replace(attempts[-1], finished_at=at))
     due_at = max(at, run.due_at - (_counted_from(run) - at))
     decided_at = min(at, run.decided_at)
     if run.wait is not None and run.is_waiting:
@@ -142,12 +147,13 @@ def _restart_timers(run: Run, at: datetime) -> Run:
 def _reschedule(
     state: ClusterState, job: Job, tick: NextTick, command: RescheduleJobs
 ) -> list[Run]:
+    """Let the job's times after now recur, and end the unstarted runs that it has for them."""
     at = command.at
     until = job.decided_until or at
     has_missed = state.has(Rule.RECURRING_MISSES) and any(
         it.state is RunState.MISSED and it.nominal_time > at for it in state.recent.get(job.id, ())
     )
-    if job.set_back is not None:
+    if job.set_back is not None:  # the times of an earlier step back may still have to recur
         until = max(until, job.set_back.until)
         has_missed |= job.set_back.has_missed and job.set_back.until > at
     job = msgspec.structs.replace(
@@ -162,6 +168,7 @@ def _reschedule(
         set_back=SetBack(at=at, until=until, done=tick.done, has_missed=has_missed),
     )
     put_rescheduled(state, job)
+    # A reclaimed delegation would cover the recurring times, which would then be recorded as lost.
     RECLAIMED.of(state).pop(job.id, None)
     future_runs = [
         run

@@ -169,14 +169,18 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
 def _refuse_admission(
     state: ClusterState, command: AdmitNode, token: JoinToken | None, old: Node | None
 ) -> Outcome[Never] | None:
+    """Check that the node may join under its name. Replacing a node needs a token for that name."""
     if token is None:
         if command.role == "worker" and worker_policy(state).requires_keys:
             return refuse("forbidden", "this cluster admits workers only with a join token")
         return None
     if not name_matches(token.name, command.name):
         return refuse("forbidden", f"the join token is only valid for the name {token.name}")
-    if old is None or token.name == command.name or (old.up and not old.joining):
+    if old is None or token.name == command.name:
         return None
+    if old.up and not old.joining:  # the caller rejects this as a conflict
+        return None
+    # A node may use its own token again if it has not finished joining, or is an ephemeral worker.
     if old.join_token == token.id and (old.joining or old.ephemeral_seconds):
         return None
     return refuse(

@@ -76,7 +76,8 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
                 if refusal := _refuse_other_disk(state, old, node):
                     return refusal
                 node = as_admitted(old, node)
-            if old.disk not in ("", node.disk):
+            replaces_disk = bool(old.disk) and old.disk != node.disk
+            if replaces_disk:
                 ban_disk(state, old, self)
             if old.role == "worker" and node.role != "worker":
                 state.workers.pop(node.name, None)
@@ -110,6 +111,7 @@ def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome[Ne
     """Keep a worker from getting another node's disk banned, or its own ban lifted."""
     if old.role != "worker" or node.role != "worker" or old.disk == node.disk:
         return None
+    # A worker that was just admitted has no disk yet, and may report any that no other node has.
     if old.disk or any(other.disk == node.disk for other in state.nodes.values()):
         return refuse("conflict", f"{node.name} has joined with another data directory", "disk")
     return None

@@ -61,6 +61,7 @@ class OrderTracker:
         """Upstream runs whose records this member did not have for the last orders."""
         self._holds_back = False
         self._delegations: dict[str, Delegation] | None = None
+        """Those that the worker has, by job ID; None before the first orders."""
 
     @property
     def run_ids(self) -> set[str]:
@@ -89,7 +90,7 @@ class OrderTracker:
         versions = {(job.id, job.version) for job in jobs}
         contents = (state.nodes[self.name], state.level, mine, lost, versions, secrets, members)
         is_same = delegations is None and contents == self._last_sent
-        if is_same and not any(map(self._find_run, self._absent)):
+        if is_same and not self._has_absent_run_arrived():
             return None
         self._last_sent = contents
         known, self._jobs = self._jobs, versions
@@ -106,6 +107,10 @@ class OrderTracker:
             delegations=delegations,
             members=members,
         )
+
+    def _has_absent_run_arrived(self) -> bool:
+        """Whether the run history now has an upstream run that the last orders lacked."""
+        return any(self._find_run(run_id) for run_id in self._absent)
 
     def _add_lost_delegated_runs(self, state: ClusterState) -> None:
         """Follow the lost runs that the worker has started by itself.

@@ -137,7 +137,7 @@ def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Ru
     job, node = state.jobs.get(owner.job_id), state.nodes.get(owner.node)
     if _is_node_gone(owner, node) or state.job_or_deleted(owner.job_id) is None:
         return _reclaim(state, owner, command)
-    terms = owner.terms if job is None else _following_times(owner.terms, job)
+    terms = owner.terms if job is None else _with_current_schedule(owner.terms, job)
     if job is None or node is None or terms.is_recalled or _is_unwanted(state, job, node, terms):
         terms = replace(terms, is_recalled=True)
         owner = _with_stop(state, owner, job, command.at)
@@ -161,6 +161,7 @@ def _is_node_gone(owner: Delegation, node: Node | None) -> bool:
 
 
 def _with_stop(state: ClusterState, owner: Delegation, job: Job | None, at: datetime) -> Delegation:
+    """Note that the job was paused, deleted or resumed, for the times that the node reports later."""
     gates = GATES[Source.SCHEDULE]
     stop = stopping_pause(gates, job, is_cluster_paused=state.paused) if job else Reason.DELETED
     if stop == (owner.stops[-1][1] if owner.stops else None):
@@ -169,11 +170,13 @@ def _with_stop(state: ClusterState, owner: Delegation, job: Job | None, at: date
 
 
 def _is_unwanted(state: ClusterState, job: Job, node: Node, terms: Terms) -> bool:
+    # The ID of an every-node run depends on its node, so switching `every_node` changes the IDs.
     has_other_ids = job.spec.target.every_node != bool(terms.target)
     return has_other_ids or bool(why_not_delegated(state, job, node))
 
 
-def _following_times(terms: Terms, job: Job) -> Terms:
+def _with_current_schedule(terms: Terms, job: Job) -> Terms:
+    """Return the terms with the job's new first time, if its schedule or the clock has changed."""
     set_back_at = job.set_back.at if job.set_back else None
     if (job.anchor, set_back_at) == (terms.anchor, terms.set_back_at):
         return terms

@@ -226,8 +226,10 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def _record_unstarted(
         self, state: ClusterState, owner: Delegation, run: Run, entry: Entry
     ) -> list[Run]:
+        # A time at which the job was paused or deleted counts as skipped, not as missed.
         if entry.action in _MISFIRES and (stop := owner.stop_at(entry.time)):
             return self._skip(state, run, stop)
+        # A recalled node leaves one catch-up to the leader. Any other returned time is missed.
         if entry.action == "returned" and owner.terms.is_recalled and not owner.has_returned:
             run = replace(run, due_at=self.at, decided_at=self.at, late_report="")
             return self._open(state, run) + self._hand_back(state, run, [])

@@ -46,6 +46,7 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
     groups = GROUPS.of(state)
     retract_loss(state, run.id)
     before = group_of(state, run)
+    # A lost member that reports late has already given up its place in the batch.
     had_place = run.id in state.open_runs and run.turn is not None
     state.close_run(run)
     if is_correction and (run.group not in groups or before.generation != run.inherited.generation):
@@ -141,6 +142,7 @@ def _problem_order(run: Run) -> tuple[int, bool]:
 
 
 def _success_order(run: Run) -> tuple[bool, bool, bool]:
+    """Rank the successes: nothing to do after a failure, warning, plain success, nothing to do."""
     return not run.variant, run.reason is not Reason.WARNING, run.reason is Reason.NOTHING_TO_DO
 
 
@@ -150,7 +152,7 @@ def _with_pause(group: Group, run: Run, at: datetime) -> Group:
     free_at = at + timedelta(seconds=group.pause_seconds) if has_run else run.due_at
     if has_run and run.turn and run.turn.is_canary and not group.canaries_left:
         return replace(group, not_before=free_at, free_at=())
-    if group.batch >= group.size:
+    if group.batch >= group.size:  # no member waits for this place
         return group
     return replace(group, free_at=tuple(sorted(it for it in (*group.free_at, free_at) if it > at)))
 
@@ -202,7 +204,9 @@ def _result(group: Group, last: Run) -> Run | None:
 
 
 def _for_group(run: Run, summary: str) -> Run:
-    own = "" if run.detail.startswith(f"run {run.upstream} of ") else run.detail
+    """Turn a member's record into that of its group, with `summary` at the start of the detail."""
+    is_about_upstream = run.detail.startswith(f"run {run.upstream} of ")
+    own = "" if is_about_upstream else run.detail
     item = f'failed item: "{run.item}"' if run.item and member_result(run) == "failed" else ""
     detail = "; ".join(filter(None, (summary, item, own)))
     return replace(run, target="", item="", shard_index=0, shard_count=1, detail=detail)

@@ -68,6 +68,7 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
                 f"invalid parameters: the job no longer has {', '.join(names)}. "
                 "The job changed after the run was requested. Request the run again."
             )
+            # A failed run would start the failure handlers, although the request has no approval.
             end = RunState.SKIPPED if must_ask else RunState.FAILED
             return [not_launched(fresh, end, Reason.START_FAILED, command, detail)]
     if must_ask:
@@ -115,6 +116,7 @@ def _unoffered_variables(
     if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), current):
         return []
     offered = {*requested.environment, *(it.name for it in requested.parameters)}
+    # Every caller may set the event variables, such as `WEBHOOK_BRANCH`, to rerun a push.
     return sorted(it for it in run.environment.keys() - offered if not it.startswith("WEBHOOK_"))
 
 

@@ -206,14 +206,17 @@ def _is_late_result(run: Run, result: RunResult) -> bool:
 
 
 def _kill_after(run: Run, result: RunResult) -> Kill | None:
+    """Return the run's kill request with the node's evidence that the work has ended."""
     if run.kill is None:
         return None
     by_runtime = bool(run.image) and result.kill_proof == "runtime"
+    # The container of a lost run may still be running, unless its runtime confirms the end.
     lost_container = bool(run.image) and result.state is RunState.LOST and not by_runtime
+    is_confirmed = result.kill_proof != "none" and not lost_container
     return msgspec.structs.replace(
         run.kill,
         signalled_at=result.signalled_at or run.kill.signalled_at,
-        confirmed_at=None if result.kill_proof == "none" or lost_container else result.finished_at,
+        confirmed_at=result.finished_at if is_confirmed else None,
         survivors=result.survivors,
         is_confirmed_by_runtime=by_runtime,
     )

@@ -148,18 +148,24 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         for time, group in groupby(decisions, lambda it: it.nominal_time):
             by_target = {it.target: it for it in group}
             first = next(iter(by_target.values()))
-            owners = owners_at(state, job.id, first.earlier[0].first if first.earlier else time)
+            oldest_time = first.earlier[0].first if first.earlier else time
+            owners = owners_at(state, job.id, oldest_time)
             if not owners:
                 rest += by_target.values()
                 continue
-            head = owners[min(owners)].terms.target
+            first_node = owners[min(owners)].terms.target
             if job.spec.target.every_node:
-                first_ids[time] = tick_run_id(job, time, head)
+                first_ids[time] = tick_run_id(job, time, first_node)
             for name in sorted(owners):
                 decision = by_target.get(name) or msgspec.structs.replace(first, target="")
                 row = _decided_row(state, job, _as_undecided(decision), self)
                 rows += expect(
-                    state, owners[name], row, earlier=first.earlier, first_node=head, command=self
+                    state,
+                    owners[name],
+                    row,
+                    earlier=first.earlier,
+                    first_node=first_node,
+                    command=self,
                 )
             rest += _for_other_nodes(state, job, by_target, owners)
         forget_reclaimed(state, state.jobs[job.id])
@@ -182,7 +188,7 @@ def _for_other_nodes(
     """Return one time's decisions, given by target, for the nodes that have no delegation."""
     if not job.spec.target.every_node:
         return []
-    whole = made.get("")
+    whole = made.get("")  # a decision without a target stands for all nodes
     if whole is None:
         return [it for target, it in made.items() if target not in owners]
     names = [it.name for it in expected_nodes(job, state) if it.name not in owners]

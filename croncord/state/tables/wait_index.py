@@ -135,7 +135,8 @@ class WaitIndex:
         """Yield each index that lists the run, with the keys that lead to its entry."""
         if _counts_toward_limit(run):
             yield self.unstarted, (run.job_id, run.flow_id)
-        if wait.node and _is_unclaimed(run) and wait.end in (None, "met"):
+        needs_its_files = wait.end in (None, "met")  # a released or expired wait does not
+        if wait.node and _is_unclaimed(run) and needs_its_files:
             yield self.pinned, _pinned_keys(run, wait)
         if run.is_waiting:
             if wait.since is None:
@@ -144,7 +145,7 @@ class WaitIndex:
                 yield self.for_files, (run.required_node, (run.job_id, run.job_version), wait.files)
         if run.is_waiting or _may_wait_again(run, wait):
             for it in wait.conditions:
-                if it.day is not None:
+                if it.day is not None:  # a condition on a job, once the leader has set its date
                     yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.evidence))
 
 

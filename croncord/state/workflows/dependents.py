@@ -41,7 +41,8 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
 
 
 def _result_for_steps(ended: Run) -> Result:
-    if ended.node_left:  # its ephemeral worker left: skip the steps that a success would start
+    if ended.node_left:
+        # Its ephemeral worker left. This selects the steps that `_rows_of_step` then skips.
         return "success"
     return downstream_result(ended)
 

@@ -162,9 +162,11 @@ def _old_end(before: UpstreamResult | None, ended: Run) -> UpstreamResult:
 def _steps(end: UpstreamResult) -> Sequence[StepEnd]:
     """Return the results that count, in either stored form."""
     if end.steps:
+        # If `install` succeeded on `web1`, it does not matter that `web2` left or was not needed.
         present = [step for step in end.steps if step.result != "node_left"]
         needed = [step for step in present if step.result not in ("not_needed", "empty")]
         return needed or present or end.steps
+    # Below feature level 4, only the last run and the failures were stored.
     failed = [
         StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
         for target, run in end.failed.items()
@@ -252,9 +254,10 @@ def _new_join(
     inherited = merged(passed_on(it.end.inherited, it.job, job) for it in branches)
     inherited = with_work(state, inherited, has_work=_has_work(branches))
     row = new_step(state, job, ended, command, inherited)
-    # The run that stands for a group need not be the member that reported late.
+    # After a late result, the usual ID may be taken: the job got a record for the loss if it was
+    # not yet a join at that time. `reconnected` alone misses a group, because the run that stands
+    # for it need not be the member that reported late.
     if (ended.reconnected or state.run(row.id)) and state.has(Rule.LATE_JOIN_IDS):
-        # The job got a record for the loss if it was not yet a join at that time.
         late_id = step_run_id(job.id, ended.nominal_time, f"{ended.id}/late")
         row = msgspec.structs.replace(row, id=late_id)
     needed = [it for it in branches if it.result != "not_needed"]
