@@ -135,12 +135,15 @@ class ResultBuilder:
 
     def add(self, run: Run, job: Job, tables: EligibilityTables) -> None:
         """Add a run that has finished, or whose record was corrected."""
-        if was_never_due(run) or (run.node_left and run.shard_count == 1):
+        if was_never_due(run):
+            return
+        if run.node_left and run.shard_count == 1:  # a boot run whose worker left is no result
             return
         entry, scope = RunEntry.of(run), overlap_scope(job.spec.target, run.target)
         slot = f"{entry.flow} {run.slot}"
         self._add_to_latest(slot, entry)
-        if len(self._latest.entries) == 1:  # once per due time, not once per node
+        is_first_of_due_time = len(self._latest.entries) == 1
+        if is_first_of_due_time:  # this scans all nodes, so it is not repeated for each of them
             self._forget_former_nodes(job, tables)
         meaning = status(run).job
         if meaning in ("success", "failure"):

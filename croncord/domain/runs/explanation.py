@@ -286,8 +286,9 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     if run.awaits_approval:
         text = f"The run is waiting for {approver(run)} to approve it."
         return Step(at=None, text=text, rule="approver")
-    if run.is_waiting or run.awaits_turn or run.is_held or (run.is_open and run.is_unreported):
-        return _held_back(run)
+    awaits_report = run.is_open and run.is_unreported  # it stays unreported once it is lost
+    if run.is_waiting or run.awaits_turn or run.is_held or awaits_report:
+        return _waiting(run)
     if run.state is RunState.PENDING:
         return _queued(run, spec)
     return _end(run, spec)
@@ -366,7 +367,8 @@ def _warning_cause(run: Run) -> tuple[str, str | None] | None:
     return None
 
 
-def _held_back(run: Run) -> Step:
+def _waiting(run: Run) -> Step:
+    """Explain a wait for the node's report, a condition, the end of a hold or the run's turn."""
     if run.is_unreported:
         return Step(at=None, text=f"The run {unreported_text(run)}.", rule="autonomous")
     if run.wait is not None and run.is_waiting:

@@ -188,6 +188,7 @@ class WorkflowOutcome(NamedTuple):
 
     def _why_omitted(self, omitted: Sequence[StepOutcome]) -> str:
         """Return, for example, "load did not run because extract had nothing to do"."""
+        # `text_for` may have left out the step that is the cause, which then must not be named.
         cause_ids = {step.idle_cause.job_id for step in omitted if step.idle_cause}
         causes = join_names(step.job for step in self.steps if step.job_id in cause_ids)
         names = join_names(step.job for step in omitted)
@@ -215,7 +216,7 @@ def workflow_outcome(
     steps: list[StepOutcome] = []
     by_name: dict[str, StepOutcome] = {}
     for job_id in _in_dependency_order(by_job, jobs):
-        job = jobs.get(job_id)
+        job = jobs.get(job_id)  # None if the job was deleted after its run
         if job_id in by_job:
             step = _step_with_runs(job, _group(by_job[job_id]), by_name)
         else:
@@ -274,6 +275,7 @@ def _hidden_failures(runs: Collection[Run], owed: Collection[str]) -> dict[str, 
 def _with_missing_work(
     step: StepOutcome, failure: Run | None, broken: Collection[str]
 ) -> StepOutcome:
+    """Count a step as `not_run` if a failure, its own or an earlier step's, has left work undone."""
     if step.may_lack_work or (step.idle_cause and step.idle_cause.job_id in broken):
         return step._replace(result="not_run")
     if failure is None or step.result not in ("success", *_IDLE):
@@ -285,10 +287,11 @@ def _with_missing_work(
 def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
     """Add why a step was omitted or is outdated. Neither applies to a failure handler."""
     wanted = conditions(job)
-    guarded = {name for name, on in wanted.items() if on == {"failure"}}
-    upstream = [earlier[name] for name in wanted if name in earlier and name not in guarded]
+    must_fail = {name for name, on in wanted.items() if on == {"failure"}}
+    upstream = [earlier[name] for name in wanted if name in earlier and name not in must_fail]
     if step.result == "not_needed":
-        is_handler = bool(guarded) and job.spec.after_mode == "all"
+        # A join that needs one failure would not have started, even if the other steps had work.
+        is_handler = bool(must_fail) and job.spec.after_mode == "all"
         return step if is_handler else step._replace(idle_cause=_idle_cause(upstream))
     if step.group is not None and step.result in ("success", "nothing"):
         return _with_later_reruns(step, step.group.runs, upstream)
@@ -336,13 +339,14 @@ def _cause_order(step: StepOutcome) -> tuple[int, bool]:
 
 def _has_newer_work(upstream: Sequence[Run], runs: Sequence[Run]) -> bool:
     """Whether an upstream run, or a member of its group, succeeded after a step got its inputs."""
+    # Such a success comes from a rerun, or from a lost run whose node has reconnected.
     late = [it for it in upstream if it.did_work and (it.rerun_of or it.reconnected)]
     if not late:
         return False
     readers = _last_readers(upstream, runs)
     for result in late:
         reader = readers.get(result.group or result.id)
-        if reader is None:
+        if reader is None:  # none of the step's runs got its inputs from that run or group
             continue
         if result.inherited.generation > reader.inherited.generation:
             return True
@@ -365,12 +369,13 @@ def _last_readers(upstream: Sequence[Run], runs: Sequence[Run]) -> dict[str, Run
 def _step_with_runs(
     job: Job | None, group: GroupOutcome, earlier: Mapping[str, StepOutcome]
 ) -> StepOutcome:
+    """Return the outcome of a step that has run records, and why it was skipped or is incomplete."""
     run = group.run
     result = _result_of(group)
     if result in ("success", "nothing") and not group.succeeded:
         text = f"some {'items' if run.item else 'nodes'} have no run record"
         return StepOutcome(run.job_id, run.job, "not_run", group, text)
-    if job is None:
+    if job is None:  # it was deleted, so its conditions are unknown
         return StepOutcome(run.job_id, run.job, result, group, "")
     text = ""
     if run.reason is Reason.DEPENDENCY_FAILED:
@@ -423,6 +428,7 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
     if active := [name for name, result in results.items() if result == "open"]:
         return _without_run(job, "open", f"waiting for {join_names(active)}")
     if any(_starts(wanted[name], earlier[name]) for name in results):
+        # It had to start. Retention may have deleted its record, for example.
         return _without_run(job, "not_run", "no run record")
     if text := _did_not_run(results, *_ABSENT):
         # A failure handler is not missing: the step that it guards did not fail.
