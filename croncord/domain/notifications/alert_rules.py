@@ -168,7 +168,9 @@ def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> b
 
     An occasional overlap does not: the job is running, and its next run does the work.
     """
-    if gates_of(run).skip_alert == "step" or run.reason is Reason.LOCK_HELD:
+    if gates_of(run).skip_alert == "step":  # a paused `load` leaves the work of `extract` unused
+        return True
+    if run.reason is Reason.LOCK_HELD:  # an earlier run is still waiting for the lock
         return True
     if run.reason is Reason.QUEUE_FULL and job.spec.wait_for:  # no run does another's date
         return True
@@ -177,6 +179,7 @@ def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> b
     if run.reason not in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY):
         return False
     scope = overlap_scope(job.spec.target, run.target)
+    # A skipped rollout is reported without a node, so group members on any node count.
     blockers = (
         it for it in others if it.group or overlap_scope(job.spec.target, it.target) == scope
     )
@@ -217,7 +220,7 @@ def _judge_success(
     if is_current and run.did_work:
         resolves_alert = resolves_alert or _has_late_alert(alert_state, wanted)
         alert_state = _with_restarted_timer(alert_state, job, run)
-    if owed is not None:  # the alert for the whole job counts on every node
+    if owed is not None:  # a success on n1 is no recovery while the job's alert is open for n2
         scopes.add("")
     is_open = _has_alert(alert_state, scopes, wanted) or _has_late_alert(alert_state, wanted)
     kinds = _kinds_for_success(run, wanted, resolves_alert=resolves_alert, is_open=is_open)

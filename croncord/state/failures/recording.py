@@ -172,7 +172,7 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
 
     Return whether it closed any. A rerun or a late result is not its work's first result.
     """
-    if run.did_work and not run.item:
+    if run.did_work and not run.item:  # for items, only the result of the whole group counts
         _release_steps(state, run, at)
     if job.id not in state.failures.counts:
         if is_first_result:
@@ -189,7 +189,7 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         # With `any_success`, a run for another time closes the entry without doing its work.
         if _is_for_same_time(run, failure):
             count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
-    if is_first_result and own is None:
+    if is_first_result and own is None:  # work that has an entry is counted when that closes
         count_in_backfill(state, backfill_of(run), succeeded=1)
     acknowledged = _acknowledged_to_close(state, job, run)
     for failure in acknowledged:
@@ -281,10 +281,14 @@ def _close_behind_loss(state: ClusterState, done: OpenFailure) -> None:
 
 
 def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator[OpenFailure]:
-    """Yield the failures of the run's work, and those of items that are no longer on the list."""
+    """Yield the failures of the run's work, and those of items that are no longer on the list.
+
+    The rerun of a group does not show that an item is gone: the group may have done `b.csv` before
+    another group failed it.
+    """
     keys = covered_keys(run, work, job.spec)
     prefixes = set(keys)
-    if job.spec.recovery == "any_success":  # including the entries from before that setting
+    if job.spec.recovery == "any_success":  # entries from before that setting have other keys
         prefixes.add(work.item_key)
     if run.is_date_given:  # it stands for all scheduled times of that date
         prefixes.add(work.date_key)
@@ -292,7 +296,7 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
         yield from state.failures.of_job(job.id, prefix)
     if run.item:  # one member does not know the whole list
         return
-    if not run.rerun_of:  # a continued group may have done an item before it failed elsewhere
+    if not run.rerun_of:
         yield from _unlisted_items(state, run, keys)
     elif state.has(Rule.REPLACED_STEPS):
         yield from _items_of_earlier_list(state, run)
@@ -386,6 +390,7 @@ def _hold(state: ClusterState, job: Job, step: Run) -> None:
 
 
 def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
+    """Open failures for the steps that were skipped while this successful run counted as lost."""
     is_member = bool(run.group and run.target)
     if is_member or (run.group and run.rerun_of):  # a continued group starts the steps itself
         return

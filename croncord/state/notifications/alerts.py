@@ -93,7 +93,8 @@ def notify_run_finished(
     owed = _owed(state, row, is_tolerated=is_tolerated, repairs=repairs)
     before = state.watches.get(job.id, _NO_ALERTS)
     # A group's result covers all of its nodes, so their alerts are merged like those of removed ones.
-    current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
+    nodes_with_own_alert = () if row.group else state.nodes
+    current = without_removed_nodes(before, nodes_with_own_alert, wanted)
     others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
     judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
     if state.has(Rule.PROBLEM_REPORTS):
@@ -107,6 +108,7 @@ def notify_run_finished(
         notification = _with_what_remains(notification, judged, wanted, owed)
         if kind == "warning" and not hides_failure:
             notification = _with_warnings(state, job, row, notification)
+        # The first alert after a recovery must not be merged into a message from before it.
         notify_result(state, job, row, notification, may_merge=bool(before.trouble))
 
 

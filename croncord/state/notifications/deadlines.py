@@ -30,14 +30,17 @@ _NO_ALERTS: Final = AlertState()
 
 def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
     """Yield the ID and the new entries of each job whose entries a finished run may change."""
-    if run.reason is Reason.NOTHING_TO_DO and run.fire_dependents and run.shard_count == 1:
+    is_only_node = run.shard_count == 1  # if n1 has nothing to do, n2 may still start the next step
+    if run.reason is Reason.NOTHING_TO_DO and run.fire_dependents and is_only_node:
         yield from _excuse_downstream_jobs(state, job, run)
     match status(run).deadline:
         case "met":
             yield job.id, _left_after_success(state, job, run)
         case "waived":  # for example, the job is paused
             yield job.id, tuple(it for it in _entries(state, job) if it.due != run.nominal_time)
-        case "unmet" if not run.is_later and has_deadline(state, run):
+        case "unmet" if run.is_later:  # a delayed run that was canceled before its time
+            return
+        case "unmet" if has_deadline(state, run):
             yield from _add_entries(state, job, run)
 
 

@@ -233,7 +233,8 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
     settled = [it for it in before.unmet if it.due <= missed.due]
     if _is_cause_gone(state, missed, settled):
         return False
-    alert_state = msgspec.structs.replace(before, unmet=before.unmet[len(settled) :])
+    still_unmet = before.unmet[len(settled) :]  # they are sorted by due time
+    alert_state = msgspec.structs.replace(before, unmet=still_unmet)
     is_new = _is_new_deadline(before, missed.at, at)
     if is_new:
         alert_state = msgspec.structs.replace(alert_state, last_deadline=missed.at)
@@ -254,6 +255,7 @@ def _is_cause_gone(state: ClusterState, missed: MissedDeadline, settled: Sequenc
 
 
 def _is_new_deadline(alert_state: AlertState, deadline: datetime, now: datetime) -> bool:
+    """Whether it is later than the last one. Runs with the same deadline share one alert."""
     last = alert_state.last_deadline
     if last is None or last > now:  # in the future: the clock was set back
         return True
