@@ -79,11 +79,13 @@ def blocker_of(state: ClusterState, job: Job, day: AwaitedDay) -> Blocker | None
         if run := _blocking_run(state, step, job, day):
             return Blocker(step.job, run=run)
         due = step.job.next_due
+        # After its run for 10:00, an hourly job has more runs to come for that date.
         if due is not None and due < day.end_for(step.job.id):
             return Blocker(step.job, due=due)
         if nodes := _nodes_still_reporting(state, step.job, day):
             return Blocker(step.job, reporting_node=min(nodes))
     for step, failure in _failures(state, job, day):
+        # An acknowledged or handled failure only gives the waiting run a warning.
         if not failure.is_waived and not step.is_handled:
             return Blocker(step.job, failure=failure)
     return None

@@ -140,7 +140,10 @@ def _without_unreported(known: DateResult, run: Run) -> DateResult:
 
 
 def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[Gap, ...]:
-    """Return the date's gaps after a run. A failed scheduled run adds one; a success fills some."""
+    """Return the date's gaps after a run. A failed scheduled run adds one; a success fills some.
+
+    With `any_success`, the run for 11:00 makes up for that of 10:00, so there are no gaps.
+    """
     if not state.has(Rule.WAIT_WARNINGS) or job.spec.recovery == "any_success":
         return ()
     if _leaves_work_undone(job, run):
@@ -202,7 +205,9 @@ def _with_deciding_run(state: ClusterState, job: Job, known: DateResult, run: Ru
         if not known.flow:  # a run on one node does not complete the date for the others
             return replace(known, ignored=_ended(run))
         return _with_node(known, node, run)
-    if node and run.flow_id == known.flow and "" not in known.problems:
+    # A trigger that was skipped as a whole has no results by node. Its rerun starts a new result.
+    was_skipped_as_whole = "" in known.problems
+    if node and run.flow_id == known.flow and not was_skipped_as_whole:
         return _with_node(known, node, run)  # another node's share of the same trigger
     if _is_overtaken(known, run):
         return known

@@ -84,7 +84,11 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
         )
 
     def _accept(self, state: ClusterState, job: Job, run: Run, finding: Finding) -> list[Run]:
-        """Give the files to their runs, and mark a new one as used. Return the final records."""
+        """Give the files to the runs that lack them, and mark a new one as used.
+
+        Return the records of the runs that end instead. If a `new` file is replaced after some items
+        of a group have processed it, the other items are missed.
+        """
         if run.wait is None:
             return []
         runs = state.in_order(state.waits.lacking_same_files(run, run.wait).values())
