@@ -279,6 +279,7 @@ class Admission:
         For example, a retry that should avoid n2 stays there if the only other node is the leader.
         """
         leader, quiet = self.known.leader, self.known.quiet
+        # The leader cannot be down, even if its own report is late.
         responsive = [it for it in nodes if it.name == leader or it.name not in quiet]
         nodes = responsive or nodes
         if (required := needs.capabilities) and (faults := self.known.faults):

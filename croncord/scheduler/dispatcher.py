@@ -86,6 +86,7 @@ class Dispatcher:
         """The (term, feature level, backward jump count) at the last check for a backward clock
         jump."""
         self._set_back_at: datetime | None = None
+        """When the current clock check began, also if an election caused it; None without one."""
         self._times_set_back = 0
         self._rechecks_until = 0.0
         self._postponed: frozenset[str] = frozenset()

@@ -146,13 +146,13 @@ def due_ticks(
     batch, caught_up, next_due = _read(state, timetable, lateness, until, limit)
     kinds = _kinds(state, timetable, lateness, batch, caught_up) if has_backlog else {}
     runs = _runs_per_tick(placer, job)
-    steps = _records_of_steps(state, placer, job)
+    downstream = _records_of_steps(state, placer, job)
     ticks: dict[datetime, list[datetime]] = {}
-    newest: dict[Hashable, datetime] = {}
+    newest_of_kind: dict[Hashable, datetime] = {}
     records = 0
     for tick in batch:
         kind = kinds.get(tick)
-        if kind is not None and (earlier := newest.get(kind)):
+        if kind is not None and (earlier := newest_of_kind.get(kind)):
             # One decision stands for a series of equal missed ticks, under the newest of them.
             ticks[tick] = ticks.pop(earlier)
             ticks[tick].append(earlier)
@@ -160,14 +160,14 @@ def due_ticks(
             is_late = lateness.is_late(tick)
             # A dropped tick has one record, but a delegated one has a record for each node.
             is_dropped = is_late and tick not in caught_up and not state.delegations.of_job(job.id)
-            cost = 1 + steps if is_dropped else runs + steps
+            cost = downstream + (1 if is_dropped else runs)
             is_full = records + cost > room or len(ticks) >= TICKS_PER_JOB
             if is_full and _may_end_before(ticks, caught_up, is_late=is_late):
                 next_due = tick
                 break
             ticks[tick] = []
             records += cost
-        newest[kind] = tick
+        newest_of_kind[kind] = tick
     return DueTicks(timetable, ticks, caught_up, next_due, records + _reading_cost(job, batch))
 
 
@@ -224,23 +224,26 @@ def _kinds(
     batch: Sequence[datetime],
     caught_up: frozenset[datetime],
 ) -> dict[datetime, Hashable]:
-    """Return the ticks that may share a decision, with equal values for equal records."""
+    """Return the ticks that may share a decision, with equal values for equal records.
+
+    For example, the ticks that a minutely job missed on one date for one reason are of one kind.
+    """
     spec, late_before = timetable.job.spec, lateness.now - lateness.after
     dropped = [tick for tick in batch if tick < late_before and tick not in caught_up]
     has_values = any(it.by_schedule for it in spec.parameters)
     kinds: dict[datetime, Hashable] = {}
     seen = Counter[Hashable]()
-    day_end, alone = batch[0], 0
+    day_end, tracked = batch[0], 0
     # The alert names the first tick, and the last ones are the job's recent runs.
     for tick in dropped[1 : 1 - RECENT_KEPT]:
         if tick >= day_end:
             day = business_date(spec, tick)
             day_end = day_start(spec, day + timedelta(days=1))
-            alone = _ticks_tracked(state, timetable.job, day)
+            tracked = _ticks_tracked(state, timetable.job, day)
         calendar = timetable.blocked_by(tick) if timetable.calendars else ""
         values = tuple(timetable.parameter_values(tick).items()) if has_values else ()
         kind = day_end, lateness.reason(tick), calendar, values
-        if alone and seen[kind] < alone:
+        if tracked and seen[kind] < tracked:  # it needs a decision of its own
             seen[kind] += 1
         else:
             kinds[tick] = kind

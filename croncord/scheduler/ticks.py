@@ -139,7 +139,8 @@ class _JobTicks:
             if self._blocks_new_runs(run):
                 self._count_earlier(run)
         self._triggers = count()
-        self._starts = starts(job.spec.misfire, lateness, runs)
+        """Counts the ticks of this batch toward the limit of a job with `wait_for`."""
+        self._catch_up_starts = starts(job.spec.misfire, lateness, runs)
 
     def _blocks_new_runs(self, run: Run) -> bool:
         """Whether the concurrency policy counts an existing run against the job's next ones."""
@@ -325,7 +326,9 @@ class _JobTicks:
     def _start_time(self, tick: datetime) -> datetime:
         """Return a run's earliest start. A late tick uses up one start of `misfire.per_minute`."""
         starts_at = due_at(self._job, tick)
-        return max(starts_at, next(self._starts)) if self._lateness.is_late(tick) else starts_at
+        if self._lateness.is_late(tick):
+            return max(starts_at, next(self._catch_up_starts))
+        return starts_at
 
     def _starts_later(self, tick: datetime, starts_at: datetime) -> bool:
         if self._lateness.is_late(tick) and catch_up_host(self._job.spec):
@@ -500,6 +503,7 @@ def _one_for_each_group(state: ClusterState, job: Job) -> Iterator[Run]:
     yield from (run for run in state.runs_of_job(job.id) if not run.group)
     for members in state.group_index.running.get(job.id, {}).values():
         run = next(iter(members.with_turn.values()))
+        # With "" for None, the group counts as assigned even if this member still waits for a node.
         yield msgspec.structs.replace(run, target="", node=run.node or "")
     for members in state.group_index.queued.get(job.id, {}).values():
         yield msgspec.structs.replace(members.next_run, target="", group="")

@@ -64,7 +64,7 @@ def _scope_blocked_by(state: ClusterState, run: Run) -> tuple[str, str] | None:
     """Return the job ID and target of the runs for which `running_beside` may name this one."""
     job = state.job_version(run.job_id, run.job_version)
     if job is None or len(state.versions_in_use(job.id)) > 1:
-        return run.job_id, ""
+        return run.job_id, ""  # all runs, because the policy may differ between versions
     if run.state is RunState.PENDING or job.spec.overlap == "allow":
         return None
     return job.id, overlap_scope(job.spec.target, run.target)
@@ -73,10 +73,15 @@ def _scope_blocked_by(state: ClusterState, run: Run) -> tuple[str, str] | None:
 def _undisturbed_until(state: ClusterState, holds: Holds, run: Run) -> datetime | None:
     """Return until when the run needs no decision on a healthy node; None if it may need one now."""
     job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
-    if job is None or node is None or run.is_node_of_group:
+    if job is None or node is None:
         return None
-    if was_given_to_worker(run, node) or running_beside(state, run):
+    if run.is_node_of_group:  # a rollout is held if a node that it has changed goes down
         return None
-    if job.spec.calendars:
+    if was_given_to_worker(run, node):  # it has to be assigned again
+        return None
+    if running_beside(state, run):  # it may have to be skipped
+        return None
+    if job.spec.calendars:  # a blackout that begins after the due time holds the run too
         return None if holds.cause_of(run) else run.due_at
+    # It is missed if its node does not claim it within its start window.
     return max(run.due_at, run.assigned_at or run.due_at) + _SHORTEST_WINDOW
