@@ -61,6 +61,7 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
     record = node_dir.record()
     founders = _founders(settings, record)
     others = {name: raft for name, raft in record.members.items() if name != settings.name}
+    # A worker that becomes a member, for example, needs no --join: its record names the members.
     knows_whom_to_ask = bool(settings.join or (others and record.urls))
     has_own_cluster = not others and record.role is None
     if record.awaits_first_start:  # `croncord join` has already got it admitted

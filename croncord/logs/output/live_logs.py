@@ -19,7 +19,7 @@ TAIL_AGE_SECONDS: Final = 10.0
 """A tail older than this is written as a block, to keep the journal short."""
 
 
-class _Cut(NamedTuple):
+class _Settlement(NamedTuple):
     """The update to apply to a log once the in-flight batch is on disk."""
 
     log: LiveLog
@@ -41,7 +41,7 @@ class LiveLogs:
         self._forgotten: list[bytes] = []
         self._cuts: list[tuple[bytes, int]] = []
         self._floor = b""
-        self._in_flight: list[_Cut] = []
+        self._in_flight: list[_Settlement] = []
         self._in_flight_bytes = 0
         self._sequence = sequence
         self._now = now
@@ -144,7 +144,9 @@ class LiveLogs:
         cuts, self._cuts = self._cuts, []
         floor, self._floor = self._floor, b""
         self._deleting = [*deleted, *forgotten]
-        if not (records or blocks or rows or self._deleting or self._in_flight or cuts or floor):
+        has_changes = records or blocks or rows or self._deleting or cuts or floor
+        # An idle log may have nothing to write, but only `settle` evicts it from memory.
+        if not (has_changes or self._in_flight):
             return None
         needed = [log.first_entry for log in self._logs.values() if log.first_entry is not None]
         batch = Batch(
@@ -158,7 +160,8 @@ class LiveLogs:
             cut=cuts,
             floor=floor,
         )
-        self._sequence += bool(records)
+        if records:  # only then does the batch add a journal entry
+            self._sequence += 1
         return batch
 
     def _collect_data(self) -> tuple[list[Record], list[tuple[bytes, Block]]]:
@@ -170,7 +173,7 @@ class LiveLogs:
                 continue  # no new data, the common case with many concurrent runs
             self._in_flight_bytes += log.end - log.handed_over
             new = log.hand_over()
-            cut, rest, end = self._cut(log)
+            cut, rest, end = self._blocks_to_write(log)
             if log.finished:
                 self._rows[log.raw_key] = _closed_row(log)
             blocks += [(log.raw_key, block) for block in cut]
@@ -179,12 +182,14 @@ class LiveLogs:
             if to_journal and not log.finished:
                 one = join(to_journal)
                 records.append(Record(log.raw_key, one.offset, one.source_end, one.data))
-            self._needs_entry(log, is_journaled=bool(to_journal), has_blocks=bool(cut))
+            self._update_first_entry(log, is_journaled=bool(to_journal), has_blocks=bool(cut))
             if new or cut or log.is_ending:
-                self._in_flight.append(_Cut(log, end, log.is_ending, log.finished, log.tally.bytes))
+                self._in_flight.append(
+                    _Settlement(log, end, log.is_ending, log.finished, log.tally.bytes)
+                )
         return records, blocks
 
-    def _cut(self, log: LiveLog) -> tuple[list[Block], list[Chunk], Position]:
+    def _blocks_to_write(self, log: LiveLog) -> tuple[list[Block], list[Chunk], Position]:
         """Return the blocks to write now, the chunks after them, and where the blocks end."""
         is_old = self._is_old(log)
         is_long = log.end - log.blocks_end.offset >= BLOCK_BYTES
@@ -198,7 +203,8 @@ class LiveLogs:
         since = log.tail_since
         return since is not None and self._now() - since >= TAIL_AGE_SECONDS
 
-    def _needs_entry(self, log: LiveLog, *, is_journaled: bool, has_blocks: bool) -> None:
+    def _update_first_entry(self, log: LiveLog, *, is_journaled: bool, has_blocks: bool) -> None:
+        """Note the oldest journal entry that the log's tail needs after this batch, if any."""
         if log.finished or (has_blocks and not is_journaled):
             log.first_entry = log.tail_since = None
         elif has_blocks:

@@ -75,13 +75,14 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
         return None
     if text == parameter.default_value:
         _check_no_value_is_lost(parameter, run)
-        if text:  # the default was checked when the job was saved
+        # A default was checked when the job was saved. Without one, a value may be required.
+        if text:
             return None
     if name not in secrets:
         return read_value(parameter, text)
     try:
         return read_value(parameter, text)
-    except ValueError:
+    except ValueError:  # its message may quote the value, as that for a date does
         raise ValueError(f"the secret value is not a valid {parameter.kind}") from None
 
 

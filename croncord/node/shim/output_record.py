@@ -166,6 +166,7 @@ class OutputRecorder:
         changed: dict[str, dict[str, str]] = {}
         for name, value in raw.values.items():
             visible = outputs[shown(name)] = masked.values.get(name, MASKED)
+            # Users do not see a credential of the host, but downstream runs get the real value.
             if visible != value or MASKED in self._without_credentials(visible):
                 changed.setdefault(shown(name), {})[name] = value
         rejected = {self._without_credentials(shown(name)): it for name, it in raw.rejected.items()}
@@ -178,7 +179,10 @@ class OutputRecorder:
         return outputs, changed, rejected
 
     def _has_credential(self, values: Iterable[str]) -> bool:
-        """Ignore a password that is an ordinary word, which a value may be too."""
+        """Whether a value contains one of the host's credentials.
+
+        Ignore a password that is an ordinary word, which a value may be too.
+        """
         text = "\n".join(values)
         return any(it.search == "anywhere" and it.value in text for it in self._of_host)
 
