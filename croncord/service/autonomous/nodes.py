@@ -66,12 +66,13 @@ def starting_nodes(state: ClusterState, job_id: str) -> list[str]:
 def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
     """Name the nodes that lack the job's latest change, or would not get the next one."""
     owners = state.delegations.of_job(job.id)
-    late = [owners[name] for name in state.delegations.unconfirmed_nodes(job.id)]
-    if new := {it.node for it in late if not (it.confirmed_version or it.terms.is_recalled)}:
+    unconfirmed = [owners[name] for name in state.delegations.unconfirmed_nodes(job.id)]
+    # A new owner has confirmed no version yet. The others may still run an earlier one.
+    if new := {it.node for it in unconfirmed if not (it.confirmed_version or it.terms.is_recalled)}:
         yield f"{join_names(new)} did not confirm receiving this job, so it may not start there."
-    if outdated := [it.node for it in late if it.node not in new]:
+    if outdated := [it.node for it in unconfirmed if it.node not in new]:
         yield unconfirmed_text([UnconfirmedJob(id=job.id, name=job.name, nodes=outdated)])
-    if _waits_for_down_node(state, job, late):
+    if _waits_for_down_node(state, job, unconfirmed):
         yield (
             "No other node starts scheduled runs until that node is back. A manual run can overlap "
             "the runs there. If the node will not return, run "
@@ -84,11 +85,11 @@ def contact_warnings(state: ClusterState, job: Job) -> Iterator[str]:
         )
 
 
-def _waits_for_down_node(state: ClusterState, job: Job, late: Iterable[Delegation]) -> bool:
+def _waits_for_down_node(state: ClusterState, job: Job, unconfirmed: Iterable[Delegation]) -> bool:
     """Whether another node could start the job, but a node that is down has not handed it back."""
     if job.id not in state.jobs or job.spec.paused or job.spec.target.every_node:
         return False
-    for owner in late:
+    for owner in unconfirmed:
         # After a restore, the owner may be a former host that has the target node's name.
         is_only_target = job.spec.target.nodes == (owner.node,) and not owner.outlasts_node
         if owner.terms.is_recalled and not is_only_target and not _is_up(state, owner.node):

@@ -101,14 +101,16 @@ class AdmissionService:
         self._check_age(opened)
         self._check_role(opened)
         self._check_request(opened.request)
-        wanted = opened.request
-        keys = self._keys if self._gets_key(wanted) else None
-        assert keys or not self._gets_key(wanted), "a node with a cluster secret has a vault"
+        request = opened.request
+        keys = None
+        if self._gets_key(request):
+            keys = self._keys
+            assert keys, "a node with a cluster secret has a vault"
         role = await self._add_node(opened, keys)
 
         state = self._state_client.state
         nodes = [state.nodes[name] for name in sorted(members_of(state))]
-        others = [node for node in nodes if node.name != wanted.name and not node.joining]
+        others = [node for node in nodes if node.name != request.name and not node.joining]
         token = tokens.get(opened.token_id)
         answer = JoinAnswer(
             cluster_id=state.cluster_id,
@@ -117,7 +119,7 @@ class AdmissionService:
             urls=tuple(node.http for node in others),
             certificate_authority=self._authority(),
             worker_key=self._first_key(keys, opened) if keys else None,
-            ca_with_key=self._ca_with_key() if wanted.tls_auto and role != "worker" else "",
+            ca_with_key=self._ca_with_key() if request.tls_auto and role != "worker" else "",
             is_ephemeral=token is not None and token.ephemeral_seconds > 0,
         )
         return invitations.seal(opened, answer)
@@ -127,20 +129,20 @@ class AdmissionService:
 
         A node that replaces a drained one of the same name is drained too.
         """
-        wanted = opened.request
-        old = self._state_client.state.nodes.get(wanted.name)
+        request = opened.request
+        old = self._state_client.state.nodes.get(request.name)
         try:
             role: NodeRole = await self._state_client.propose(
                 lambda at: AdmitNode(
                     at=at,
                     by=f"join:{opened.token_id or 'secret'}",
-                    name=wanted.name,
-                    http=wanted.http,
-                    raft=wanted.raft,
-                    role=wanted.role,
+                    name=request.name,
+                    http=request.http,
+                    raft=request.raft,
+                    role=request.role,
                     token_id=opened.token_id,
                     request_sha256=opened.sha256,
-                    key=keys.generate(wanted.name) if keys else None,
+                    key=keys.generate(request.name) if keys else None,
                 )
             )
         except Forbidden as refusal:

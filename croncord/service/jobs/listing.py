@@ -94,7 +94,8 @@ class JobListing:
         if sources := values_of(query.source):
             job_ids = job_ids_of_sources(state, sources, job_ids)
 
-        if is_kept(state, key, job_ids) and wanted.is_empty and not wanted_states:
+        is_order_indexed = is_kept(state, key, job_ids)
+        if is_order_indexed and wanted.is_empty and not wanted_states:
             paging = partial(page_in_order, partial(follow, state, sort, job_ids), cursor=cursor)
             total = len(state.jobs if job_ids is None else job_ids)
             by_state = count_states(state, job_ids)

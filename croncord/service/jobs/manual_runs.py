@@ -78,7 +78,8 @@ class ManualRuns:
 
         `parameters` maps names to text, numbers or booleans, and `files` holds the file parameters.
         `environment` overrides the job's variables; other variables require edit permission.
-        Omitted files and secret parameters are taken from the run `like`.
+        Omitted files and secret parameters are taken from the run `like`. `address_id` is the
+        webhook that requests the run. With `wait_for` false, it ignores the job's wait conditions.
 
         An every-node job gets one run per matching node, and the first is returned. A repeated
         idempotency key returns the first run, or raises Invalid if the request differs.

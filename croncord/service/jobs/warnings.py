@@ -110,8 +110,8 @@ class JobWarnings:
         if spec.awaited_jobs and not invalid_fields:
             found += await self._awaited_dates(spec, old)
         if old is not None:
-            found += self._suspended(spec, old)
-            found += self._released(old)
+            found += self._suspended_dependencies(spec, old)
+            found += self._left_to_host(old)
             found += self._waiting_runs(spec, self._state.jobs.get(old.id, old))
             found += self._held_runs(spec, old, is_valid=not invalid_fields)
         if "secrets" not in invalid_fields:
@@ -243,7 +243,7 @@ class JobWarnings:
             if is_missing:
                 yield f"Secret {name!r} does not exist. Create it, or remove it from the job."
 
-    def _suspended(self, spec: JobSpec, old: Job) -> Iterator[str]:
+    def _suspended_dependencies(self, spec: JobSpec, old: Job) -> Iterator[str]:
         for name in old.rights.suspended:
             job = self._graph.job_named(name)
             if not sees(self._caller, job):
@@ -300,7 +300,7 @@ class JobWarnings:
                 "To use the new script and conditions, cancel a waiting run and rerun it."
             )
 
-    def _released(self, old: Job) -> Iterator[str]:
+    def _left_to_host(self, old: Job) -> Iterator[str]:
         if old.spec.paused and is_left_to_host(self._state, old.id):
             yield f"{RUNS_TWICE}, because its entry is with cron or systemd. Adopt the entry instead."
 

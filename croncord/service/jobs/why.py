@@ -67,7 +67,8 @@ def nearest(state: ClusterState, run_history: RunHistory, job: Job, at: datetime
     else:
         before, after = then.last_until(at), then.first_after(at)
         has_run = any(it.claimed_at and is_from_schedule(it) for it in runs)
-        if run_time and has_run and then.job.anchor == job.anchor:
+        is_same_schedule = then.job.anchor == job.anchor
+        if run_time and has_run and is_same_schedule:
             # If new time zone rules have moved the time of a run, show the time at which it ran.
             meant = then.meant_by(run_time)
             before = run_time if before == meant else before
@@ -114,9 +115,9 @@ def _times_after_end(
 def _timetable_at(state: ClusterState, job: Job, at: datetime) -> Timetable:
     """Return the timetable of the job version in effect at `at`, or of the oldest one retained."""
     then = state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
-    return Timetable(
-        job if timing(then.spec) == timing(job.spec) and job.moved else then, state.calendars
-    ).with_external_runs()
+    if timing(then.spec) == timing(job.spec) and job.moved:
+        then = job  # a change of business days moves a job's times, but creates no version
+    return Timetable(then, state.calendars).with_external_runs()
 
 
 def _run_history_rows(run_history: RunHistory, job_id: str, at: datetime) -> list[Run]:
@@ -153,7 +154,7 @@ class WhyService:
         state, at = await self._state_client.read(stale=bool(query.stale)), query.at
         job = redact_job(state, caller, find_job(state, caller, query.job))
         now = self._state_client.now()
-        requested_time, wall = _read_time(at, job, now)
+        requested_time, wall_time = _read_time(at, job, now)
         near = nearest(state, self._run_history, job, requested_time)
 
         def seen(runs: Iterable[Run]) -> tuple[Run, ...]:
@@ -161,10 +162,12 @@ class WhyService:
 
         near = msgspec.structs.replace(near, rows=seen(near.rows))
         open_runs = seen(state.runs_of_job(job.id))
-        answer = _Explainer(state, job, requested_time if at else None, now, near)
+        explainer = _Explainer(state, job, requested_time if at else None, now, near)
         timetable = _timetable_at(state, job, requested_time)
-        changed = _change_at(timetable, requested_time, wall)
-        explanation = answer.of_clock_change(changed) if changed is not None else answer.of_tick()
+        if (clock_change := _change_at(timetable, requested_time, wall_time)) is not None:
+            explanation = explainer.of_clock_change(clock_change)
+        else:
+            explanation = explainer.of_tick()
         explanation.steps[:0] = _business_steps(timetable, requested_time, explanation.tick)
         steps = explain_job_status(
             state,
@@ -176,6 +179,7 @@ class WhyService:
             caller=caller,
         )
         problems = self._state_client.problems.of_job(state, state.jobs[job.id], now)
+        # The steps above already mention an automatic pause.
         steps += (_problem_step(it) for it in problems if it.kind not in ("failure", "auto_pause"))
         visible_steps = [
             msgspec.structs.replace(

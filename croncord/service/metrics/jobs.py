@@ -54,12 +54,17 @@ class JobMetrics:
         self._alerting_rows: dict[str, _Alerting] = {}
 
     async def families(self, state: ClusterState, caller: Caller) -> AsyncIterator[Family]:
-        """Yield the metrics of the jobs that the caller can see."""
+        """Yield the metrics of the jobs that the caller can see.
+
+        The oldest jobs have `Sample` objects. The `others` have only texts, which take less memory.
+        """
         job_ids = visible_job_ids(state, caller)
         oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
         shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
-        others = await self._alerting(state, list(islice(oldest_first, JOBS_MAX, None)))
-        rows = [self._kept(state, job, {"job_name": job.name}) async for job in paced(shown)]
+        others = await self._alerting_texts(state, list(islice(oldest_first, JOBS_MAX, None)))
+        rows = [
+            self._cached_samples(state, job, {"job_name": job.name}) async for job in paced(shown)
+        ]
         yield Family(
             "croncord_job_last_success_timestamp_seconds",
             "gauge",
@@ -103,7 +108,7 @@ class JobMetrics:
             len(others),
         )
 
-    async def _alerting(self, state: ClusterState, job_ids: Sequence[str]) -> list[_Alerting]:
+    async def _alerting_texts(self, state: ClusterState, job_ids: Sequence[str]) -> list[_Alerting]:
         known = self._alerting_rows
         for deleted in known.keys() - state.jobs:
             del known[deleted]
@@ -132,7 +137,7 @@ class JobMetrics:
             self._run_history.revision(job.id),
         )
 
-    def _kept(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
+    def _cached_samples(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
         key, stamp = ("metrics", job.id), (job, _shared_stamp(state), self._stamp(state, job))
         samples: _Samples | None = self._cache.find(key, stamp)
         if samples is None:

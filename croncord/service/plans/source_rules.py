@@ -267,8 +267,10 @@ class SourceRules:
         before, deleted = (known.record, known.deleted) if known else (None, None)
         old, spec = step.old, in_file
         if earlier := deleted.job if deleted else old:
-            spec = replace(spec, paused=_is_paused(step, earlier, in_file, before))
-        step.spec = stored = spec = spec.with_upstream_renamed(self._overridden_names)
+            spec = replace(spec, paused=_decide_pause(step, earlier, in_file, before))
+        step.spec = spec = spec.with_upstream_renamed(self._overridden_names)
+        # A save keeps the dependencies that the source cannot see, such as on another team's job.
+        stored = spec
         if old and spec != old.spec:
             stored = with_hidden_upstream(self._state, self.caller, spec, old)
         if old:
@@ -394,8 +396,11 @@ def _warn_of_twins(
             )
 
 
-def _is_paused(step: Step, job: Job, in_file: JobSpec, before: ManagedJob | None) -> bool:
-    """Apply `paused` only when it changes in the file. A revert must not end someone's pause."""
+def _decide_pause(step: Step, job: Job, in_file: JobSpec, before: ManagedJob | None) -> bool:
+    """Return whether the job is paused after the step, and warn if a user's pause remains.
+
+    `paused` applies only when it changes in the file. A revert must not end a user's pause.
+    """
     if in_file.paused == (before is not None and before.paused):
         return job.spec.paused
     if in_file.paused or not job.spec.paused or job.paused_by.startswith(SOURCE_ACTOR):

@@ -127,6 +127,7 @@ class RunService:
             return sorted(found.values(), key=lambda run: run.id, reverse=True)[:most]
 
         series: list[Series] = []
+        # A filter by state turns summaries off: `state=skipped` lists each skipped run.
         if skipped in {"series", "unpaused"} and not query.state:
             shown, series, next_cursor = await shorten(page, limit=limit, before=cursor)
         else:
@@ -138,14 +139,18 @@ class RunService:
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
-        listed = FINISHED.intersection(states or FINISHED)
+        listed_states = FINISHED.intersection(states or FINISHED)
+        if skipped == "none":
+            listed_states -= {RunState.SKIPPED}
+        # Only the last page reaches back as far as the query does.
+        page_since = shown[-1].nominal_time if next_cursor and shown else query.since
         retention = await retention_notice(
             self._state_client,
             self._run_history,
             caller,
             selection,
-            listed - {RunState.SKIPPED} if skipped == "none" else listed,
-            since=shown[-1].nominal_time if next_cursor and shown else query.since,
+            listed_states,
+            since=page_since,
         )
         reported, cache = self._progress(), self._cache_for(job, limit)
         return RunPage(
