@@ -107,24 +107,24 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -
     now = job.spec
     if not now.origin.imported:  # nothing distinguishes its edits from the entry's changes
         return ExistingJob(now, [], differing(now, wanted, _OF_ENTRY), [])
-    held = _held_fields(now, wanted, entry)
-    fields = [name for name in _FROM_HOST if name not in held]
+    held_fields = _held_fields(now, wanted, entry)
+    fields = [name for name in _FROM_HOST if name not in held_fields]
     spec = _followed(state, job, wanted, entry, fields)
     changed = differing(now, spec)
     kept = differing(spec, wanted, (it for it in _FROM_HOST if is_edited(now, it)))
-    not_taken = [it for it in differing(spec, wanted, held) if it not in kept]
-    is_same = now.origin.line == wanted.origin.line and has_same_variables(now, entry)
+    held = [it for it in differing(spec, wanted, held_fields) if it not in kept]
+    is_same_entry = now.origin.line == wanted.origin.line and has_same_variables(now, entry)
     # A new description alone is no change, because it also names the options of an import.
-    if is_same and set(changed) <= {"description"}:
-        return ExistingJob(now, [], kept, not_taken)
-    is_harmless = is_same and set(changed) <= _HARMLESS
-    if _is_guarded(now, wanted) and not is_harmless:
+    if is_same_entry and set(changed) <= {"description"}:
+        return ExistingJob(now, [], kept, held)
+    is_harmless = is_same_entry and set(changed) <= _HARMLESS
+    if _reaches_beyond_host(now, wanted) and not is_harmless:
         raise Conflict(
             f"the entry has changed, and a host may not change its job {job.name}, which has secrets "
             "or can run on other nodes; edit the job, or import the entry again on its host first"
         )
     origin = _updated_origin(now.origin, wanted, entry, fields)
-    return ExistingJob(replace(spec, origin=origin), changed, kept, not_taken)
+    return ExistingJob(replace(spec, origin=origin), changed, kept, held)
 
 
 def _require_adoptable(state: ClusterState, job: Job) -> None:
@@ -152,6 +152,7 @@ def _updated_origin(old: Origin, wanted: JobSpec, entry: Entry, fields: list[str
 def _followed(
     state: ClusterState, job: Job, wanted: JobSpec, entry: Entry, fields: list[str]
 ) -> JobSpec:
+    """Return the job's definition with the entry's values in `fields`, and with its own edits."""
     now = job.spec
     edited = [name for name in fields if is_edited(now, name)]
     spec = replace(now, **{name: getattr(wanted, name) for name in fields if name not in edited})
@@ -191,7 +192,8 @@ def is_edited(spec: JobSpec, name: str) -> bool:
     return spec.origin.imported[name] not in digests
 
 
-def _is_guarded(now: JobSpec, wanted: JobSpec) -> bool:
+def _reaches_beyond_host(now: JobSpec, wanted: JobSpec) -> bool:
+    """Whether a host that changed the job could read secrets, or run code on other nodes."""
     return bool(now.secrets) or now.target.nodes != wanted.target.nodes
 
 

@@ -67,7 +67,7 @@ def release_here(args: argparse.Namespace) -> int:
     chosen = _chosen(args, [it.entry for it in found if it.entry.marker])
     retargeted = retargeted_jobs(machine)
     if args.keep_retargeted:
-        chosen = _without(chosen, retargeted)
+        chosen = _leave_out_retargeted(chosen, retargeted)
     items = [_previewed(machine, host, it, retargeted) for it in found if it.entry in chosen]
     print_preview(args, items, "No adopted entries to release were found on this host.")
     if items:
@@ -114,6 +114,7 @@ def _note_effects(machine: Machine) -> None:
 
 
 def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
+    """Return the entries to release; by default all. An ID selects every entry of the same job."""
     hint = "List them with `croncord discover release --local --dry-run`."
     if args.job is not None:
         if chosen := [it for it in marked if it.marker == args.job]:
@@ -128,7 +129,8 @@ def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
     return [it for it in marked if it.marker in jobs or not args.trailing]
 
 
-def _without(entries: list[Entry], retargeted: set[str]) -> list[Entry]:
+def _leave_out_retargeted(entries: list[Entry], retargeted: set[str]) -> list[Entry]:
+    """Print the entries whose jobs can run on other nodes, and return the others."""
     for entry in entries:
         if entry.marker in retargeted:
             place = f"{entry.file}, line {entry.line}" if entry.line else entry.file

@@ -143,19 +143,22 @@ async def _move(
         query = ops.DiscoveryQuery(node=args.node, refresh=True)
         warn_of_gaps((await client.call(ops.LIST_DISCOVERED, query)).value.nodes)
     offered = [it for it in preview.items if it.result == "ready" or it.is_unconfirmed]
-    ready = _accepted(args, offered)
+    ready = _ask_about_differences(args, offered)
     if args.dry_run or not ready:
         note("Nothing was changed.")
         return _finish(args, preview, None)
     if not is_confirmed(args, len(ready)):
         return 1
     try:
-        started = await start(offered)  # without the unconfirmed ones, names could change
+        # The declined entries are sent too, and are refused again, so that new jobs get the names
+        # of the preview: a name includes the node if the request has the command on several nodes.
+        started = await start(offered)
     except asyncio.CancelledError:
         note(f"If the {_MOVES[args.verb]} has started, it {_CONTINUES}")
         raise
     if not args.json:
         _print_reasons(ready, started)
+    # The entries that the preview has refused still count for the summary and the exit status.
     results = {it.id: it for it in (*preview.items, *started.items)}
     moves = replace(started, items=list(results.values()))
     progress = await _wait_for_request(client, args, started.request)
@@ -164,7 +167,9 @@ async def _move(
     return _finish(args, moves, progress)
 
 
-def _accepted(args: argparse.Namespace, offered: list[ops.PlannedMove]) -> list[ops.PlannedMove]:
+def _ask_about_differences(
+    args: argparse.Namespace, offered: list[ops.PlannedMove]
+) -> list[ops.PlannedMove]:
     """Return the entries whose differences the user accepts. Add the answers to `args.accept`."""
     if not any(it.is_unconfirmed for it in offered):
         return offered

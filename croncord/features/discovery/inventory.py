@@ -89,7 +89,11 @@ class NodeEntries:
         state, reason = self._state(owned)
         is_owned = entry.marker is not None or (adoption is not None and adoption.is_owned)
         is_usable = entry.is_active and not entry.obstacle and not self.inventory.read_only
+        # An adopted entry shows its job's failure, which a row for several hosts would hide.
         result = "failed" if is_owned and job and job.failures else entry.last_result
+        # `command` is masked, so only its digest distinguishes two lines with different passwords.
+        group = digest_of((entry.file, entry.user, entry.schedule, entry.command))
+        group += entry.command_digest
         return DiscoveredEntry(
             id=f"{self.node}:{entry.id}",
             node=self.node,
@@ -105,8 +109,7 @@ class NodeEntries:
             reason=reason,
             job=job.name if job else None,
             package=entry.package or None,
-            group=digest_of((entry.file, entry.user, entry.schedule, entry.command))
-            + entry.command_digest,
+            group=group,
             can_adopt=is_usable and state in ("unmanaged", "conflict"),
             can_release=is_owned and state != "releasing" and not self.inventory.read_only,
             last_start=iso_or_none(entry.last_start),

@@ -143,6 +143,7 @@ class HostChanges:
         return Baseline(settings=_stored(_settings(entry)), similar=_ids(others), is_current=True)
 
     def marked(self, adoption: Adoption) -> Entry | None:
+        """Return the entry with the job's marker. Of several, prefer the same ID, then file."""
         old = adoption.entry
         found = self._marked.get(adoption.job_id, ())
         return max(found, key=lambda it: (it.id == old.id, it.file == old.file), default=None)
@@ -163,16 +164,17 @@ class HostChanges:
             changes = list(_edits(old, baseline, marked, job.spec))
         command = adopted_command(old, job) or (marked.command if marked else "")
         similar = self._similar(marked or old, command, job.id)
-        known = baseline.similar
-        if known is None and not marked:
-            known = old.siblings  # the other lines that had the same command at the adoption
-        new = _new_lines(similar, known)
+        known_ids = baseline.similar
+        if known_ids is None and not marked:
+            known_ids = old.siblings  # the other lines that had the same command at the adoption
+        new = _new_lines(similar, known_ids)
         gained = [it for it in new if it.is_active]
         changes += (
             Change(f"cron also runs a new, similar line ({adoption.node}:{it.id})", it.id)
             for it in gained
         )
-        if marked and not changes and not new:  # later lines are compared with these
+        is_unchanged = marked is not None and not changes and not new
+        if is_unchanged:  # the next comparison starts from today's similar lines
             baseline = replace(baseline, similar=_ids(similar))
         return Comparison(_without_undone(baseline, changes, new), changes, marked, gained)
 

@@ -54,6 +54,7 @@ def find_entries(machine: Machine) -> tuple[list[Found], list[str]]:
 
 
 def scan(machine: Machine, request: Scan) -> Inventory:
+    """Describe the host's entries. Also store `request.retargeted`, for a release without a cluster."""
     if machine.mode == "off":
         return Inventory(is_off=True, gaps=(machine.read_only,), read_only=machine.read_only)
     found, gaps = find_entries(machine)
@@ -110,8 +111,9 @@ def _with_next_runs(machine: Machine, found: Found, package: str) -> Entry:
 
 def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
     for it in found:
-        is_usable = not it.entry.obstacle if it.entry.is_active else it.marker is not None
-        if it.spec is not None and is_usable:
+        can_adopt = it.entry.is_active and not it.entry.obstacle
+        can_update_job = not it.entry.is_active and it.marker is not None
+        if it.spec is not None and (can_adopt or can_update_job):
             yield Draft(
                 id=it.entry.id,
                 spec=it.spec,
