@@ -252,6 +252,7 @@ class ImportService:
         # A rename is checked against all jobs of its file, including unchanged ones.
         entries = [it for it in items if it.is_change or (is_job_file and it.spec)]
         chosen = [it for it in entries if _is_chosen(it, request.jobs) or not it.is_change]
+        # The plans also refuse the jobs that depend on these.
         rejected = [it.wanted_name for it in items if it.refusal]
         warnings: dict[str, list[str]] = {}
         if len(chosen) < len(entries):

@@ -129,12 +129,14 @@ def _import(args: argparse.Namespace) -> int:
 
 
 async def _sync(client: Transport, found: Found, zone: str, args: argparse.Namespace) -> int:
+    """Plan the import, print it, and apply it. A dry run also works without a cluster."""
     stale: list[Stale] = []
     try:
         here = await source_node(client, args.node)
         items = _read(found, zone, args, here)
         level, current = await feature_level(client), await current_jobs(client)
         home = _home(args, here)
+        # This also records the planned change in each of the items.
         stale = compare(found.crontabs, items, home, current, found.folders, level=level)
         await check_nodes(client, items)
         plan = await ImportPlan.make(client, items, _deletable(stale))
@@ -191,7 +193,9 @@ def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[
     """Parse the crontabs. `here` is their source node, if any."""
 
     def doubts(entry: Entry, crontab: Crontab) -> Iterable[str]:
-        return doubts_about(entry, crontab) if crontab.is_installed or not args.node else ()
+        if args.node and not crontab.is_installed:
+            return ()  # this host's users and programs say nothing about another node's file
+        return doubts_about(entry, crontab)
 
     return read_lines(
         found.crontabs,

@@ -116,22 +116,30 @@ def _exit(guard: Guard) -> str:
 
 
 def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterator[Guard | int]:
-    """Yield the guards before the first work, and the position for the option of a lock there."""
-    if len(pipelines) > 1 and _ends_well(pipelines[-2], pipelines[-1], "true", ":"):
+    """Yield the guards before the first work, and the position for the option of a lock there.
+
+    In `test -f input && flock -n lock load`, these are the test and the end of the word `flock`.
+    With `is_ignored`, the line discards the exit code of the pipelines, as `… || true` does.
+    """
+    if len(pipelines) > 1 and _is_or_else(pipelines[-2], pipelines[-1], "true", ":"):
         pipelines, is_ignored = [*pipelines[:-2], pipelines[-2]._replace(then=";")], True
     work = next((i for i, it in enumerate(pipelines) if _is_work(it)), None)
-    if work is None or any(it.then == "&" for it in pipelines[:work]):
+    if work is None:
+        return
+    if any(it.then == "&" for it in pipelines[:work]):  # a guard in the background stops nothing
         return
     first_in_doubt = _first_after_unchecked_setup(pipelines, work)
     for index, it in enumerate(pipelines[:work]):
         if index < first_in_doubt and false_codes(it):
             yield from _guard(pipelines[index:], is_ignored=is_ignored)
     first, rest = pipelines[work], pipelines[work:]
-    if first.is_negated or len(first.commands) > 1 or not _is_chain(rest, "&&"):
+    # A new exit code would be lost in `flock … | logger` and in `flock …; report`.
+    passes_on_failure = not first.is_negated and len(first.commands) == 1 and _is_chain(rest, "&&")
+    if not passes_on_failure:
         return
     if not is_ignored and (position := _lock_position(first.commands[0])):
         yield position
-    elif len(rest) == 1 and work < first_in_doubt:
+    elif len(rest) == 1 and work < first_in_doubt:  # all work may be in one block, such as `( … )`
         yield from _block_gates(first.commands[0], is_ignored=is_ignored)
 
 
@@ -169,18 +177,21 @@ def _block_gates(block: Command, *, is_ignored: bool) -> Iterator[Guard | int]:
 def _guard(rest: Sequence[Pipeline], *, is_ignored: bool) -> Iterator[Guard]:
     """Yield the first pipeline if it guards all the others."""
     first, second = rest[:2]
-    is_lock = first.commands[0].program == "flock"
-    if _ends_well(first, second, *(("exit 1",) if is_lock else ()), "exit"):
-        yield Guard(first, True, _plain(second) == "exit 0")
+    # `test -f input || exit 1` fails on purpose, but `flock -n 9 || exit 1` only gives up on a lock.
+    exits = ("exit", "exit 1") if first.commands[0].program == "flock" else ("exit",)
+    if _is_or_else(first, second, *exits):
+        # `GUARD || exit; WORK`
+        yield Guard(first, must_succeed=True, is_status_ignored=_plain(second) == "exit 0")
     elif first.then == "&&" and second.then == ";" and _plain(second) in ("exit", "exit 0"):
-        yield Guard(first, False, True)
+        # `GUARD && exit; WORK`
+        yield Guard(first, must_succeed=False, is_status_ignored=True)
     elif _is_chain(rest, "&&"):
-        yield Guard(first, True, is_ignored)
+        yield Guard(first, must_succeed=True, is_status_ignored=is_ignored)
     elif _is_chain(rest, "||") and not _is_check(rest):
-        yield Guard(first, False, is_ignored)
+        yield Guard(first, must_succeed=False, is_status_ignored=is_ignored)
 
 
-def _ends_well(first: Pipeline, second: Pipeline, *endings: str) -> bool:
+def _is_or_else(first: Pipeline, second: Pipeline, *endings: str) -> bool:
     """Whether they are `FIRST || exit 0;`, or have one of the other endings."""
     return (first.then, second.then) == ("||", ";") and _plain(second) in ("exit 0", *endings)
 

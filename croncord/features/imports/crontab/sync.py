@@ -198,7 +198,7 @@ def _stale(
     """Describe a job that matches no line of its crontab, with any reason for keeping it."""
     if adopted.has_line_of(job):
         return Stale(job.name, job.job["version"], _ADOPTED)
-    command = job.entry.command if job.entry else "\n"
+    command = job.entry.command if job.entry else "\n"  # an unknown command is in no line
     refused = [
         item.number
         for item in lines
