@@ -127,6 +127,7 @@ class NotificationService:
         old = state.channels.get(name)
         if old is not None and old.kind != body.kind:
             old = None  # nothing carries over to a channel of another kind
+        # The URL is encrypted together with the key. Every kind with a key also accepts a URL.
         has_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
         # An edit without a URL and a key keeps the stored ones.
         is_kept = old is not None and has_secret and not (body.url or body.key)

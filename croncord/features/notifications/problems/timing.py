@@ -41,6 +41,7 @@ class _Group:
         self.name = rows[0].group
         known = [it for it in rows if awaits_end(it) and not (it.is_quiet or is_unannounced(it))]
         self.is_known = any(map(_has_reported_cause, known))
+        """Whether the channel has been notified of the cause."""
         self.announced_at = min(filter(None, (it.announced_at for it in known)), default=None)
         self.sent_at = max(filter(None, (it.sent_at for it in rows)), default=None)
         self.has_known_node = any(map(_is_node, known))
@@ -67,13 +68,16 @@ class _Group:
         began = [it.waits_since or now for it in self.waiting if is_unannounced(it)]
         if not began:
             has_ended = any(it.problem.status == "ended" for it in self.waiting)
-            return self.waiting if has_ended and not self.has_open else []
+            is_all_over = has_ended and not self.has_open
+            return self.waiting if is_all_over else []
+        if self.is_known:  # a further problem with the same cause waits for an update
+            return []
         wait = timedelta()
         if self.name == OUTAGE:
             wait = OUTAGE_WAIT
         elif self.name == NODES and expects_node_alert:
             wait = NODE_ALERT_WAIT
-        return self.waiting if not self.is_known and has_passed(wait, min(began), now) else []
+        return self.waiting if has_passed(wait, min(began), now) else []
 
     def _is_urgent_node(self, row: Reported, now: datetime) -> bool:
         if _is_node(row) and row.problem.status == "ended":  # its jobs may be about to recover
