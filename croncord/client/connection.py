@@ -55,16 +55,16 @@ def find_connection(
     data_dir = local_data_dir(environment)
     local_url = _read_local_file(data_dir / "address")
     urls = _parse_urls(url or environment.get("CRONCORD_URL") or local_url or DEFAULT_URL)
-    chosen = token or _token_from(environment)
-    local = "" if chosen else _read_local_file(data_dir / "admin.token")
+    given_token = token or _token_from(environment)
+    local_token = "" if given_token else _read_local_file(data_dir / "admin.token")
     tls = None
-    if any(url.scheme == "https" for url in urls):
+    if any(it.scheme == "https" for it in urls):
         tls = _tls_context(ca or environment.get("CRONCORD_CA_FILE"), data_dir / "ca.pem")
     remote = [it.origin() for it in urls if not _is_local_node(it, local_url)]
     return Connection(
         urls=urls,
-        token=_check_token(chosen),
-        local_token=_check_token(local),
+        token=_check_token(given_token),
+        local_token=_check_token(local_token),
         tls=tls,
         proxies={it: proxy for it in remote if (proxy := proxy_for(it, environment))},
     )

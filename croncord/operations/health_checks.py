@@ -98,6 +98,7 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
     )
     if down:
         return _down_title(down), f"{leads}, {tolerates}"
+    # The `spare` check warns of a single voter, for example, but such a cluster is still healthy.
     problems = [it for it in checks if it.verdict != "ok" and it.check != "spare"]
     if not problems:
         return cluster.problems_title or "Healthy", f"{leads}, {tolerates}"

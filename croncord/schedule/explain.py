@@ -105,7 +105,7 @@ def _base(base: Base) -> str:
     else:
         days = f"on the {_positions(base.numbers)} business day of {months or 'the month'}"
     if table.rule.weekdays_restricted:
-        days += f", but only if it is {_single(table.rule)}"
+        days += f", but only if it is {_only_if_weekday(table.rule)}"
     return _times_on(table, days)
 
 
@@ -125,7 +125,7 @@ def _calendar_days(text: str) -> str:
     else:
         months = _month_names(sorted(fields.months)) or "the month"
         days = f"on the {_positions(day for day in fields.days if day)} day of {months}"
-        days += f", but only if it is {_single(rule)}" if rule.weekdays_restricted else ""
+        days += f", but only if it is {_only_if_weekday(rule)}" if rule.weekdays_restricted else ""
     years = sorted(fields.years)
     if len(years) == len(YEARS):
         return days
@@ -288,7 +288,7 @@ def _days(rule: DayRule) -> str:
     by_weekday = _by_weekday(rule) if rule.weekdays_restricted else ""
     if by_day and by_weekday:
         if rule.both:
-            days = f"on {by_day} of the month, but only if it is {_single(rule)}"
+            days = f"on {by_day} of the month, but only if it is {_only_if_weekday(rule)}"
         else:
             days = f"on {by_day} of the month, and also on {by_weekday}"
         return f"{days},{in_months}" if in_months else days
@@ -332,7 +332,7 @@ def _by_weekday(rule: DayRule) -> str:
     return _joined([f"{WEEKDAY_NAMES[d]}s" for d in _monday_first(days)])
 
 
-def _single(rule: DayRule) -> str:
+def _only_if_weekday(rule: DayRule) -> str:
     """Return the weekdays as the end of "only if it is …"."""
     if rule.nth:
         return f"{_nths(rule)} of the month"

@@ -45,18 +45,19 @@ def merge_edits(
     user saw: `mine:3` or `saved:3`.
     """
     current, version = typed_from_job(saved), saved["version"]
-    taken, both = _changed_fields(typed, current, base)
-    choices = {name: typed.get(f"keep.{name}") for name in both}
-    if not {*choices.values()} <= {f"mine:{version}", f"saved:{version}"}:
-        return _conflicts(both, current, typed)
-    taken += [name for name, choice in choices.items() if choice.startswith("saved")]
+    from_saved, conflicting = _changed_fields(typed, current, base)
+    choices = {name: typed.get(f"keep.{name}") for name in conflicting}
+    is_resolved = all(it in (f"mine:{version}", f"saved:{version}") for it in choices.values())
+    if not is_resolved:
+        return _conflicts(conflicting, current, typed)
+    from_saved += [name for name, choice in choices.items() if choice.startswith("saved")]
     typed.values = {
-        **{key: text for key, text in typed.values.items() if _field_of(key) not in taken},
-        **{key: text for key, text in current.values.items() if _field_of(key) in taken},
+        **{key: text for key, text in typed.values.items() if _field_of(key) not in from_saved},
+        **{key: text for key, text in current.values.items() if _field_of(key) in from_saved},
         "version": str(version),
     }
-    if taken:
-        titles = ", ".join(TITLES[name] for name in taken)
+    if from_saved:
+        titles = ", ".join(TITLES[name] for name in from_saved)
         typed.notes.append(f"Merged with the changes of version {version}: {titles}.")
     return []
 
