@@ -167,11 +167,11 @@ def test_after_three_hours_each_job_does_what_its_misfire_policy_says(tmp_path):
         wait_until_caught_up(fleet, down, back)
         fleet.leader().post("/api/v1/cluster/pause")
         settled = datetime.now(UTC) + outage
-        run_historys = {node.name: run_history_of(node) for node in fleet.nodes}
+        run_histories = {node.name: run_history_of(node) for node in fleet.nodes}
         first = OUTAGES[0].ticks(down + DECIDED_AHEAD, back)[0]
         told = fleet.leader().get(f"/api/v1/jobs/skips/why?at={first:%Y-%m-%dT%H:%M:%SZ}")
     ran = launches(witness)
-    for name, rows in run_historys.items():
+    for name, rows in run_histories.items():
         for job in OUTAGES:
             mine = [row for row in rows if row["job"] == job.name]
             judge(job, mine, ran[job.name], down=down, up=(back, settled), node=name)

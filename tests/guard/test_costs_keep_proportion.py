@@ -146,15 +146,15 @@ def test_a_snapshot_costs_the_same_per_job_in_a_large_table(states):
 
 
 async def test_a_page_of_the_run_history_costs_the_same_in_an_old_one(tmp_path):
-    run_historys = []
+    run_histories = []
     for size in (FEW_ROWS, MANY_ROWS):
         run_history = await RunHistoryStore.start(tmp_path / str(size))
         coming = rows(size)
         while batch := list(islice(coming, 2000)):
             run_history.put(batch)
             await run_history.flush()
-        run_historys.append(run_history)
-    few, many = run_historys
+        run_histories.append(run_history)
+    few, many = run_histories
     week = RunFilter(since=NOON - timedelta(days=7))
     for where in (RunFilter(), week, RunFilter(state="succeeded")):
         assert len(many.page(where, limit=40)) == len(few.page(where, limit=40)) == 40
@@ -166,7 +166,7 @@ async def test_a_page_of_the_run_history_costs_the_same_in_an_old_one(tmp_path):
             return old / young
 
         assert_at_most(2.5, ratio)
-    for run_history in run_historys:
+    for run_history in run_histories:
         await run_history.stop()
 
 

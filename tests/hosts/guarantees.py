@@ -68,10 +68,10 @@ def broken_promises(scenario: Scenario, ticking: Ticking) -> list[str]:
     _compare_digests(scenario, broken)
     notes = scenario.notes()
     _judge_requests(scenario, notes, broken)
-    run_historys = {
+    run_histories = {
         host.name: _all_pages(scenario, host, "/api/v1/runs") for host in scenario.lab.hosts
     }
-    _judge_keyed_runs(scenario, notes, run_historys, broken)
+    _judge_keyed_runs(scenario, notes, run_histories, broken)
     lives = {name: (born, stopped - HORIZON_SECONDS) for name, born in ticking.born.items()}
     verdict = judge(
         ticking.jobs,
@@ -79,7 +79,7 @@ def broken_promises(scenario: Scenario, ticking: Ticking) -> list[str]:
         ticking.lines(),
         {
             name: [row for row in rows if row["job"] in ticking.jobs]
-            for name, rows in run_historys.items()
+            for name, rows in run_histories.items()
         },
     )
     states = ", ".join(f"{n} {state}" for state, n in sorted(verdict.states.items()))
@@ -172,7 +172,7 @@ def _judge_requests(scenario: Scenario, notes: list[Note], broken: list[str]) ->
 
 
 def _judge_keyed_runs(
-    scenario: Scenario, notes: list[Note], run_historys: dict[str, list[dict]], broken: list[str]
+    scenario: Scenario, notes: list[Note], run_histories: dict[str, list[dict]], broken: list[str]
 ) -> None:
     """Each acknowledged request to run is one row on every node, and started once at most."""
     ids: dict[str, set[str]] = defaultdict(set)
@@ -186,7 +186,7 @@ def _judge_keyed_runs(
             starts[key].append(run_id)
     broken += [f"key {key} began {n} times" for key, n in _counts(starts) if n > 1]
     broken += [f"key {key} has {len(found)} runs" for key, found in ids.items() if len(found) > 1]
-    for node, rows in run_historys.items():
+    for node, rows in run_histories.items():
         keyed = [row for row in rows if row["job"] == "keyed"]
         times = Counter(row["id"] for row in keyed)
         states = {row["id"]: row["state"] for row in keyed}

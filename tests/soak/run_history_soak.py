@@ -158,9 +158,9 @@ def run(minutes: float, count: int, seed: int, directory: Path) -> int:
             time.sleep(rng.uniform(*CALM_SECONDS))
             soak.break_something()
         stopped = _settle(soak)
-        run_historys = {node.name: soak.run_history_of(node) for node in fleet.nodes}
+        run_histories = {node.name: soak.run_history_of(node) for node in fleet.nodes}
     lives = {name: (born[name], stopped - HORIZON_SECONDS) for name in jobs}
-    verdict = judge(jobs, lives, read_witness(witness), run_historys)
+    verdict = judge(jobs, lives, read_witness(witness), run_histories)
     return _report(verdict, soak)
 
 

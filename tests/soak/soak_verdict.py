@@ -65,7 +65,7 @@ def judge(  # noqa: C901, PLR0912 - one loop over ticks, rows and starts each
     jobs: dict[str, SoakJob],
     lives: dict[str, tuple[float, float]],
     lines: list[Line],
-    run_historys: dict[str, list[dict]],
+    run_histories: dict[str, list[dict]],
 ) -> Verdict:
     """Match due ticks, witness lines and the ledger of each node.
 
@@ -80,7 +80,7 @@ def judge(  # noqa: C901, PLR0912 - one loop over ticks, rows and starts each
         else:
             ended.add((line.job, line.nominal, line.attempt))
     verdict.begun = sum(map(len, begun.values()))
-    for node, rows in run_historys.items():
+    for node, rows in run_histories.items():
         by_tick: dict[tuple[str, int], list[dict]] = defaultdict(list)
         for row in rows:
             by_tick[row["job"], epoch(row["nominal_time"])].append(row)
@@ -94,10 +94,10 @@ def judge(  # noqa: C901, PLR0912 - one loop over ticks, rows and starts each
             if tick[0] in jobs:
                 _compare(verdict, node, found[0], begun.get(tick, []), ended)
     verdict.due = sum(len(job.due(*lives[name])) for name, job in jobs.items())
-    for row in next(iter(run_historys.values()), []):
+    for row in next(iter(run_histories.values()), []):
         verdict.states[f"{row['state']} {row['reason'] or ''}".strip()] += 1
     known = {
-        (row["job"], epoch(row["nominal_time"])) for row in next(iter(run_historys.values()), [])
+        (row["job"], epoch(row["nominal_time"])) for row in next(iter(run_histories.values()), [])
     }
     for tick, starts in begun.items():
         _count_starts(verdict, jobs[tick[0]], tick, starts)

@@ -80,7 +80,7 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False,
     running = await backend.run("report")
     await backend.launch(running.id)
     await backend.write(running.id, b"half\n")
-    order = BackupOrder(run_history=output, output=output)
+    order = BackupOrder(ledger=output, output=output)
     pieces = [piece async for piece in await backend.backup.begin(ADMIN, order)]
     state = backend.replica.state
     await backend.close()
