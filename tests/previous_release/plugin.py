@@ -22,6 +22,7 @@ NODE_LEVEL, CLIENT_LEVEL = map(int, os.environ["CRONCORD_TEST_LEVELS"].split())
 
 if not NODE_SOURCE:
     builtins.__import__ = import_from_release  # the old tests import names that have moved
+
 FORMER_ATTRIBUTES = {
     "approvals": "runs.approvals:ApprovalService",
     "bulk_edit": "plans.bulk_edit:BulkEditService",

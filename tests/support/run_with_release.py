@@ -28,6 +28,7 @@ RENAMED = {
     "Watch": "AlertState",
     "seal": "wrap",
     "unseal": "unwrap",
+    "watch_after_job_change": "alert_state_after_job_change",
 }
 """Today's names, by their names in earlier releases."""
 _OTHER_NAME = RENAMED | {new: old for old, new in RENAMED.items()}
