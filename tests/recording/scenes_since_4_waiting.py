@@ -2,10 +2,11 @@
 
 from datetime import date, timedelta
 
-from croncord.domain.model import JobSpec, WaitCondition
+from croncord.domain.model import ForEach, JobSpec, Rollout, WaitCondition
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay
+from croncord.state.cluster.clock import RescheduleJobs
 from croncord.state.jobs import PutJob
 from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.waiting.commands import (
@@ -17,7 +18,7 @@ from croncord.state.waiting.commands import (
     WaitPlan,
 )
 from croncord.state.waiting.date_results import DateResult
-from tests.recording.scene import MINUTE, Scene, scene
+from tests.recording.scene import MINUTE, Scene, at, scene
 from tests.recording.scenes_of_notifications import listened
 from tests.recording.scenes_since_2_more import add_requester
 
@@ -86,4 +87,20 @@ def a_delayed_run_waits_for_the_edited_conditions_unless_it_was_released() -> Sc
     cluster.do(BeginLaterRuns, run_ids=(waits.id, released.id))
     assert [it.file for it in cluster.look(waits.id).wait.conditions] == ["/in/b"]
     assert not cluster.state.open_runs[released.id].is_waiting
+    return cluster
+
+
+@scene
+def waits_and_turns_restart_when_the_clock_is_set_back() -> Scene:
+    cluster = Scene()
+    cluster.job("load")
+    waits, released = _waiting(cluster, "waits"), _waiting(cluster, "released")
+    cluster.do(ReleaseRun, run_id=released.id)
+    items = ForEach(items=("a", "b"))
+    member = cluster.run(cluster.job("group", for_each=items, rollout=Rollout(batch=1)))
+    cluster.now = at(-3600)
+    cluster.do(RescheduleJobs, noticed_at=cluster.now)
+    assert cluster.look(waits.id).wait.since is None
+    assert cluster.look(released.id).wait.ended_at == cluster.now
+    assert cluster.look(member.id).turn.given_at == cluster.now
     return cluster

@@ -120,3 +120,13 @@ def one_process_holds_an_ephemeral_worker() -> Scene:
     for name in ("n2", "w1"):
         cluster.do(RemoveNode, by=f"node:{name}", name=name, deregisters=True)
     return cluster
+
+
+@scene
+def a_node_that_is_still_joining_may_use_its_token_again() -> Scene:
+    cluster = Scene()
+    token(cluster, "t", is_reusable=True)
+    for _ in range(2):
+        admit(cluster, "w1", "t")
+    assert not cluster.steps[-1].refused
+    return cluster

@@ -262,3 +262,13 @@ def only_the_times_before_a_reclaim_are_lost() -> Scene:
     assert cluster.look(lost.run_id).state is RunState.LOST
     assert not cluster.look(later.run_id).delegated_to
     return cluster
+
+
+@scene
+def the_time_for_a_report_restarts_when_the_clock_is_set_back() -> Scene:
+    cluster, job = _delegated(nodes=("n2",))
+    run = cluster.tick(job)
+    cluster.now = at(-3600)
+    cluster.do(RescheduleJobs, noticed_at=cluster.now)
+    assert cluster.look(run.id).report_by == at(-3540)
+    return cluster
