@@ -168,33 +168,43 @@ def _is_full(state: ClusterState, new: OpenFailure) -> bool:
 
 
 def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_result: bool) -> bool:
-    """Close the failures that a success repairs, and count it in its backfill.
+    """Apply a success to the failures and to its backfill. Return whether it closed any failure.
 
-    Return whether it closed any. A rerun or a late result is not its work's first result.
+    A rerun or a late result is not its work's first result.
     """
     if run.did_work and not run.item:  # for items, only the result of the whole group counts
         _release_steps(state, run, at)
     if job.id not in state.failures.counts:
-        if is_first_result:
-            count_in_backfill(state, backfill_of(run), succeeded=1)
+        _count_success(state, run, repaired=[], is_uncounted=is_first_result)
         return False
-    done = new_failure(state, job, run)  # the entry that the run would have opened
-    own = state.failures.in_slot(done.slot) or _before_every_node(state, run, done)
-    found = (own, _failure_of_rerun(state, run), *_covered(state, job, run, done.work, at))
+    as_failure = new_failure(state, job, run)  # only for its key, slot and work
+    own = state.failures.in_slot(as_failure.slot) or _before_every_node(state, run, as_failure)
+    found = (own, _failure_of_rerun(state, run), *_covered(state, job, run, as_failure.work, at))
     repaired = _without_still_owed(state, run, found)
     if run.did_work:
-        _close_behind_loss(state, done)
+        _close_behind_loss(state, as_failure)
     for failure in repaired:
         _remove(state, failure)
-        # With `any_success`, a run for another time closes the entry without doing its work.
-        if _is_for_same_time(run, failure):
-            count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
-    if is_first_result and own is None:  # work that has an entry is counted when that closes
-        count_in_backfill(state, backfill_of(run), succeeded=1)
+    _count_success(state, run, repaired, is_uncounted=is_first_result and own is None)
     acknowledged = _acknowledged_to_close(state, job, run)
     for failure in acknowledged:
         _remove(state, failure)
     return bool(repaired or acknowledged)
+
+
+def _count_success(
+    state: ClusterState, success: Run, repaired: Iterable[OpenFailure], *, is_uncounted: bool
+) -> None:
+    """Update the counts of backfills, which have each piece of work once.
+
+    Work that has a failure already counts as failed, and stays so until that failure is repaired.
+    """
+    for failure in repaired:
+        # With `any_success`, a run for another time closes the entry without doing its work.
+        if _is_for_same_time(success, failure):
+            count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
+    if is_uncounted:
+        count_in_backfill(state, backfill_of(success), succeeded=1)
 
 
 def _failure_of_rerun(state: ClusterState, run: Run) -> OpenFailure | None:
@@ -274,9 +284,15 @@ def _replaces_lane(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
 
 
 def _close_behind_loss(state: ClusterState, done: OpenFailure) -> None:
-    """Forget a repaired failure that a lost run has replaced, or a reconnect would restore it."""
+    """Forget a repaired failure that a lost run has replaced.
+
+    Monday's run fails, Tuesday's is lost, and a rerun repairs Monday's. If Tuesday's node then
+    reconnects, Monday's failure must not return.
+    """
     entry = state.failures.get(done.key)
-    if entry and entry.before_loss and entry.before_loss.flow == done.run.flow != entry.run.flow:
+    if entry is None or entry.before_loss is None:
+        return
+    if done.run.flow == entry.before_loss.flow and done.run.flow != entry.run.flow:
         store(state, replace(entry, before_loss=None, count=1, since=entry.failed_at))
 
 
