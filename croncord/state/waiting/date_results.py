@@ -205,9 +205,7 @@ def _with_deciding_run(state: ClusterState, job: Job, known: DateResult, run: Ru
         if not known.flow:  # a run on one node does not complete the date for the others
             return replace(known, ignored=_ended(run))
         return _with_node(known, node, run)
-    # A trigger that was skipped as a whole has no results by node. Its rerun starts a new result.
-    was_skipped_as_whole = "" in known.problems
-    if node and run.flow_id == known.flow and not was_skipped_as_whole:
+    if node and run.flow_id == known.flow and not _was_skipped_as_whole(known):
         return _with_node(known, node, run)  # another node's share of the same trigger
     if _is_overtaken(known, run):
         return known
@@ -269,17 +267,31 @@ def _is_ignored(run: Run) -> bool:
     rule = status(run).date
     if rule == "unapproved":
         return run.trigger is not Trigger.AFTER  # a request that was never approved
+    # One of several nodes is never ignored, or the result would go on waiting for that node.
     return run.shard_count == 1 and rule != "counts"
 
 
 def _is_partial(state: ClusterState, job: Job, known: DateResult, run: Run) -> bool:
     """Whether the run was started for one of an every-node job's several nodes, as a repair is."""
     if run.shard_count > 1:
-        # A run that was skipped as a whole has no results by node for a repetition to add to.
-        begins_nodes = not known.flow or ("" in known.problems and run.flow_id == known.flow)
-        return bool(run.rerun_of) and not begins_nodes
+        return _repeats_one_node(known, run)
+    if _is_for_scheduled_time(run):
+        return False  # the schedule has started it on all nodes that there were: one
     others = (node for node in state.nodes.values() if node.name != run.target)
-    return not _is_for_scheduled_time(run) and any(is_expected(job, node, state) for node in others)
+    return any(is_expected(job, node, state) for node in others)
+
+
+def _repeats_one_node(known: DateResult, run: Run) -> bool:
+    """Whether it is a rerun that can be added to the results of the other nodes."""
+    if not run.rerun_of or not known.flow:
+        return False
+    repeats_skipped_trigger = _was_skipped_as_whole(known) and run.flow_id == known.flow
+    return not repeats_skipped_trigger
+
+
+def _was_skipped_as_whole(known: DateResult) -> bool:
+    """Whether the trigger has no results by node, so that its rerun starts a new result."""
+    return "" in known.problems
 
 
 def _ended(run: Run) -> Ended:
