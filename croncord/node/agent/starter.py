@@ -115,6 +115,7 @@ class Starter:
             return self._ended(key, RunState.KILLED, Reason.PAUSED, detail)
         job = _with_trusted_tags(job)
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
+            # After a restart or a suspend. The run is claimed, so it can no longer be `missed`.
             detail = (
                 "the node accepted the run but did not start it by the latest allowed start time "
                 "(see misfire.window_seconds)"

@@ -396,6 +396,7 @@ class ProcessRunner:
             except OSError:  # report the result even if the disk is full
                 end = process_end(request.key, result)
                 return await self._keep(supervision, Conclusion(end)) if request.is_local else end
+        # Supervision can wait, so that it delays neither this script nor others that are due with it.
         await asyncio.sleep(BEGINNING_SECONDS)
         await burst.all_started()
         await self._pace.turn()

@@ -41,7 +41,7 @@ async def run_values(
     """Validate and convert a run's input values. Raises Invalid for each invalid value.
 
     A parameter can also be passed as a variable. `kept` holds the secret parameters of an earlier
-    run, used where no new value is given. Omitted parameters get their default. `files` names the
+    run, used where no new value is given. `new_run` adds the defaults later. `files` names the
     parameters that have an uploaded file.
     """
     declared = {parameter.name: parameter for parameter in spec.parameters}

@@ -18,7 +18,7 @@ class Baseline(Value, frozen=True, kw_only=True):
     settings: tuple[tuple[str, str], ...] | None = None
     """The digest of each variable above the line, or directive of the timer, and of the zone."""
     similar: tuple[str, ...] | None = None
-    """The IDs of the similar lines in its file."""
+    """The IDs of the similar lines in its file; None if they are unknown or too many."""
     kept: tuple[str, ...] = ()
     """The keys of the changes that a user has accepted since."""
     is_current: bool = False

@@ -97,10 +97,14 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def _apply(
         self, state: ClusterState, owner: Delegation, job: Job, report: JobReport
     ) -> list[Run]:
-        """Record the new entries of one job, and advance its delegation."""
+        """Record the new entries of one job, and advance its delegation.
+
+        A schedule has at most one time per second, so a correct node stays within the limit. It
+        keeps a faulty one from filling the state; the entries beyond it count as not reported.
+        """
         seconds = max(0, int(report.until.timestamp()) - int(owner.reported_until.timestamp()))
-        # A schedule has at most one time per second.
-        entries = _new_entries(owner, report, limit=seconds + EXCESS_MAX - owner.excess)
+        unused_excess = EXCESS_MAX - owner.excess
+        entries = _new_entries(owner, report, limit=seconds + unused_excess)
         times = list(entries)
         owner = replace(
             owner,
@@ -111,17 +115,16 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         if report.has_backlog or any(it.is_overdue(self.at) for it in entries.values()):
             extend_hold(state, job.id, self.at)
         if owner.has_backlog or report.has_backlog:
-            state.waits.mark(job.id)
+            state.waits.mark(job.id)  # runs that wait for this job wait for its whole backlog
         rows: list[Run] = []
         for entry in entries.values():
             rows += self._record(state, owner, job, entry, report)
             if entry.action == "returned" and state.has(Rule.ONE_RETURNED_TIME):
                 owner = replace(owner, has_returned=True)
+        version = min(report.job_version, owner.terms.job_version)  # it cannot have a newer one
         owner = replace(
             owner,
-            confirmed_version=max(
-                owner.confirmed_version, min(report.job_version, owner.terms.job_version)
-            ),
+            confirmed_version=max(owner.confirmed_version, version),
             has_backlog=report.has_backlog,
         )
         state.delegations.put(owner)

@@ -69,7 +69,7 @@ class UnusualRun(Part, frozen=True, kw_only=True):
 
 
 class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="RaiseAlarms"):
-    """Raise time-based alerts. Entries whose condition no longer holds are ignored."""
+    """Raise and end time-based alerts. Entries whose condition no longer holds are ignored."""
 
     late: tuple[str, ...] = ()
     """IDs of jobs that have not succeeded within their expected interval."""
@@ -167,10 +167,10 @@ def _resumed_timer(alert_state: AlertState, at: datetime) -> AlertState | None:
     before, after = alert_state.set_back
     if not alert_state.since < before <= at:
         return None
-    # The true time of a success by the wrong clock is unknown.
-    return msgspec.structs.replace(
-        alert_state, since=before if alert_state.since == after else at, set_back=None
-    )
+    has_succeeded_since = alert_state.since != after
+    # The true time of a success by the wrong clock is unknown, so the timer then starts now.
+    true_since = at if has_succeeded_since else before
+    return msgspec.structs.replace(alert_state, since=true_since, set_back=None)
 
 
 def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:

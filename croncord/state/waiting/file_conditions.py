@@ -93,8 +93,9 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
             return []
         runs = state.in_order(state.waits.lacking_same_files(run, run.wait).values())
         superseded: dict[str, Run] = {}
+        # A job has at most one `new` condition. Other files need no bookkeeping.
         for condition, file in zip(run.wait.missing_files, finding.files, strict=True):
-            if condition.takes_new_file:
+            if condition.takes_new_file:  # any file that no run has had yet
                 if not self._take_new_file(state, job, file):
                     return []
                 runs = _sharing_new_file(run, runs)

@@ -115,7 +115,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         # Later steps may have run despite a group's tolerated failure. If that member is repeated
         # with `--no-dependents`, they stay. A single run always replaces all of their input.
         supersedes = run.fire_dependents or not run.group
-        if state.has(Rule.RERUNS_SUPERSEDE) and (run.upstream or state.jobs_after(job.name)):
+        is_workflow_step = bool(run.upstream or state.jobs_after(job.name))
+        if is_workflow_step and state.has(Rule.RERUNS_SUPERSEDE):
             if is_being_repeated(state, step):
                 return refuse(
                     "conflict",

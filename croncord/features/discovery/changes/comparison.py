@@ -152,7 +152,10 @@ class HostChanges:
         return not any(_may_hide(gap, entry) for gap in self._gaps)
 
     def compare(self, adoption: Adoption, job: Job) -> Comparison | None:
-        """Return None if the entry's file could not be read completely."""
+        """Compare the entry that has the job's marker, and similar lines, with the adopted entry.
+
+        Return None if the entry's file could not be read completely.
+        """
         old, marked = adoption.entry, self.marked(adoption)
         if not self.was_read(old):
             return None
@@ -166,6 +169,7 @@ class HostChanges:
         similar = self._similar(marked or old, command, job.id)
         known_ids = baseline.similar
         if known_ids is None and not marked:
+            # No list is stored, but a line that replaced the marked one would run the work twice.
             known_ids = old.siblings  # the other lines that had the same command at the adoption
         new = _new_lines(similar, known_ids)
         gained = [it for it in new if it.is_active]
