@@ -27,6 +27,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.port import Replica, ReplicaStatus, no_follow_ups
+from croncord.state.runs.endings import CASCADE_MAX, workflows_at_limit
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.results import ConcludeRuns
 from croncord.state.runs.scheduling import AssignRuns, DecideTicks
@@ -352,3 +353,10 @@ class Dispatcher:
             self._replan()
         if not isinstance(command, LeaderCommand):
             self._wakeup.set()
+        for flow_id in workflows_at_limit(outcome.rows):
+            log.warning(
+                "one result has ended %d steps of workflow run %s, which is the limit, so later steps "
+                'may be missing. Reduce its paths with after_mode = "all".',
+                CASCADE_MAX,
+                flow_id,
+            )

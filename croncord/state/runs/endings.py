@@ -4,8 +4,8 @@
 Every handler must end runs through this module, so that no consequence is missed.
 """
 
-from collections import deque
-from collections.abc import Iterable
+from collections import Counter, deque
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -53,6 +53,16 @@ def end_run(
     rows = _Cascade(state, command, counts_failures=counts_failures).end(row)
     notify_output(state, rows, command.at)
     return rows
+
+
+def workflows_at_limit(rows: Sequence[Run]) -> list[str]:
+    """Return the workflow runs in which one command's final records have reached `CASCADE_MAX`."""
+    if len(rows) < CASCADE_MAX:
+        return []
+    steps = {(it.flow_id, it.group or it.id) for it in rows if it.upstream}
+    counts = Counter(flow_id for flow_id, _ in steps)
+    # The run whose end began the cascade counts too, and may have no upstream run.
+    return [flow_id for flow_id, count in counts.items() if count + 1 >= CASCADE_MAX]
 
 
 class _Cascade:

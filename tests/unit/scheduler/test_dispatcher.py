@@ -7,16 +7,18 @@ import pytest
 
 from croncord.clock import SystemClock
 from croncord.clock.cluster import UNCONFIRMED_STEP_SECONDS, ClusterClock
-from croncord.domain.model import JobSpec
+from croncord.domain.model import Dependency, JobSpec
+from croncord.domain.runs.lifecycle import RunState
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.runs.scheduling import AssignRuns
 from tests.support.backend.solo_replica import SoloReplica
-from tests.support.builders import NOON, at, node, vitals
+from tests.support.builders import NOON, Cluster, at, node, vitals
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_SECONDS, eventually
 
@@ -168,3 +170,26 @@ async def test_a_command_of_a_node_that_sets_its_clock_back_after_the_leader_is_
     deciding.cancel()
     await asyncio.wait([deciding])
     await replica.stop()
+
+
+@pytest.mark.parametrize(("layers", "warnings"), [("bcd", 0), ("bcde", 1)])
+def test_a_workflow_that_reaches_the_limit_of_one_result_is_logged(caplog, layers, warnings):
+    cluster = Cluster()
+    first = cluster.add_job("a", "@manual")
+    upstream = ["a"]
+    for layer in layers:  # 258 paths in three layers, and 1,554 in four
+        after = tuple(Dependency(job=it) for it in upstream)
+        upstream = [cluster.add_job(f"{layer}{n}", "@manual", after=after).name for n in range(6)]
+    cluster.trigger(first)
+    cluster.decide()
+    (run,) = cluster.claim_all()
+    result = RunResult(run_id=run.id, attempt=1, state=RunState.FAILED, finished_at=cluster.now)
+    command = FinishRuns(at=cluster.now, node=run.node, results=(result,))
+    clock = ClusterClock(ManualClock(NOON))
+    dispatcher = Dispatcher(
+        name="n1", replica=AskingReplica("n1"), clock=clock, node_reports=NodeReports(clock)
+    )
+
+    dispatcher._on_applied(1, command, cluster.do(command))
+
+    assert caplog.text.count(f"1000 steps of workflow run {run.id}") == warnings
