@@ -162,6 +162,10 @@ class Rule(Enum):
     RECONNECTED_ATTEMPTS = 7, "A run records which of its attempts has reconnected"
     LATE_WORKER_SECRETS = 7, "A worker's record has the secrets that follow a run's assignment"
     VARIABLES_KEEP_USER = 7, "A run with a limited requester's variables does not get another user"
+    ACKNOWLEDGED_WORK_STAYS = 7, "An acknowledged failure stays open if a schedule repeats its work"
+    LATENESS_LASTS = 7, "A pause or a restore neither ends lateness nor restarts its timer"
+    FAILURES_OF_SAME_WORK = 7, "`notify.after_failures` counts the failures of the same work"
+    LASTING_CHECKS = 7, "A health check that keeps failing is an open problem"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -28,7 +28,8 @@ from croncord.operations.jobs import (
 )
 from croncord.service.jobs.heartbeats import next_ping
 from croncord.service.jobs.next_allowed_time import next_manual_run
-from croncord.service.problems.kinds import JOB_STATE_KINDS, Problem, label_of
+from croncord.service.problems.kinds import JOB_STATE_KINDS, label_of
+from croncord.service.problems.problem import Problem
 from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import pause_details

@@ -33,7 +33,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.implements import implements
 from croncord.service.jobs.next_run import explain_job_status, next_view, node_obstacle
 from croncord.service.lookup import find_job
-from croncord.service.problems.kinds import Problem
+from croncord.service.problems.problem import Problem
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.state.deleted_jobs import ABSENCES
 from croncord.state.runs.backlog import backlog_record

@@ -10,8 +10,9 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import tags_of
 from croncord.service.lookup import job_ids_with_tags
 from croncord.service.problems.changes import ProblemChanges
-from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS, Problem
+from croncord.service.problems.kinds import JOB_STATE_KINDS, KINDS
 from croncord.service.problems.listing import ProblemList
+from croncord.service.problems.problem import Problem
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 

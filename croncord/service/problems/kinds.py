@@ -10,179 +10,28 @@ from urllib.parse import quote
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import Verdict, named
-from croncord.domain.jobs.failures import OpenFailure, describe_failures
-from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import AlertState, JobKind, Notification
-from croncord.domain.notifications.routing import (
-    deadline_in_alert,
-    is_below_threshold,
-    kinds_of,
-    late_since,
-)
+from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.text import is_about_abandoned_entry
-from croncord.domain.runs.explanation import span
-from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.status import status
 from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
-from croncord.service.jobs.heartbeats import next_ping
+from croncord.service.problems import of_jobs
 from croncord.service.problems.expiries import is_lapsed_token
+from croncord.service.problems.problem import Problem
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import Adoption
-from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
-from croncord.state.notifications.open_alerts import overdue_run
-from croncord.state.notifications.reports import ProblemAcknowledgment
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
 CHANNEL_FAILS_AFTER: Final = 3
 """Consecutive failed attempts, which take about a minute."""
-_NOTHING: Final = AlertState()
-
-
-class Problem(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that is wrong now."""
-
-    key: str
-    """The kind, then a slash and the subject if there can be several."""
-    name: str
-    """Of the job, or for example "the calendar holidays"."""
-    summary: str
-    """Completes a sentence that begins with the name. It quotes no input and no output."""
-    label: str = ""
-    """Replaces that of its kind."""
-    detail: str = ""
-    advice: str = ""
-    """The command to try first."""
-    path: str = "/"
-    """The page that leads to the fix."""
-    job_id: str = ""
-    run_id: str = ""
-    since: datetime | None = None
-    worsened_at: datetime | None = None
-    """When it last spread to more work."""
-    cause: str = ""
-    """Changes when the problem needs attention again. That of a failure is in its run record."""
-    is_silent: bool = False
-    """Whether the notification settings exclude it, or its alert is not due yet."""
-    is_critical: bool = False
-    """Whether its health check fails, whatever the verdict of its kind."""
-    acknowledgment: Acknowledgment | ProblemAcknowledgment | None = None
-
-    @property
-    def kind(self) -> str:
-        return self.key.partition("/")[0]
-
-    @property
-    def occurrence(self) -> str:
-        """An acknowledgment lasts while this stays the same."""
-        return f"{self.since.timestamp() if self.since else ''}/{self.cause}"
-
-
-def _of_job(state: ClusterState, job: Job, kind: str, event: JobKind, summary: str) -> Problem:
-    return Problem(
-        key=f"{kind}/{job.id}",
-        name=job.name,
-        summary=summary,
-        advice=f"croncord job why {shlex.quote(job.name)}",
-        path=f"/jobs/{job.id}",
-        job_id=job.id,
-        is_silent=event not in kinds_of(job, state.notify_rule),
-    )
-
-
-def _failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
-    failures = still_failing(state, job, now)
-    if not failures:
-        return None
-    failures = [it for it in failures if it.acknowledgment is None] or failures
-    alerting = [it for it in failures if _causes_alert(state, job, it)]
-    # A run that went wrong explains more than those that were dropped because of it.
-    shown = max(
-        alerting or failures,
-        key=lambda it: (status(it.run).job == "failure", not it.silence, it.failed_at, it.run.id),
-    )
-    option = " --acknowledged" if shown.acknowledgment else ""
-    return msgspec.structs.replace(
-        _of_job(state, job, "failure", "failure", describe_failures(failures)),
-        advice=f"croncord failure list --job {shlex.quote(job.name)}{option}",
-        label="No result" if all(it.run.state == "lost" for it in failures) else "",
-        run_id=shown.run.id,
-        since=min(it.since for it in failures),
-        worsened_at=max(it.since for it in alerting or failures),
-        is_silent=not alerting,
-        acknowledgment=shown.acknowledgment,
-    )
-
-
-def _causes_alert(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
-    row = status(failure.run)
-    if row.broke != "no" and is_below_threshold(job, failure.work):
-        return False
-    # Such a step is a failure only if its upstream run has succeeded after all.
-    is_owed_step = failure.run.reason is Reason.DEPENDENCY_FAILED
-    event = "missed" if is_owed_step or row.alert in ("dropped", "stopped") else row.alert
-    return event in kinds_of(job, state.notify_rule)
-
-
-def _auto_pause(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
-    if not job.is_auto_paused:
-        return None
-    summary = "was paused after too many failures, and does not run until it is resumed"
-    return msgspec.structs.replace(
-        _of_job(state, job, "auto_pause", "failure", summary),
-        advice=f"croncord job resume {shlex.quote(job.name)}",
-        since=job.paused_at,
-    )
-
-
-def _late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
-    since = late_since(job, state.watches.get(job.id, _NOTHING), now)
-    if since is None:
-        return None
-    limit = span(job.spec.late_after_seconds or 0)
-    summary = f"is late: no successful run for more than {limit}"
-    if job.spec.has_ping_schedule:
-        summary = "is late: an expected success ping has not arrived"
-        if (ping := next_ping(state, job)) and ping.late_at <= now:
-            since = ping.late_at
-    return msgspec.structs.replace(_of_job(state, job, "late", "late", summary), since=since)
-
-
-def _deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
-    alert_state = state.watches.get(job.id, _NOTHING)
-    missed = (
-        alert_state.missed_deadline
-        if state.has(Rule.PROBLEM_REPORTS)
-        else deadline_in_alert(alert_state)
-    )
-    if not job.spec.must_end_by or not (missed or alert_state.deadlines):
-        return None
-    is_missed = bool(missed) or any(alert_state.deadlines.values())
-    summary = "missed its deadline" if is_missed else "is likely to miss its deadline"
-    problem = _of_job(state, job, "deadline", "too_long", summary)
-    label = "Missed deadline" if is_missed else "Deadline at risk"
-    return msgspec.structs.replace(problem, label=label, since=missed, cause=f"{label} {missed}")
-
-
-def _too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
-    found = overdue_run(state, job, now)
-    if found is None:
-        return None
-    (since, run_id), seconds = found, job.spec.notify.too_long_seconds or 0
-    summary = f"has been running for more than {span(seconds)}"
-    problem = _of_job(state, job, "too_long", "too_long", summary)
-    path = f"/runs/{run_id}" if run_id else problem.path
-    return msgspec.structs.replace(problem, since=since, run_id=run_id, path=path)
 
 
 def _nodes(state: ClusterState, _now: datetime) -> Iterator[Problem]:
@@ -432,21 +281,29 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
         "delay": ProblemKind(
             "Delays", "bad", "starts runs on time again", "delay", "problem", of_alert=_delay
         ),
-        "failure": ProblemKind("Failed", "warning", "has no open failure", "jobs", of_job=_failure),
+        "failure": ProblemKind(
+            "Failed", "warning", "has no open failure", "jobs", of_job=of_jobs.failure
+        ),
         "auto_pause": ProblemKind(
             "Auto-paused",
             "warning",
             "was resumed",
             "automatic pauses",
-            of_job=_auto_pause,
+            of_job=of_jobs.auto_pause,
             action="resume",
         ),
         "deadline": ProblemKind(
-            "Deadline", "warning", "has no open deadline", "deadlines", of_job=_deadline
+            "Deadline", "warning", "has no open deadline", "deadlines", of_job=of_jobs.deadline
         ),
-        "late": ProblemKind("Late", "warning", "is no longer late", "late jobs", of_job=_late),
+        "late": ProblemKind(
+            "Late", "warning", "is no longer late", "late jobs", of_job=of_jobs.late
+        ),
         "too_long": ProblemKind(
-            "Too long", "warning", "is no longer running too long", "long runs", of_job=_too_long
+            "Too long",
+            "warning",
+            "is no longer running too long",
+            "long runs",
+            of_job=of_jobs.too_long,
         ),
         "channel": ProblemKind(
             "Channel",

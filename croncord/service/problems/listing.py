@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.service.problems.changes import ProblemChanges
-from croncord.service.problems.kinds import KINDS, Problem
+from croncord.service.problems.kinds import KINDS
+from croncord.service.problems.problem import Problem
 from croncord.state.failures.reading import jobs_with_failures
 from croncord.state.notifications.incidents import standing_alerts
 from croncord.state.notifications.open_alerts import jobs_that_may_have_alerts

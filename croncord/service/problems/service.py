@@ -20,7 +20,8 @@ from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.service.paging import Position, page_in_order
 from croncord.service.problems.index import GROUPS, Problems
-from croncord.service.problems.kinds import KINDS, Problem, label_of
+from croncord.service.problems.kinds import KINDS, label_of
+from croncord.service.problems.problem import Problem
 from croncord.service.problems.summary import count
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.notifications.outbox import is_muted

@@ -17,9 +17,10 @@ from croncord.domain.runs.failure_cause import Cause
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import state_words
-from croncord.service.problems.kinds import KINDS, Problem, end_summary, nodes_problem
+from croncord.service.problems.kinds import KINDS, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
+from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS

@@ -1,0 +1,125 @@
+"""The problems with a job's runs. Each function finds one kind of `KINDS`."""
+
+import shlex
+from datetime import datetime
+from typing import Final
+
+import msgspec
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import OpenFailure, describe_failures
+from croncord.domain.model import Job
+from croncord.domain.notifications.model import AlertState, JobKind
+from croncord.domain.notifications.routing import (
+    deadline_in_alert,
+    is_below_threshold,
+    kinds_of,
+    late_since,
+)
+from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.status import status
+from croncord.service.jobs.heartbeats import next_ping
+from croncord.service.problems.problem import Problem
+from croncord.state.failures.reading import still_failing
+from croncord.state.notifications.open_alerts import overdue_run
+from croncord.state.state import ClusterState
+
+_NOTHING: Final = AlertState()
+
+
+def _of_job(state: ClusterState, job: Job, kind: str, event: JobKind, summary: str) -> Problem:
+    return Problem(
+        key=f"{kind}/{job.id}",
+        name=job.name,
+        summary=summary,
+        advice=f"croncord job why {shlex.quote(job.name)}",
+        path=f"/jobs/{job.id}",
+        job_id=job.id,
+        is_silent=event not in kinds_of(job, state.notify_rule),
+    )
+
+
+def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
+    failures = still_failing(state, job, now)
+    if not failures:
+        return None
+    failures = [it for it in failures if it.acknowledgment is None] or failures
+    alerting = [it for it in failures if _causes_alert(state, job, it)]
+    # A run that went wrong explains more than those that were dropped because of it.
+    shown = max(
+        alerting or failures,
+        key=lambda it: (status(it.run).job == "failure", not it.silence, it.failed_at, it.run.id),
+    )
+    option = " --acknowledged" if shown.acknowledgment else ""
+    return msgspec.structs.replace(
+        _of_job(state, job, "failure", "failure", describe_failures(failures)),
+        advice=f"croncord failure list --job {shlex.quote(job.name)}{option}",
+        label="No result" if all(it.run.state == "lost" for it in failures) else "",
+        run_id=shown.run.id,
+        since=min(it.since for it in failures),
+        worsened_at=max(it.since for it in alerting or failures),
+        is_silent=not alerting,
+        acknowledgment=shown.acknowledgment,
+    )
+
+
+def _causes_alert(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
+    row = status(failure.run)
+    if row.broke != "no" and is_below_threshold(job, failure.work):
+        return False
+    # Such a step is a failure only if its upstream run has succeeded after all.
+    is_owed_step = failure.run.reason is Reason.DEPENDENCY_FAILED
+    event = "missed" if is_owed_step or row.alert in ("dropped", "stopped") else row.alert
+    return event in kinds_of(job, state.notify_rule)
+
+
+def auto_pause(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
+    if not job.is_auto_paused:
+        return None
+    summary = "was paused after too many failures, and does not run until it is resumed"
+    return msgspec.structs.replace(
+        _of_job(state, job, "auto_pause", "failure", summary),
+        advice=f"croncord job resume {shlex.quote(job.name)}",
+        since=job.paused_at,
+    )
+
+
+def late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
+    since = late_since(job, state.watches.get(job.id, _NOTHING), now)
+    if since is None:
+        return None
+    limit = span(job.spec.late_after_seconds or 0)
+    summary = f"is late: no successful run for more than {limit}"
+    if job.spec.has_ping_schedule:
+        summary = "is late: an expected success ping has not arrived"
+        if (ping := next_ping(state, job)) and ping.late_at <= now:
+            since = ping.late_at
+    return msgspec.structs.replace(_of_job(state, job, "late", "late", summary), since=since)
+
+
+def deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
+    alert_state = state.watches.get(job.id, _NOTHING)
+    missed = (
+        alert_state.missed_deadline
+        if state.has(Rule.PROBLEM_REPORTS)
+        else deadline_in_alert(alert_state)
+    )
+    if not job.spec.must_end_by or not (missed or alert_state.deadlines):
+        return None
+    is_missed = bool(missed) or any(alert_state.deadlines.values())
+    summary = "missed its deadline" if is_missed else "is likely to miss its deadline"
+    problem = _of_job(state, job, "deadline", "too_long", summary)
+    label = "Missed deadline" if is_missed else "Deadline at risk"
+    return msgspec.structs.replace(problem, label=label, since=missed, cause=f"{label} {missed}")
+
+
+def too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
+    found = overdue_run(state, job, now)
+    if found is None:
+        return None
+    (since, run_id), seconds = found, job.spec.notify.too_long_seconds or 0
+    summary = f"has been running for more than {span(seconds)}"
+    problem = _of_job(state, job, "too_long", "too_long", summary)
+    path = f"/runs/{run_id}" if run_id else problem.path
+    return msgspec.structs.replace(problem, since=since, run_id=run_id, path=path)

@@ -1,0 +1,47 @@
+"""An open problem, as the list describes it."""
+
+from datetime import datetime
+
+import msgspec
+
+from croncord.domain.jobs.result import Acknowledgment
+from croncord.state.notifications.reports import ProblemAcknowledgment
+
+
+class Problem(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that is wrong now."""
+
+    key: str
+    """The kind, then a slash and the subject if there can be several."""
+    name: str
+    """Of the job, or for example "the calendar holidays"."""
+    summary: str
+    """Completes a sentence that begins with the name. It quotes no input and no output."""
+    label: str = ""
+    """Replaces that of its kind."""
+    detail: str = ""
+    advice: str = ""
+    """The command to try first."""
+    path: str = "/"
+    """The page that leads to the fix."""
+    job_id: str = ""
+    run_id: str = ""
+    since: datetime | None = None
+    worsened_at: datetime | None = None
+    """When it last spread to more work."""
+    cause: str = ""
+    """Changes when the problem needs attention again. That of a failure is in its run record."""
+    is_silent: bool = False
+    """Whether the notification settings exclude it, or its alert is not due yet."""
+    is_critical: bool = False
+    """Whether its health check fails, whatever the verdict of its kind."""
+    acknowledgment: Acknowledgment | ProblemAcknowledgment | None = None
+
+    @property
+    def kind(self) -> str:
+        return self.key.partition("/")[0]
+
+    @property
+    def occurrence(self) -> str:
+        """An acknowledgment lasts while this stays the same."""
+        return f"{self.since.timestamp() if self.since else ''}/{self.cause}"
