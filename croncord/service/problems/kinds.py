@@ -20,7 +20,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
 from croncord.service.problems import of_jobs
 from croncord.service.problems.expiries import is_lapsed_token
-from croncord.service.problems.problem import Problem
+from croncord.service.problems.problem import NOT_DUE, Problem
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import Adoption
@@ -37,7 +37,7 @@ CHANNEL_FAILS_AFTER: Final = 3
 def _nodes(state: ClusterState, _now: datetime) -> Iterator[Problem]:
     for name, node in unreported_nodes(state).items():
         problem = nodes_problem(f"nodes/{name}", [name], node.changed_at)
-        yield msgspec.structs.replace(problem, is_silent=True)
+        yield msgspec.structs.replace(problem, silent_because=NOT_DUE)
     for alert in NODE_ALERTS.of(state).values():
         if alert.outage and (names := [it for it in alert.outage.nodes if is_down(state, it)]):
             yield nodes_problem(problem_key(alert), names, alert.since)
@@ -92,7 +92,7 @@ def _sources_before_alert(state: ClusterState, now: datetime) -> Iterator[Proble
             alert = Notification(
                 kind="source_failure", at=now, git_source=name, detail=it.fetch_error
             )
-            yield msgspec.structs.replace(_source(alert), is_silent=True)
+            yield msgspec.structs.replace(_source(alert), silent_because=NOT_DUE)
 
 
 def _redact_source(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
@@ -186,7 +186,7 @@ def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem
         advice=f"croncord discover release {options}",
         path=_job_path(state, job.id),
         job_id=job.id,
-        is_silent=True,
+        silent_because="a change by a user sends no alert",
     )
 
 

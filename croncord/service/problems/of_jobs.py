@@ -36,8 +36,12 @@ def _of_job(state: ClusterState, job: Job, kind: str, event: JobKind, summary: s
         advice=f"croncord job why {shlex.quote(job.name)}",
         path=f"/jobs/{job.id}",
         job_id=job.id,
-        is_silent=event not in kinds_of(job, state.notify_rule),
+        silent_because=_turned_off(state, job, event),
     )
+
+
+def _turned_off(state: ClusterState, job: Job, event: str) -> str:
+    return "" if event in kinds_of(job, state.notify_rule) else f"the event {event} is turned off"
 
 
 def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
@@ -45,7 +49,7 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     if not failures:
         return None
     failures = [it for it in failures if it.acknowledgment is None] or failures
-    alerting = [it for it in failures if _causes_alert(state, job, it)]
+    alerting = [it for it in failures if not why_silent(state, job, it)]
     # A run that went wrong explains more than those that were dropped because of it.
     shown = max(
         alerting or failures,
@@ -59,19 +63,22 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
         run_id=shown.run.id,
         since=min(it.since for it in failures),
         worsened_at=max(it.since for it in alerting or failures),
-        is_silent=not alerting,
+        silent_because=why_silent(state, job, shown),
         acknowledgment=shown.acknowledgment,
     )
 
 
-def _causes_alert(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
+def why_silent(state: ClusterState, job: Job, failure: OpenFailure) -> str:
+    """Return why a failure causes no alert; empty if it causes one."""
     row = status(failure.run)
     if row.broke != "no" and is_below_threshold(job, failure.work):
-        return False
+        return (
+            f"{failure.count} of {job.spec.notify.after_failures} failures (notify.after_failures)"
+        )
     # Such a step is a failure only if its upstream run has succeeded after all.
     is_owed_step = failure.run.reason is Reason.DEPENDENCY_FAILED
     event = "missed" if is_owed_step or row.alert in ("dropped", "stopped") else row.alert
-    return event in kinds_of(job, state.notify_rule)
+    return _turned_off(state, job, event)
 
 
 def auto_pause(state: ClusterState, job: Job, _now: datetime) -> Problem | None:

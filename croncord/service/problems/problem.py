@@ -1,11 +1,14 @@
 """An open problem, as the list describes it."""
 
 from datetime import datetime
+from typing import Final
 
 import msgspec
 
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.state.notifications.reports import ProblemAcknowledgment
+
+NOT_DUE: Final = "it has not lasted long enough for an alert"
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,8 +34,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """When it last spread to more work."""
     cause: str = ""
     """Changes when the problem needs attention again. That of a failure is in its run record."""
-    is_silent: bool = False
-    """Whether the notification settings exclude it, or its alert is not due yet."""
+    silent_because: str = ""
+    """Why it sends no alert, such as "the event late is turned off"; empty if it sends one."""
     is_critical: bool = False
     """Whether its health check fails, whatever the verdict of its kind."""
     acknowledgment: Acknowledgment | ProblemAcknowledgment | None = None
@@ -40,6 +43,10 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def kind(self) -> str:
         return self.key.partition("/")[0]
+
+    @property
+    def is_silent(self) -> bool:
+        return bool(self.silent_because)
 
     @property
     def occurrence(self) -> str:
