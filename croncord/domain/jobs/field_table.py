@@ -419,7 +419,8 @@ FIELDS: Final = (
     JobField(
         "notify.after_failures", "Alert after failures", "--notify-after-failures", "N",
         "alert only after this many failures in a row",
-        "Alert only after this many failures in a row. A failure that the next run cannot repair, "
+        "Alert only after this many failures in a row. A success with other parameters does not "
+        "reset the count. A failure that the next run cannot repair, "
         "such as that of one file or business date, alerts at once",
     ),
     JobField(

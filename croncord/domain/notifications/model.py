@@ -133,7 +133,7 @@ class Notify(_Value, frozen=True, kw_only=True):
     ignore_unusual: Annotated[bool, since(2)] = False
     """Disable the detection of unusual runs."""
     after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000), since(6)] = 1
-    """Alert only after this many consecutive failures."""
+    """Alert only after this many consecutive failures of the same work."""
 
 
 class Channel(_Value, frozen=True, kw_only=True):
@@ -372,6 +372,8 @@ class Notification(_Value, frozen=True, kw_only=True):
     """For the style `changes`: the first of the problems that the message is about."""
     problem_counts: Annotated[dict[ChangeStatus, int], feature_level.since(6)] = {}
     """How many there are in all."""
+    unsuccessful_runs: Annotated[int, feature_level.since(7)] = 0
+    """With `notify.after_failures`: the failed and missed runs of this work, if above `failures`."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):

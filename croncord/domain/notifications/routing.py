@@ -56,11 +56,15 @@ def kinds_of(job: Job, settings: NotifySettings) -> tuple[JobKind, ...]:
     return () if job.spec.notify.muted else job.spec.notify.on or settings.on
 
 
-def is_below_threshold(job: Job, work: Work) -> bool:
-    """Whether `notify.after_failures` holds back a failure, because the next run can repair it."""
+def is_below_threshold(job: Job, work: Work, count: int = 1) -> bool:
+    """Whether `notify.after_failures` holds back a failure, because the next run can repair it.
+
+    `count` is that of the work's open failure. The job's own count applies too: a fan-out that gets
+    new items each time never fails twice for the same work.
+    """
     if work.has_inputs or work.date or job.is_auto_paused:
         return False
-    return max(job.failures, 1) < job.spec.notify.after_failures
+    return max(job.failures, count) < job.spec.notify.after_failures
 
 
 def style_of(channel: Channel) -> Style:

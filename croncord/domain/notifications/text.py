@@ -385,6 +385,8 @@ def _ending(notification: Notification) -> str:
 
 
 def _streak(notification: Notification) -> str:
+    if notification.unsuccessful_runs:
+        return f", with no success in {notification.unsuccessful_runs} runs of the same work"
     return f", {notification.failures} times in a row" if notification.failures > 1 else ""
 
 

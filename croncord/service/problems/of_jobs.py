@@ -71,14 +71,26 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
 def why_silent(state: ClusterState, job: Job, failure: OpenFailure) -> str:
     """Return why a failure causes no alert; empty if it causes one."""
     row = status(failure.run)
-    if row.broke != "no" and is_below_threshold(job, failure.work):
-        return (
-            f"{failure.count} of {job.spec.notify.after_failures} failures (notify.after_failures)"
-        )
+    if row.broke != "no" and _is_held_back(state, job, failure):
+        limit = job.spec.notify.after_failures
+        if failure.count >= limit and state.has(Rule.FAILURES_OF_SAME_WORK):
+            return "its next failure will alert (notify.after_failures)"
+        return f"{failure.count} of {limit} failures (notify.after_failures)"
     # Such a step is a failure only if its upstream run has succeeded after all.
     is_owed_step = failure.run.reason is Reason.DEPENDENCY_FAILED
     event = "missed" if is_owed_step or row.alert in ("dropped", "stopped") else row.alert
     return _turned_off(state, job, event)
+
+
+def _is_held_back(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
+    """Whether `notify.after_failures` has kept a failed run from all channels."""
+    # An upgrade or a skipped run can complete the count without an event. Chats then wait for the
+    # next failure too, so that they agree with pagers.
+    alerts, wanted = state.watches.get(job.id, _NOTHING).trouble, kinds_of(job, state.notify_rule)
+    is_counted = state.has(Rule.FAILURES_OF_SAME_WORK) and any(
+        it in wanted for it in alerts.values()
+    )
+    return is_below_threshold(job, failure.work, failure.count if is_counted else 1)
 
 
 def auto_pause(state: ClusterState, job: Job, _now: datetime) -> Problem | None:

@@ -42,7 +42,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
 from croncord.state.delegations.alerts import LATE_REPORTS, hold, note_finish_time
 from croncord.state.failures.auto_pause import is_uncounted
-from croncord.state.failures.reading import silence_of, work_of_run
+from croncord.state.failures.reading import new_failure, silence_of, work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import (
@@ -169,8 +169,7 @@ def _as_problems_require(
     state: ClusterState, job: Job, row: Run, before: AlertState, judged: AlertDecision
 ) -> AlertDecision:
     """Apply `notify.after_failures`, end a missed deadline, and let no paused job recover."""
-    is_counted_failure = status(row).broke != "no" and not is_uncounted(job, row)
-    if is_counted_failure and is_below_threshold(job, work_of_run(state, job, row)):
+    if status(row).broke != "no" and _is_held_back(state, job, row):
         return AlertDecision((), without_run(before, row.id))
     if status(row).job != "success":
         return judged
@@ -180,6 +179,25 @@ def _as_problems_require(
     if job.is_auto_paused:
         return _without_recovery(state, job, judged)
     return judged
+
+
+def _is_held_back(state: ClusterState, job: Job, failed: Run) -> bool:
+    work = work_of_run(state, job, failed)
+    if not state.has(Rule.FAILURES_OF_SAME_WORK):
+        return not is_uncounted(job, failed) and is_below_threshold(job, work)
+    return is_below_threshold(job, work, _count_of_work(state, job, failed))
+
+
+def _count_of_work(state: ClusterState, job: Job, failed: Run) -> int:
+    """Count the runs of the same work since its last success; for a group, of its worst member."""
+    if job.spec.notify.after_failures == 1:  # spares most jobs the search
+        return 1
+    table = state.failures
+    # An entry shows another run if an earlier run has ended last.
+    found = [table.of_run(failed.id) or table.get(new_failure(state, job, failed).key)]
+    if failed.group:
+        found += (it for it in table.of_job(job.id) if it.group == failed.group)
+    return max((it.count for it in found if it and status(it.run).broke != "no"), default=1)
 
 
 def _ends_missed_deadline(state: ClusterState, success: Run, after: AlertState) -> bool:
@@ -281,6 +299,8 @@ def result_notification(
             work=work_of_run(state, job, row).text[:DETAIL_CHARACTERS],
             is_paused=job.is_auto_paused and state.has(Rule.PROBLEM_REPORTS),
         )
+    if kind == "failure" and state.has(Rule.FAILURES_OF_SAME_WORK):
+        notification = _with_count_of_work(notification, _count_of_work(state, job, row))
     if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
         # The upstream job may belong to a team that this job's channels are not for.
         detail = (
@@ -292,6 +312,13 @@ def result_notification(
     if silence := silence_of(state, row):
         notification = msgspec.structs.replace(notification, since=silence.since)
     return notification
+
+
+def _with_count_of_work(failure: Notification, runs: int) -> Notification:
+    """Say why the threshold is reached, if the job's consecutive failures do not explain it."""
+    if runs <= max(failure.failures, 1):
+        return failure
+    return msgspec.structs.replace(failure, unsuccessful_runs=runs)
 
 
 def withdraw_unmet(state: ClusterState, run: Run) -> None:

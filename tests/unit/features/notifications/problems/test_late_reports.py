@@ -249,6 +249,7 @@ async def test_a_threshold_does_not_hide_a_failing_backlog(world, limit):
     world.back()
     world.send(job, "ffffss")
     await world.rest()
+    assert world.counts()[-2:] == [("failure", 2), ("recovery", 1)]
     assert [kind for kind, _ in world.counts()] == ["lost", "failure", "recovery"]
 
 
