@@ -86,7 +86,7 @@ class CatchUp(View, frozen=True, kw_only=True):
 class TroubledJob(View, frozen=True, kw_only=True):
     """A job that is failing.
 
-    It has an open failure, or an acknowledged one of the last 24 hours that no success has followed.
+    It has an open failure, acknowledged or not. Work that was given up counts only for a time.
     `summary` is a text such as "failed on 1 of 4 nodes".
     """
 

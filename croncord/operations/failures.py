@@ -56,6 +56,11 @@ class FailureView(View, frozen=True, kw_only=True):
     """Why a rerun of its group or job leaves it out."""
     note: str = ""
     """The note of its acknowledgment."""
+    acknowledged_until: Time | None = None
+    any_error: bool = False
+    """Whether the acknowledgment lasts if the job fails in another way."""
+    is_given_up: bool = False
+    """It is acknowledged and no schedule will repeat its work, so it ends without a success."""
 
 
 class FailurePage(View, frozen=True, kw_only=True):
@@ -79,6 +84,8 @@ class FailureGroup(View, frozen=True, kw_only=True):
     failures: list[FailureView]
     since: Time | None = None
     """The earliest `first_failed_at` in the group."""
+    gives_up: bool = False
+    """Whether acknowledging the group gives up work that no schedule will repeat."""
 
     @property
     def may_rerun(self) -> bool:
@@ -139,6 +146,8 @@ class FailureResult(View, frozen=True, kw_only=True):
     work: str = ""
     is_unreported: bool = False
     """It was rerun, although its node has not reported the run and may have done the work."""
+    is_given_up: bool = False
+    """It was acknowledged, and no schedule will repeat its work."""
 
 
 class FailureReport(View, frozen=True, kw_only=True):
@@ -165,7 +174,7 @@ ACKNOWLEDGE_FAILURES = Operation(
     "POST /api/v1/failures:acknowledge",
     FailureChange,
     FailureReport,
-    "Acknowledge failures. Their jobs still count as failing until they succeed, for at most 24 hours",
+    "Acknowledge failures. Work that no schedule will repeat is given up",
     role="operator",
 )
 UNACKNOWLEDGE_FAILURES = Operation(

@@ -1,4 +1,4 @@
-"""The end times of pauses and mutes. Pure.
+"""The end times of pauses, mutes and acknowledgments. Pure.
 
 A pause skips exactly the ticks before its end time, also after an outage: the pause ends once those
 are decided, and later ticks are decided once it has ended.
@@ -12,6 +12,7 @@ from croncord.domain.model import Job
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.adoptions.table import refuse_during_handover
 from croncord.state.notifications.outbox import MUTES, Mute
+from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.quiet.commands import EndQuiet
 from croncord.state.quiet.table import CLUSTER, PAUSE_DETAILS, PauseDetails, pause_details
 from croncord.state.state import ClusterState
@@ -34,13 +35,25 @@ def due_ends(state: ClusterState, facts: PlannerInput) -> tuple[EndQuiet | None,
     """Return the command for the end times that have passed, and the next end time."""
     pauses, mutes = _end_times(state, PAUSE_DETAILS.of(state)), _end_times(state, MUTES.of(state))
     resumed = tuple(key for key, end in pauses if _may_resume(state, facts, key, end))[:_BATCH]
-    unmuted = tuple(key for key, end in mutes if end <= facts.now)[:_BATCH]
-    if facts.knows_time and (resumed or unmuted):
-        command = EndQuiet(
-            at=facts.now, by=facts.by, term=facts.term, pauses=resumed, mutes=unmuted
-        )
+    failures = state.failures.acknowledgment_ends(_BATCH)
+    problems = [(key, it.until) for key, it in ACKNOWLEDGED.of(state).items() if it.until]
+    command = EndQuiet(
+        at=facts.now,
+        by=facts.by,
+        term=facts.term,
+        pauses=resumed,
+        mutes=_passed(mutes, facts.now),
+        failures=_passed(failures, facts.now),
+        problems=_passed(problems, facts.now),
+    )
+    if facts.knows_time and (resumed or command.mutes or command.failures or command.problems):
         return command, None
-    return None, min((end for _, end in pauses + mutes if end > facts.now), default=None)
+    ends = (end for _, end in pauses + mutes + failures + problems)
+    return None, min((it for it in ends if it > facts.now), default=None)
+
+
+def _passed(ends: list[tuple[str, datetime]], now: datetime) -> tuple[str, ...]:
+    return tuple(key for key, end in ends if end <= now)[:_BATCH]
 
 
 def _end_times(

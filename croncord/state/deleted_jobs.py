@@ -11,6 +11,7 @@ from croncord.domain.model import Job
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
+from croncord.state.failures.giving_up import GIVEN_UP
 from croncord.state.notifications.alerts import reopen_incidents, restart_alert_state
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
@@ -106,7 +107,15 @@ def _reopen_reconnected_runs(state: ClusterState, job_id: str, summary: RunSumma
 
 def forget_job(state: ClusterState, job_id: str) -> None:
     """Drop all that is kept of a job that no longer exists. Call `prune_used_files` afterward."""
-    tables = (VERSION_COMMITS, FORMER_NAMES, COUNTED_TRIGGERS, ABSENCES, MUTES, PAUSE_DETAILS)
+    tables = (
+        VERSION_COMMITS,
+        FORMER_NAMES,
+        COUNTED_TRIGGERS,
+        ABSENCES,
+        MUTES,
+        PAUSE_DETAILS,
+        GIVEN_UP,
+    )
     for table in (state.deleted_jobs, state.run_summaries, *(it.of(state) for it in tables)):
         table.pop(job_id, None)
     state.prune_versions(job_id)

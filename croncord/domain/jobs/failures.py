@@ -1,13 +1,13 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Open failures: work that should have been done and was not. Pure.
 
-An entry stays until the same work succeeds or a user acknowledges it. `Work` says what "the same"
+An entry stays until the same work succeeds or a user gives it up. `Work` says what "the same"
 means. The manual states these rules.
 """
 
 import datetime as dt
 import hashlib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Final
 
 import msgspec
@@ -110,7 +110,8 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     @property
     def is_waived(self) -> bool:
         """Whether a user has acknowledged this very run, so that nothing waits for its work."""
-        return self.acknowledgment is not None and not self.has_recurred
+        known = self.acknowledgment
+        return known is not None and not (self.has_recurred or known.only_silences)
 
     @property
     def key(self) -> str:
@@ -171,6 +172,13 @@ def _inputs(run: Run, defined: JobSpec) -> tuple[list[str], list[str]]:
         uploads = [f"{name}={file}" for name, file in sorted(run.given.names.items())]
         inputs, shown = inputs + uploads, shown + uploads
     return inputs, shown
+
+
+def values_digest(values: Mapping[str, str], spec: JobSpec) -> str:
+    """Return the `Work.values` of a run that gets these values for the parameters that it has."""
+    defaults = spec.default_parameter_values()
+    changed = sorted(it for it in values.items() if defaults.get(it[0], it[1]) != it[1])
+    return _digest([f"{name}={value}" for name, value in changed])
 
 
 def _files(run: Run) -> tuple[str, ...]:
@@ -248,10 +256,16 @@ def is_for_earlier_date(run: Run, day: dt.date | None) -> bool:
 
 
 def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenFailure:
-    """Return an entry after its work has failed again. Only the same cause stays acknowledged."""
-    is_same = bool(new.cause) and (new.cause, new.work) == (known.cause, known.work)
-    kept = known.acknowledgment if is_same and not known.is_overflow else None
+    """Return an entry after its work has failed again."""
+    kept = known.acknowledgment if _stays_acknowledged(known, new) else None
     return replace(_merged(known, new, at), acknowledgment=kept, has_recurred=kept is not None)
+
+
+def _stays_acknowledged(known: OpenFailure, new: OpenFailure) -> bool:
+    if known.acknowledgment is not None and known.acknowledgment.any_error:
+        return True
+    is_same = bool(new.cause) and (new.cause, new.work) == (known.cause, known.work)
+    return is_same and not known.is_overflow
 
 
 def _merged(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenFailure:

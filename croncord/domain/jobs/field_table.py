@@ -390,7 +390,7 @@ FIELDS: Final = (
     ),
     JobField(
         "recovery", "A failure is fixed by", "--recovery", "", "which success closes an open failure",
-        "A failure needs attention until then, or until you acknowledge it.",
+        "A failure stays listed until then, or until you give it up.",
         (
             ("auto", "A later success with the same inputs"), ("any_success", "Any later success"),
             ("same_date", "A success for the same business date"),

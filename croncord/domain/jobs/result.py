@@ -15,7 +15,7 @@ import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.jobs.eligibility import EligibilityTables, is_expected
-from croncord.domain.model import Job, Value
+from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.lifecycle import MaybeReason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
@@ -88,6 +88,14 @@ class Acknowledgment(Value, frozen=True, kw_only=True):
     by: str
     at: datetime
     note: Annotated[str, since(6)] = ""
+    until: Annotated[Instant | None, since(7)] = None
+    any_error: Annotated[bool, since(7)] = False
+    """It also covers the job's further failures, whatever their cause."""
+
+    @property
+    def only_silences(self) -> bool:
+        """Whether the user has asked for more than the default, and so still wants the work."""
+        return self.until is not None or self.any_error
 
 
 class JobResult(Value, frozen=True, kw_only=True):

@@ -374,6 +374,8 @@ class Notification(_Value, frozen=True, kw_only=True):
     """How many there are in all."""
     unsuccessful_runs: Annotated[int, feature_level.since(7)] = 0
     """With `notify.after_failures`: the failed and missed runs of this work, if above `failures`."""
+    is_given_up: Annotated[bool, feature_level.since(7)] = False
+    """For `recovery`: the failed work was not done."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):

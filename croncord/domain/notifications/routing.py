@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 import msgspec
 
 from croncord.domain.jobs.failures import Work
+from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import (
     INCIDENT_TOOLS,
@@ -43,7 +44,7 @@ class AlertDecision(msgspec.Struct, frozen=True):
     """Whether the run succeeded for an older due time than that of an open alert."""
 
 
-def alert_kind(run: Run) -> JobKind | None:
+def alert_kind(run: Run | RunEntry) -> JobKind | None:
     """Return the alert that a finished run causes whatever its source."""
     match alert := status(run).alert:
         case "failure" | "lost" | "missed":

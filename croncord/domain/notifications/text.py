@@ -40,6 +40,7 @@ _PAGE_OF_KIND = {
     "calendar": "/calendars",
 }
 """Where a message leads if all its problems have this kind."""
+GIVEN_UP_SUMMARY = "is no longer listed as failing: its failed work was given up"
 _ENDED = {
     "deleted": "was deleted",
     "resumed": "was resumed",
@@ -98,7 +99,7 @@ def _main_headline(notification: Notification, facts: JobFacts) -> str:
     job, zone, ended = notification.job or "a job", facts.zone, _ENDED.get(notification.reason)
     sentences = {
         "failure": f"{job} {_HOW.get(notification.state, 'failed')}{_ending(notification)}{_streak(notification)}",
-        "recovery": f"{job} {ended or 'recovered'}{_still(notification)}",
+        "recovery": f"{job} {_how_it_ended(notification)}{_still(notification)}",
         "output": f"output of {job}" + (f" on {notification.node}" if notification.node else ""),
         "success": f"{job} {state_words('succeeded', notification.reason)}{_still(notification)}",
         "warning": f"{job} succeeded with a warning{_ending(notification) if notification.exit_code else ''}",
@@ -127,7 +128,9 @@ def _main_headline(notification: Notification, facts: JobFacts) -> str:
         "report": notification.detail.partition("\n")[0],
         "test": "this is a test notification",
     }
-    work = f": {notification.work}" if notification.work else ""
+    # The work of the run that ends an alert is not the work that was given up.
+    names_work = notification.kind != "recovery" or not notification.is_given_up
+    work = f": {notification.work}" if notification.work and names_work else ""
     paused = (
         ", and is now paused"
         if notification.is_paused and notification.kind in ("failure", "lost")
@@ -314,7 +317,7 @@ def payload(
         "run": run,
         "since": None if notification.kind == "recovery" else _iso(notification.since),
         "problem_since": _iso(notification.since),
-        "end_reason": notification.reason if notification.reason in _ENDED else None,
+        "end_reason": _end_reason(notification),
         "problems": [_problem_json(it) for it in notification.problems],
         "problem_counts": notification.problem_counts,
         "more": notification.more,
@@ -325,6 +328,12 @@ def payload(
     if notification.cluster_problem is not None:
         body["problem_key"] = notification.cluster_problem.key
     return body
+
+
+def _end_reason(notification: Notification) -> str | None:
+    if notification.is_given_up:
+        return "given_up"
+    return notification.reason if notification.reason in _ENDED else None
 
 
 def _problem_json(change: ProblemChange) -> dict[str, Any]:
@@ -427,6 +436,10 @@ def _is_repeating_skip(notification: Notification) -> bool:
     if notification.kind != "missed" or notification.state != "skipped" or not notification.source:
         return False
     return alerts_once(GATES[Source(notification.source)], notification.reason)
+
+
+def _how_it_ended(recovery: Notification) -> str:
+    return GIVEN_UP_SUMMARY if recovery.is_given_up else _ENDED.get(recovery.reason, "recovered")
 
 
 def _still(notification: Notification) -> str:

@@ -35,7 +35,7 @@ class TagService:
         state = await self._state_client.read(stale=bool(query.stale))
         cache, now = self._state_client.cache, self._state_client.now()
         key = ("tags", visibility_key(caller), query.sort, values_of(query.tag))
-        # An acknowledged failure stops counting after a time.
+        # A failure that was given up stops counting after a time.
         has_expiry = any(state.failures.acknowledged_counts.values()) or state.acknowledgments
         index = self._state_client.replica.status().applied_index
         stamp = (query, index, now.replace(microsecond=0) if has_expiry else None)

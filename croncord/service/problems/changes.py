@@ -28,7 +28,7 @@ def _acknowledgments(state: ClusterState, job: Job) -> list[int]:
 
 
 def _last_success(state: ClusterState, job: Job) -> datetime | None:
-    """Return its time only if the job has an acknowledged failure, which a success can end."""
+    """Return its time only if the job has an acknowledged failure, which a success can give up."""
     if job.id not in state.failures.acknowledged_counts:
         return None
     return state.result_of(job.id).succeeded_at

@@ -1,6 +1,7 @@
 """Rerunning and acknowledging a selection of open failures."""
 
 from collections.abc import Awaitable, Callable
+from datetime import datetime
 from functools import partial
 from typing import Any
 
@@ -21,7 +22,8 @@ from croncord.service.runs.reruns import has_lost_its_node
 from croncord.service.state_client import has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
-from croncord.state.failures.reading import is_still_open
+from croncord.state.failures.giving_up import is_given_up, would_give_up
+from croncord.state.failures.reading import is_failing, is_still_open
 
 _Filter = Callable[[CurrentFailure], bool]
 _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
@@ -39,6 +41,30 @@ class FailureActions:
     async def acknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
         action = partial(self._acknowledge, undo=False, note=change.body.note)
         return await self._for_each(caller, change.body, action, partial(_is_owed, change.body))
+
+    async def acknowledge_job(
+        self, caller: Caller, job_id: str, *, note: str, until: datetime | None, any_error: bool
+    ) -> ops.FailureReport:
+        """Set these terms for all of the job's listed failures. The report has those that change."""
+        state, now = self._state_client.state, self._state_client.now()
+
+        def changes(failure: CurrentFailure) -> bool:
+            entry, known = failure.entry, failure.entry.acknowledgment
+            if known is None:
+                return True
+            if not is_failing(state, entry, now):
+                return False
+            if (known.until, known.any_error) != (until, any_error) or note not in ("", known.note):
+                return True
+            # The work has failed again since, or its job was paused.
+            gives_up = not known.only_silences and would_give_up(state, entry, now)
+            return gives_up and (entry.has_recurred or not is_given_up(state, entry, now))
+
+        action = partial(self._acknowledge, undo=False, note=note, until=until, any_error=any_error)
+        # A new end time changes all of them again, so a repeated request would never get further.
+        return await self._for_each(
+            caller, ops.FailureSelection(job=job_id), action, changes, is_limited=False
+        )
 
     @implements(ops.UNACKNOWLEDGE_FAILURES)
     async def unacknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
@@ -63,6 +89,7 @@ class FailureActions:
         matches: _Filter,
         *,
         one_per_group: bool = False,
+        is_limited: bool = True,
     ) -> ops.FailureReport:
         selected = await self._select(caller, wanted, matches)
         results: list[ops.FailureResult] = []
@@ -70,7 +97,7 @@ class FailureActions:
         async for failure in paced(selected):
             # One command reruns all members of a run group.
             change = (one_per_group and failure.entry.group) or failure.run.id
-            is_full = len(changes) == ops.CHANGES_MAX and change not in changes
+            is_full = is_limited and len(changes) == ops.CHANGES_MAX and change not in changes
             if is_full or has_caller_left.get()():
                 break
             try:
@@ -109,7 +136,14 @@ class FailureActions:
         ]
 
     async def _acknowledge(
-        self, caller: Caller, failure: CurrentFailure, *, undo: bool, note: str = ""
+        self,
+        caller: Caller,
+        failure: CurrentFailure,
+        *,
+        undo: bool,
+        note: str = "",
+        until: datetime | None = None,
+        any_error: bool = False,
     ) -> ops.FailureResult:
         await self._state_client.propose(
             lambda at: AcknowledgeFailure(
@@ -119,9 +153,13 @@ class FailureActions:
                 run_id=failure.run.id,
                 undo=undo,
                 note=note,
+                until=until,
+                any_error=any_error,
             )
         )
-        return _result(failure)
+        state, now = self._state_client.state, self._state_client.now()
+        gives_up = not (undo or until or any_error) and would_give_up(state, failure.entry, now)
+        return _result(failure, is_given_up=gives_up)
 
     async def _rerun_once(
         self,

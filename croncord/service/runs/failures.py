@@ -29,10 +29,11 @@ from croncord.service.paging import page
 from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run, masked_cause
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
+from croncord.state.failures.giving_up import is_given_up, would_give_up
 from croncord.state.failures.reading import failures_of, jobs_with_failures
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
-from croncord.text.timestamps import iso_utc
+from croncord.text.timestamps import iso_or_none, iso_utc
 
 _CAUSE_BYTES: Final = 400
 _FAILURE_BYTES: Final = 900
@@ -159,6 +160,7 @@ class FailureService:
         jobs = len({it.job.id for it in members})
         state = members[0].run.state.replace("_", " ")
         tag_sets = {it.job.spec.tags for it in members}
+        now = self._state_client.now()
         return ops.FailureGroup(
             id=members[0].cause.id,
             summary=describe_failures([it.entry for it in members]) if jobs == 1 else state,
@@ -166,6 +168,7 @@ class FailureService:
             runs=len(members),
             since=iso_utc(min(it.entry.since for it in members)),
             may_change=any(caller.may_job("run", tags) for tags in tag_sets),
+            gives_up=any(would_give_up(self._state_client.state, it.entry, now) for it in members),
             failures=[
                 self._view(caller, it) async for it in paced(members[: ops.FAILURES_IN_GROUP])
             ],
@@ -174,6 +177,7 @@ class FailureService:
     def _view(self, caller: Caller, failure: CurrentFailure) -> ops.FailureView:
         job, entry, cause, _ = failure
         run, acknowledgment = entry.run, entry.acknowledgment
+        state, now = self._state_client.state, self._state_client.now()
         return ops.FailureView(
             run=run.id,
             job=job.name,
@@ -183,7 +187,7 @@ class FailureService:
             group=cause.id,
             message=cause.message,
             failed_at=iso_utc(failure.at),
-            rerun=failure.active_rerun(self._state_client.state),
+            rerun=failure.active_rerun(state),
             acknowledged_by=acknowledgment.by if acknowledgment else None,
             acknowledged_at=iso_utc(acknowledgment.at) if acknowledgment else None,
             reason=run.reason,
@@ -194,6 +198,9 @@ class FailureService:
             count=entry.count,
             first_failed_at=iso_utc(entry.since),
             note=acknowledgment.note if acknowledgment else "",
+            acknowledged_until=iso_or_none(acknowledgment.until if acknowledgment else None),
+            any_error=acknowledgment is not None and acknowledgment.any_error,
+            is_given_up=is_given_up(state, entry, now),
             cannot_rerun=self.cannot_rerun(entry),
         )
 

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Acknowledgment of failures. It changes no run, job state or alert."""
+"""Acknowledgment of failures. It changes no run or job state."""
 
 from collections.abc import Iterable
 from typing import Annotated, Final
@@ -7,18 +7,24 @@ from typing import Annotated, Final
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule, since
+from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.jobs.result import Acknowledgment
+from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.failures.reading import is_failing
 from croncord.state.failures.recording import store
+from croncord.state.notifications.alerts import reopen_alert
+from croncord.state.notifications.open_alerts import has_open_alert
+from croncord.state.quiet.table import audit_detail
 from croncord.state.state import ClusterState, Outcome, refuse
 
 _NOT_OPEN: Final = "the run is not a current failure of the job"
 
 
 class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="AcknowledgeFailure"):
-    """Acknowledge an open failure by its run, or undo that. Only a note replaces the first one."""
+    """Acknowledge an open failure by its run, or undo that."""
 
     needs_level = 4
 
@@ -26,6 +32,8 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
     run_id: str
     undo: bool = False
     note: Annotated[str, since(6)] = ""
+    until: Annotated[Instant | None, since(7)] = None
+    any_error: Annotated[bool, since(7)] = False
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         if not state.has(Rule.OPEN_FAILURES):
@@ -33,12 +41,37 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
         failure = state.failures.of_run(self.run_id)
         if failure is None or failure.job_id != self.job_id:
             return refuse("conflict", _NOT_OPEN)
-        new = Acknowledgment(state=failure.run.state, by=self.by, at=self.at, note=self.note)
-        kept = new if self.note else failure.acknowledgment or new
-        store(
-            state, replace(failure, acknowledgment=None if self.undo else kept, has_recurred=False)
-        )
+        if self.undo:
+            self._undo(state, failure)
+        else:
+            known = self._acknowledgment(state, failure)
+            store(state, replace(failure, acknowledgment=known, has_recurred=False))
         return Outcome()
+
+    def _acknowledgment(self, state: ClusterState, failure: OpenFailure) -> Acknowledgment:
+        """Return the one to store: it replaces the terms, and the note if it has one."""
+        new = Acknowledgment(
+            state=failure.run.state,
+            by=self.by,
+            at=self.at,
+            note=self.note,
+            until=self.until,
+            any_error=self.any_error,
+        )
+        known = failure.acknowledgment
+        if known is None or self.note:
+            return new
+        return replace(new, note=known.note) if state.has(Rule.ACKNOWLEDGED_WORK_STAYS) else known
+
+    def _undo(self, state: ClusterState, failure: OpenFailure) -> None:
+        job = state.jobs[failure.job_id]
+        has_ended = state.has(Rule.ACKNOWLEDGED_WORK_STAYS) and not is_failing(
+            state, failure, self.at
+        )
+        needs_alert = has_ended and not has_open_alert(state, job, self.at)
+        store(state, replace(failure, acknowledgment=None, has_recurred=False))
+        if needs_alert:
+            reopen_alert(state, job, failure, self.at)
 
     def _apply_to_result(self, state: ClusterState) -> Outcome[None]:
         entry = state.result_of(self.job_id).entries.get(self.run_id)
@@ -54,7 +87,8 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "failure.unacknowledge" if self.undo else "failure.acknowledge"
-        detail = "; ".join(filter(None, (f"run {self.run_id}", self.note)))
+        scope, terms = "any error" if self.any_error else "", audit_detail(self.until, self.note)
+        detail = "; ".join(filter(None, (f"run {self.run_id}", scope, terms)))
         return job_audit(state, self.job_id, action, detail)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:

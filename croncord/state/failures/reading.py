@@ -18,10 +18,11 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, backfill_key
 from croncord.domain.runs.status import status
+from croncord.state.failures.giving_up import is_given_up, is_routine
 from croncord.state.state import ClusterState
 
-ACKNOWLEDGED_WINDOW: Final = timedelta(hours=24)
-"""How long an acknowledged failure counts, so that a job that never runs again can be settled."""
+GIVEN_UP_WINDOW: Final = timedelta(hours=24)
+"""How long a failure still counts whose work is given up, unless its job succeeds."""
 
 
 def failures_of(state: ClusterState, job: Job) -> list[OpenFailure]:
@@ -52,12 +53,19 @@ def still_failing(state: ClusterState, job: Job, now: datetime) -> list[OpenFail
 
 
 def is_failing(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
-    if failure.acknowledgment is None:
+    known = failure.acknowledgment
+    if known is None or not is_given_up(state, failure, now):
         return True
-    if now - failure.failed_at > ACKNOWLEDGED_WINDOW:
+    if has_succeeded_after(state, failure):
         return False
+    # Giving up Monday's date does not show that the daily job works again.
+    return now - failure.failed_at <= GIVEN_UP_WINDOW or is_routine(state, failure, known.at, now)
+
+
+def has_succeeded_after(state: ClusterState, failure: OpenFailure) -> bool:
+    """Whether its job has, with whatever work."""
     succeeded_at = state.result_of(failure.job_id).succeeded_at
-    return succeeded_at is None or succeeded_at < failure.failed_at
+    return succeeded_at is not None and succeeded_at >= failure.failed_at
 
 
 def jobs_with_failures(state: ClusterState) -> Iterable[str]:

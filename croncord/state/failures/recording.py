@@ -28,9 +28,12 @@ from croncord.domain.runs.record import Run, slots_overlap
 from croncord.domain.runs.status import status
 from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
+from croncord.state.failures.giving_up import GIVEN_UP, is_given_up
 from croncord.state.failures.reading import (
     backfill_of,
     failures_of,
+    has_succeeded_after,
+    is_failing,
     jobs_with_failures,
     new_failure,
     repeated_failure,
@@ -149,6 +152,9 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
         _remove(state, whole)
         count_in_backfill(state, whole.backfill, failed=-1)
     known = known or table.get(new.key)
+    if known is not None and _has_ended(state, known, at):
+        _remove(state, known)
+        known = None
     if known is None and _is_full(state, new):
         new = replace(new, work=Work(node=new.work.node) if new.silence else Work(values=OVERFLOW))
         known = table.get(new.key)
@@ -157,7 +163,21 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
     if known is not None:
         _remove(state, known)
         new = with_failure(known, new, at)
-    store(state, new)
+    GIVEN_UP.of(state).pop(new.job_id, None)
+    store(state, _with_acknowledgment_of_job(state, new))
+
+
+def _has_ended(state: ClusterState, failure: OpenFailure, at: datetime) -> bool:
+    """Whether it was given up and has left the list, so that a further failure is a new problem."""
+    return state.has(Rule.ACKNOWLEDGED_WORK_STAYS) and not is_failing(state, failure, at)
+
+
+def _with_acknowledgment_of_job(state: ClusterState, new: OpenFailure) -> OpenFailure:
+    """Extend an acknowledgment for any error to other work, until the job has succeeded."""
+    newest = state.failures.newest_for_any_error(new.job_id)
+    if new.acknowledgment or newest is None or has_succeeded_after(state, newest):
+        return new
+    return replace(new, acknowledgment=newest.acknowledgment, has_recurred=True)
 
 
 def _is_full(state: ClusterState, new: OpenFailure) -> bool:
@@ -186,10 +206,14 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
     for failure in repaired:
         _remove(state, failure)
     _count_success(state, run, repaired, is_uncounted=is_first_result and own is None)
-    acknowledged = _acknowledged_to_close(state, job, run)
-    for failure in acknowledged:
+    given_up = _given_up_to_close(state, job, run, at)
+    for failure in given_up:
         _remove(state, failure)
-    return bool(repaired or acknowledged)
+    if repaired:
+        GIVEN_UP.of(state).pop(job.id, None)
+    elif given_up and state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+        GIVEN_UP.of(state)[job.id] = at
+    return bool(repaired or given_up)
 
 
 def _count_success(
@@ -231,8 +255,10 @@ def _without_still_owed(
     return [it for it in by_key.values() if not (it.is_overflow or _stays_owed(state, success, it))]
 
 
-def _acknowledged_to_close(state: ClusterState, job: Job, success: Run) -> list[OpenFailure]:
-    """Return the acknowledged failures that a success on their node closes, whatever their work.
+def _given_up_to_close(
+    state: ClusterState, job: Job, success: Run, at: datetime
+) -> list[OpenFailure]:
+    """Return the given-up failures that a success on their node closes, whatever their work.
 
     They stayed only so that the acknowledgment could be undone.
     """
@@ -240,6 +266,8 @@ def _acknowledged_to_close(state: ClusterState, job: Job, success: Run) -> list[
         return []
     nodes = cleared_scopes(job.spec, success.target) | _absent_nodes(state, job)
     failures = (it for node in nodes for it in state.failures.acknowledged(job.id, node))
+    if state.has(Rule.ACKNOWLEDGED_WORK_STAYS):  # before, each acknowledgment gave its work up
+        failures = (it for it in failures if is_given_up(state, it, at))
     return [it for it in failures if not _is_untested(state, success, it)]
 
 

@@ -42,6 +42,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
 from croncord.state.delegations.alerts import LATE_REPORTS, hold, note_finish_time
 from croncord.state.failures.auto_pause import is_uncounted
+from croncord.state.failures.giving_up import GIVEN_UP
 from croncord.state.failures.reading import new_failure, silence_of, work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.notifications.open_alerts import has_open_alert
@@ -106,10 +107,17 @@ def notify_run_finished(
     for kind in judged.kinds:
         notification = result_notification(state, job, row, at, kind)
         notification = _with_what_remains(notification, judged, wanted, owed)
+        if kind == "recovery" and _gives_up(state, job, before, at):
+            notification = msgspec.structs.replace(notification, is_given_up=True)
         if kind == "warning" and not hides_failure:
             notification = _with_warnings(state, job, row, notification)
         # The first alert after a recovery must not be merged into a message from before it.
         notify_result(state, job, row, notification, may_merge=bool(before.trouble))
+
+
+def _gives_up(state: ClusterState, job: Job, before: AlertState, at: datetime) -> bool:
+    """Whether a success has just ended the job's alert without doing the failed work."""
+    return bool(before.trouble) and GIVEN_UP.of(state).get(job.id) == at
 
 
 def _notify_below_level_4(state: ClusterState, job: Job, row: Run, at: datetime) -> None:
@@ -478,6 +486,14 @@ def restart_alert_state(
     if state.has(Rule.PROBLEM_REPORTS):  # so that it alerts when the new timer expires
         fresh = msgspec.structs.replace(fresh, is_late=False)
     store_alert_state(state, job_id, state.watches.get(job_id, _NO_ALERTS), fresh)
+
+
+def reopen_alert(state: ClusterState, job: Job, failure: OpenFailure, at: datetime) -> None:
+    """Alert again on work that was given up, after a user has undone that."""
+    before, wanted = state.watches.get(job.id, _NO_ALERTS), kinds_of(job, state.notify_rule)
+    after = with_alert(before, "", alert_kind(failure.run) or "missed", due=None, wanted=wanted)
+    store_alert_state(state, job.id, before, after)
+    reopen_incidents(state, job, at)
 
 
 def reopen_incidents(state: ClusterState, job: Job, at: datetime) -> None:

@@ -1,12 +1,14 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Whether a job's alerts still apply. Its `AlertState` keeps them until a run succeeds."""
+"""Whether a job's alerts still apply. Its `AlertState` keeps them until their end is sent."""
 
 from datetime import datetime, timedelta
 from typing import Final
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import AlertState
 from croncord.domain.notifications.routing import late_since
+from croncord.state.failures.reading import is_failing
 from croncord.state.state import ClusterState
 
 _NOTHING: Final = AlertState()
@@ -18,10 +20,27 @@ def has_open_alert(state: ClusterState, job: Job, now: datetime) -> bool:
         return True
     if job.spec.must_end_by and (alert_state.missed_deadline or alert_state.deadlines):
         return True
+    if alert_state.trouble and _is_given_up(state, job, alert_state, now):
+        return False
     # Programs expect the alert about a finished run to last until a success.
     return any(
         it != "too_long" or job.id in state.failures.counts for it in alert_state.trouble.values()
     )
+
+
+def _is_given_up(state: ClusterState, job: Job, alert_state: AlertState, now: datetime) -> bool:
+    """Whether all the work that the job's alert is about was given up, and has left the list."""
+    acknowledged = state.failures.acknowledged_counts[job.id]
+    if not (acknowledged and state.has(Rule.ACKNOWLEDGED_WORK_STAYS)):
+        return False
+    if acknowledged < state.failures.counts[job.id]:
+        return False
+    failures = state.failures.of_job(job.id)
+    # A later run can alert without opening a failure, such as a step that a pause has skipped.
+    newest = max(it.failed_at for it in failures)
+    if any(due > newest for due in alert_state.trouble_due.values()):
+        return False
+    return not any(is_failing(state, it, now) for it in failures)
 
 
 def jobs_that_may_have_alerts(state: ClusterState) -> list[str]:

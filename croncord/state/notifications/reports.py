@@ -5,14 +5,16 @@ The leader decides what to send, so those rules can change without a new feature
 """
 
 from collections.abc import Iterable
-from typing import Literal
+from typing import Annotated, Literal
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Value
 from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, Part
 from croncord.state.notifications.incidents import forget_alerts, has_ended
 from croncord.state.notifications.outbox import INCIDENTS, NEW_ALERTS, post
+from croncord.state.quiet.table import audit_detail
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
 
@@ -47,6 +49,7 @@ class ProblemAcknowledgment(Value, frozen=True, kw_only=True):
     by: str
     at: Instant
     note: str = ""
+    until: Annotated[Instant | None, since(7)] = None
 
 
 REPORTED = FeatureTable("reported", Reported)
@@ -65,19 +68,20 @@ class AcknowledgeProblem(Command[None], frozen=True, kw_only=True, tag="Acknowle
     job_id: str = ""
     note: str = ""
     undo: bool = False
+    until: Annotated[Instant | None, since(7)] = None
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         if self.undo:
             ACKNOWLEDGED.of(state).pop(self.key, None)
         else:
             ACKNOWLEDGED.of(state)[self.key] = ProblemAcknowledgment(
-                occurrence=self.occurrence, by=self.by, at=self.at, note=self.note
+                occurrence=self.occurrence, by=self.by, at=self.at, note=self.note, until=self.until
             )
         return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "problem.unacknowledge" if self.undo else "problem.acknowledge"
-        detail = "; ".join(filter(None, (self.key, self.note)))
+        detail = "; ".join(filter(None, (self.key, audit_detail(self.until, self.note))))
         if self.job_id:
             return job_audit(state, self.job_id, action, detail)
         return AuditText(action, "cluster", detail)

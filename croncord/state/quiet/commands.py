@@ -1,19 +1,29 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Muting jobs, and ending pauses and mutes at their end times."""
+"""Muting jobs, and ending pauses, mutes and acknowledgments at their end times."""
 
 from collections.abc import Iterable, Iterator
+from itertools import chain
+from typing import Annotated
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
+from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.record import Run
 from croncord.state.audit import job_audit
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.command import AuditText, Command, Event, LeaderCommand
 from croncord.state.deleted_jobs import job_event
+from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import PauseJob
 from croncord.state.notifications.mutes import end_mute
 from croncord.state.notifications.outbox import MUTES, Mute
+from croncord.state.notifications.reports import (
+    ACKNOWLEDGED,
+    AcknowledgeProblem,
+    ProblemAcknowledgment,
+)
 from croncord.state.quiet.table import CLUSTER, PAUSE_DETAILS, PauseDetails, audit_detail
 from croncord.state.state import ClusterState, Outcome, StepReport, refuse
 
@@ -50,18 +60,21 @@ class MuteJob(Command[Job], frozen=True, kw_only=True, tag="MuteJob"):
 
 
 class EndQuiet(LeaderCommand[None], frozen=True, kw_only=True, tag="EndQuiet"):
-    """Resume or unmute as a user would, but only if the stored end time has passed."""
+    """Resume, unmute or unacknowledge as a user would, but only if the stored end time has passed."""
 
     needs_level = 6
 
     pauses: tuple[str, ...] = ()
     """Job IDs, or `CLUSTER`."""
     mutes: tuple[str, ...] = ()
+    failures: Annotated[tuple[str, ...], since(7)] = ()
+    problems: Annotated[tuple[str, ...], since(7)] = ()
+    """The keys of acknowledged failures, and of other acknowledged problems."""
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         rows: list[Run] = []
         steps = []
-        for action in self._actions(state):
+        for action in chain(self._actions(state), self._unacknowledgments(state)):
             outcome = action.apply(state)
             if outcome.refusal is None:
                 rows += outcome.rows
@@ -81,5 +94,23 @@ class EndQuiet(LeaderCommand[None], frozen=True, kw_only=True, tag="EndQuiet"):
             if self._is_over(MUTES.of(state).get(key)):
                 yield MuteJob(at=self.at, by=self.by, job_id=key, muted=False)
 
-    def _is_over(self, entry: PauseDetails | Mute | None) -> bool:
+    def _unacknowledgments(
+        self, state: ClusterState
+    ) -> Iterator[AcknowledgeFailure | AcknowledgeProblem]:
+        for key in self.failures:
+            if (it := state.failures.get(key)) and self._is_over(it.acknowledgment):
+                yield AcknowledgeFailure(
+                    at=self.at, by=self.by, job_id=it.job_id, run_id=it.run.id, undo=True
+                )
+        for key in self.problems:
+            if self._is_over(ACKNOWLEDGED.of(state).get(key)):
+                subject = key.partition("/")[2].partition("/")[0]
+                job_id = subject if state.job_or_deleted(subject) else ""
+                yield AcknowledgeProblem(
+                    at=self.at, by=self.by, key=key, occurrence="", job_id=job_id, undo=True
+                )
+
+    def _is_over(
+        self, entry: PauseDetails | Mute | Acknowledgment | ProblemAcknowledgment | None
+    ) -> bool:
         return entry is not None and entry.until is not None and entry.until <= self.at

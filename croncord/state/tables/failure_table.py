@@ -28,6 +28,8 @@ class FailureTable(PackedTable[OpenFailure]):
         self._keys: SortedList[str] = SortedList()
         self._acknowledged: SortedList[str] = SortedList()
         self._by_time: SortedList[tuple[datetime, str]] = SortedList()
+        self._by_end: SortedList[tuple[datetime, str]] = SortedList()
+        self._for_any_error: SortedList[tuple[str, datetime, str]] = SortedList()
         self._by_run: dict[str, str] = {}
         self._by_slot: dict[tuple[str, ...], str] = {}
         self._owed: SortedList[tuple[str, str]] = SortedList()
@@ -45,9 +47,13 @@ class FailureTable(PackedTable[OpenFailure]):
         self._by_run[value.run.id] = key
         if not value.is_overflow:
             self._by_slot[value.slot] = key
-        if value.acknowledgment is not None:
+        if (known := value.acknowledgment) is not None:
             self.acknowledged_counts[value.job_id] += 1
             self._acknowledged.add(key)
+            if known.until is not None:
+                self._by_end.add((known.until, key))
+            if known.any_error:
+                self._for_any_error.add((value.job_id, value.failed_at, key))
         if not (value.is_overflow or value.is_waived):
             self._owed.add((value.run.flow, value.run.id))
 
@@ -68,6 +74,15 @@ class FailureTable(PackedTable[OpenFailure]):
     def acknowledged_nodes(self, job_id: str) -> set[str]:
         keys = self._acknowledged.irange(f"{job_id}/", f"{job_id}/{_LAST_CHARACTER}")
         return {key.split("/", 2)[1] for key in keys}
+
+    def acknowledgment_ends(self, limit: int) -> list[tuple[str, datetime]]:
+        """Return the keys of the acknowledgments that end first, with their end times."""
+        return [(key, until) for until, key in self._by_end.islice(stop=limit)]
+
+    def newest_for_any_error(self, job_id: str) -> OpenFailure | None:
+        """Return the job's newest entry that is acknowledged for any error."""
+        found = self._for_any_error.irange((job_id,), (job_id + _LAST_CHARACTER,), reverse=True)
+        return next((self[key] for owner, _, key in found if owner == job_id), None)
 
     def of_run(self, run_id: str) -> OpenFailure | None:
         return self.get(self._by_run.get(run_id, ""))
@@ -106,9 +121,13 @@ class FailureTable(PackedTable[OpenFailure]):
         self._owed.discard((old.run.flow, old.run.id))
         if not old.is_overflow:
             del self._by_slot[old.slot]
-        if old.acknowledgment is not None:
+        if (known := old.acknowledgment) is not None:
             _decrement(self.acknowledged_counts, old.job_id)
             self._acknowledged.remove(key)
+            if known.until is not None:
+                self._by_end.remove((known.until, key))
+            if known.any_error:
+                self._for_any_error.remove((old.job_id, old.failed_at, key))
 
 
 def _decrement(counts: Counter[str], job_id: str) -> None:

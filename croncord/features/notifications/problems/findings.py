@@ -11,6 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.routing import alert_kind, channels_of
+from croncord.domain.notifications.text import GIVEN_UP_SUMMARY
 from croncord.domain.reasons import REASONS, reason_words
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.failure_cause import Cause
@@ -22,6 +23,7 @@ from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
 from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import notified_job
+from croncord.state.failures.giving_up import was_given_up
 from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.incidents import wants_recovery
@@ -154,8 +156,12 @@ class Findings:
         others = self._problems.of_job(state, job, now)
         if any(it.key == known.key for it in others):
             return None
+        is_given_up = kind == "failure" and was_given_up(state, job.id, known.since, now)
+        ended = GIVEN_UP_SUMMARY if is_given_up else KINDS[kind].ended
         if others:
-            summary = f"{KINDS[kind].ended}; still open: it {others[0].summary}"
+            summary = f"{ended}; still open: it {others[0].summary}"
+        elif is_given_up:
+            summary = ended
         elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
             summary = "is stable again" if row.heard == "unstable" else "recovered"
         elif kind == "late" and job.spec.paused:

@@ -15,6 +15,7 @@ from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
 from croncord.features.notifications.problems.findings import NODES
 from croncord.service.problems.kinds import KINDS, end_summary
+from croncord.state.failures.giving_up import was_given_up
 from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.incidents import has_ended
 from croncord.state.notifications.outbox import INCIDENTS, problem_start
@@ -112,6 +113,8 @@ def _recovery(state: ClusterState, alert: Notification, now: datetime) -> Notifi
     job = state.jobs.get(alert.job_id)
     if job is None:
         return replace(end, reason="deleted")
+    if was_given_up(state, job.id, problem_start(alert), now):
+        return replace(end, is_given_up=True)
     for run in reversed(state.recent.get(job.id, ())):
         if status(run).job == "success" and (run.finished_at or now) >= alert.at:
             return replace(result_notification(state, job, run, now, "recovery"), since=end.since)

@@ -134,9 +134,6 @@ class Report:
             return None
         if found is not None and not found.is_over:
             return row if is_wanted else news.while_quiet(row)
-        # An acknowledged failure leaves the list before it has ended.
-        if row.problem.key.removeprefix("failure/") in state.failures.acknowledged_counts:
-            return news.while_quiet(row)
         ending = self._findings.ending(state, row, now)
         if ending is None:
             return row

@@ -128,7 +128,7 @@ async def test_an_unstable_job_that_keeps_failing_is_an_ordinary_problem_again(c
 
 
 async def test_reminders_grow_to_a_day_and_stop_with_an_acknowledgment(cluster):
-    job = cluster.job()
+    job = cluster.add_job("job", "0 3 1 * *")
     run = cluster.fails(job)
     await cluster.report()
     assert [minute // 60 for minute, _ in await cluster.passes(3 * DAY, step=60)] == [2, 10, 34, 58]

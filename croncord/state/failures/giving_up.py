@@ -1,0 +1,118 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Whether an acknowledgment only silences a failure, or also gives up its work.
+
+Work that a schedule will repeat is never given up. The answer is derived from the current
+definitions, so it follows a schedule that is added, removed or ends.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime
+from itertools import combinations
+
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.failures import ANY, OpenFailure, values_digest
+from croncord.domain.model import Instant, Job, JobSpec
+from croncord.domain.runs.placement import is_in_target
+from croncord.state.quiet.table import pause_details
+from croncord.state.state import ClusterState, FeatureTable
+
+GIVEN_UP = FeatureTable("given_up", Instant)
+"""By job ID, when a success removed failures without doing their work. Until the next failure."""
+
+
+def is_given_up(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+    known = failure.acknowledgment
+    if known is None or known.only_silences:
+        return False
+    return not _is_repeated(state, failure, known.at, now)
+
+
+def would_give_up(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+    """Whether an acknowledgment without an end time, and for this error only, gives it up."""
+    return not _is_repeated(state, failure, now, now)
+
+
+def was_given_up(state: ClusterState, job_id: str, since: datetime, now: datetime) -> bool:
+    """Whether that is how a job's failure has ended, which began at `since`."""
+    removed_at = GIVEN_UP.of(state).get(job_id)
+    if removed_at is not None and removed_at >= since:
+        return True
+    return any(
+        it.acknowledgment and it.acknowledgment.at >= since and is_given_up(state, it, now)
+        for it in state.failures.of_job(job_id)
+    )
+
+
+def _is_repeated(state: ClusterState, failure: OpenFailure, asked: datetime, now: datetime) -> bool:
+    # The next scheduled run is for another date.
+    return failure.work.date is None and is_routine(state, failure, asked, now)
+
+
+def is_routine(state: ClusterState, failure: OpenFailure, asked: datetime, now: datetime) -> bool:
+    """Whether a schedule will do the same work, apart from its date. `asked`: when a user decided."""
+    job, work = state.jobs.get(failure.job_id), failure.work
+    if job is None or failure.is_overflow:
+        return False
+    if work.time is not None or (work.date is not None and failure.last_due is None):
+        return False  # a backfill, or a run for a given date
+    # A node of an every-node job may not have come back after a restore.
+    if work.node and not is_in_target(job.spec.target, state.nodes, work.node):
+        return False
+    if not {*work.files} <= {it.file for it in job.spec.wait_for}:  # it matched a pattern
+        return False
+    accepts_any = work.values == ANY or job.spec.recovery == "any_success"
+    return any(
+        accepts_any or values_digest(values, job.spec) == work.values
+        for values in _scheduled_values(state, job, asked, now)
+    )
+
+
+def _scheduled_values(
+    state: ClusterState, job: Job, asked: datetime, now: datetime
+) -> Iterator[dict[str, str]]:
+    """Yield the parameter values that the schedules of a job and of its upstream jobs start with."""
+    seen, pending = {job.id}, [job]
+    while pending:
+        step = pending.pop()
+        if _is_retired(state, step, asked):
+            continue
+        if _has_schedule(step, now):
+            yield from _values_by_schedule(step.spec)
+        elif step.spec.heartbeat or step.spec.expect_within_seconds:  # another scheduler starts it
+            yield {}
+        for upstream in _routine_upstream_jobs(state, step):
+            if upstream.id not in seen:
+                seen.add(upstream.id)
+                pending.append(upstream)
+
+
+def _is_retired(state: ClusterState, job: Job, asked: datetime) -> bool:
+    """Whether a user had paused it without an end. A later pause must not give up any work."""
+    if not job.spec.paused or job.is_auto_paused or pause_details(state, job.id).until:
+        return False
+    return job.paused_at is None or job.paused_at <= asked
+
+
+def _has_schedule(job: Job, now: datetime) -> bool:
+    if after_end_delay(job.spec) is None:
+        return job.next_due is not None
+    # Such a job has no `next_due` during its runs and pauses.
+    return job.spec.end_at is None or now < job.spec.end_at
+
+
+def _values_by_schedule(spec: JobSpec) -> Iterator[dict[str, str]]:
+    """Yield the values of each schedule, and of each two that may be due at once."""
+    values = [
+        {it.name: it.by_schedule[text] for it in spec.parameters if text in it.by_schedule}
+        for text in spec.schedule
+    ]
+    yield from values
+    yield from (first | second for first, second in combinations(filter(None, values), 2))
+
+
+def _routine_upstream_jobs(state: ClusterState, job: Job) -> Iterator[Job]:
+    """Yield those whose success starts the job. One that handles failures may never run again."""
+    for it in job.spec.after:
+        is_routine_trigger = it.on != "failure" and it.job not in job.rights.suspended
+        if is_routine_trigger and (upstream := state.job_named(it.job)):
+            yield upstream
