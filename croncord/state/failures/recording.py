@@ -151,10 +151,7 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
     if known is None and (whole := table.of_run(repeats)) and not whole.is_overflow:
         _remove(state, whole)
         count_in_backfill(state, whole.backfill, failed=-1)
-    known = known or table.get(new.key)
-    if known is not None and _has_ended(state, known, at):
-        _remove(state, known)
-        known = None
+    known = _unless_ended(state, known or table.get(new.key), at)
     if known is None and _is_full(state, new):
         new = replace(new, work=Work(node=new.work.node) if new.silence else Work(values=OVERFLOW))
         known = table.get(new.key)
@@ -167,9 +164,14 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
     store(state, _with_acknowledgment_of_job(state, new))
 
 
-def _has_ended(state: ClusterState, failure: OpenFailure, at: datetime) -> bool:
-    """Whether it was given up and has left the list, so that a further failure is a new problem."""
-    return state.has(Rule.ACKNOWLEDGED_WORK_STAYS) and not is_failing(state, failure, at)
+def _unless_ended(
+    state: ClusterState, known: OpenFailure | None, at: datetime
+) -> OpenFailure | None:
+    """Remove given-up work that has left the list, so that its next failure is a new problem."""
+    if known is None or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS) or is_failing(state, known, at):
+        return known
+    _remove(state, known)
+    return None
 
 
 def _with_acknowledgment_of_job(state: ClusterState, new: OpenFailure) -> OpenFailure:
