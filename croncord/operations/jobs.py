@@ -266,8 +266,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     managed_by: ManagedBy | None = None
     """Omitted if no source manages the job."""
     warnings: list[str] = msgspec.field(default_factory=list)
-    """Only in the response to a save: why the script cannot work, and which jobs are no longer
-    autonomous. Omitted if there are none."""
+    """Only in the response to a save: why the script cannot work, which alerts are not sent, and which
+    jobs are no longer autonomous. Omitted if there are none."""
     pause_note: str = ""
     """Why the job is paused. Omitted without a note."""
     paused_until: Time | None = None
@@ -453,6 +453,8 @@ class JobWarningList(View, frozen=True, kw_only=True):
     """The file and the node of the cron job or timer that it runs instead; empty for none."""
     conflict: str = ""
     """How that entry conflicts with the job; empty if it does not."""
+    default_events: list[str] | None = None
+    """The events of a job whose `notify.on` is empty. Absent in release 0.6.0 and earlier."""
 
 
 class UnconfirmedJob(View, frozen=True, kw_only=True):

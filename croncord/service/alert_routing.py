@@ -3,8 +3,20 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from croncord.domain.model import Job
+from croncord.clock.pacing import paced
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.notifications.alert_gaps import (
+    missing_event_warnings,
+    missing_events,
+    no_default_channel_text,
+)
 from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import visibility_key
+from croncord.service.cache import size_of
+from croncord.service.lookup import seen_jobs
+from croncord.service.state_client import StateClient
+from croncord.state.notifications.outbox import MUTES
 from croncord.state.state import ClusterState
 
 
@@ -19,12 +31,65 @@ def recipients(state: ClusterState, job: Job) -> Recipients:
     return Recipients(channels_of(job, state.notify_rule), kinds_of(job, state.notify_rule))
 
 
-def reports_failures(state: ClusterState) -> bool:
-    """Whether any channel receives job failures."""
-    return bool(state.channels) and any(failure_channels(state))
+def event_warnings(state: ClusterState, spec: JobSpec, old: Job | None) -> Iterator[str]:
+    """Yield a warning for each alert that saving `spec` over `old` would leave turned off."""
+    mute = MUTES.of(state).get(old.id) if old else None
+    if mute is None or mute.until:
+        yield from missing_event_warnings(spec, missing_events(spec, state.notify_rule.on))
 
 
-def failure_channels(state: ClusterState) -> Iterator[str]:
+class Coverage(NamedTuple):
+    """The gaps in alerting. It names the caller's jobs, sorted, except those muted without end."""
+
+    has_default_channel: bool
+    failure_channels: frozenset[str]
+    """The channels that receive the failures of any job."""
+    without_channel: list[str]
+    without_event: dict[str, list[str]]
+    """By the event that they need but do not send."""
+
+    @property
+    def reports_failures(self) -> bool:
+        return bool(self.failure_channels)
+
+    @property
+    def is_set_up(self) -> bool:
+        return self.has_default_channel and self.reports_failures
+
+    @property
+    def no_default_channel_text(self) -> str:
+        return no_default_channel_text(self.without_channel, len(self.without_channel))
+
+
+async def alert_coverage(client: StateClient, caller: Caller) -> Coverage:
+    """Read the jobs only if a definition, a mute or the notification settings have changed."""
+    state, key = client.state, ("alert coverage", visibility_key(caller))
+    # Not the table's digest, which changes with each alert that a mute withholds.
+    muted = frozenset(job_id for job_id, it in MUTES.of(state).items() if it.until is None)
+    stamp = state.definitions_stamp, state.notify_rule, muted
+    found: Coverage | None = client.cache.find(key, stamp)
+    if found is None:
+        found = await _coverage(state, caller, muted)
+        client.cache.put(key, stamp, found, size_of(found))
+    return found
+
+
+async def _coverage(state: ClusterState, caller: Caller, muted: frozenset[str]) -> Coverage:
+    rule = state.notify_rule
+    without_channel: list[str] = []
+    without_event: dict[str, list[str]] = {}
+    async for job in paced(sorted(seen_jobs(state, caller), key=lambda it: it.name)):
+        if job.spec.notify.muted or job.id in muted:
+            continue
+        if not (rule.channels or channels_of(job, rule)):
+            without_channel.append(job.name)
+        for event in missing_events(job.spec, rule.on):
+            without_event.setdefault(event, []).append(job.name)
+    failure_channels = frozenset(_failure_channels(state))
+    return Coverage(bool(rule.channels), failure_channels, without_channel, without_event)
+
+
+def _failure_channels(state: ClusterState) -> Iterator[str]:
     """Yield the channels that receive job failures, with duplicates."""
     rule = state.notify_rule
     if "failure" in rule.on:

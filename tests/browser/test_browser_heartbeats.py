@@ -28,3 +28,21 @@ async def test_the_form_returns_a_ping_url_and_no_page_offers_a_run(desk_window,
     await page.locator("a.big").click()
     await expect(page.get_by_role("heading", name="Exit code 3")).to_be_visible()
     await expect(page.get_by_text("Run again")).to_have_count(0)
+
+
+async def test_a_heartbeat_ticks_its_alert_which_can_be_turned_off_again(desk_window, backend):
+    page = desk_window.page
+    await desk_window.go("/jobs/new")
+    await page.get_by_label("Name", exact=True).fill("dump")
+    await page.locator("#section-notify").evaluate(
+        "(it) => (it.parentElement.open = it.open = true)"
+    )
+    late = page.get_by_label("No success within the expected time")
+    await late.uncheck()
+    await page.get_by_label("Monitor a heartbeat").check()
+    await expect(late).to_be_checked()
+    await late.uncheck()
+    await page.get_by_role("button", name="Save", exact=True).click()
+    await expect(page.locator("#secret")).to_be_visible()
+    events = backend.replica.state.job_named("dump").spec.notify.on
+    assert events == ("failure", "recovery", "missed", "lost", "too_long")

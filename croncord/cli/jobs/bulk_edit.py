@@ -10,8 +10,14 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import note_unconfirmed
 from croncord.cli.jobs.batch_save import NOT_APPLIED
 from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
-from croncord.cli.jobs.changes import apply_list_changes, describe_changes, list_changes
+from croncord.cli.jobs.changes import (
+    apply_list_changes,
+    describe_changes,
+    list_changes,
+    needs_default_events,
+)
 from croncord.cli.jobs.checks import Verdict, check_changes
+from croncord.cli.jobs.default_events import default_events
 from croncord.cli.jobs.options import fields_of, replace_code, uses_container
 from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
@@ -42,11 +48,12 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
             "--command would be a container's program in some of these jobs, and a shell script in others",
             hint="Edit the jobs with a container and those without one separately.",
         )
+    defaults = []
+    if needs_default_events(args, [it.job for it in items]):
+        defaults = await default_events(client, items[0].job["id"])
     edit = _Edit(client, fields, args.override)
     for item in items:
-        patch = copy.deepcopy(fields)
-        apply_list_changes(patch, item.job, changes)
-        edit.add(item, patch, args.command)
+        edit.add(item, args, defaults)
     at_once = edit.save_all if await edit.check() else None
     status = await run_bulk(args, items, edit.save_one, confirm="on a terminal", at_once=at_once)
     await note_unconfirmed(client, jobs={it.name for it in items})
@@ -62,9 +69,11 @@ class _Edit:
         self._specs: list[JobSpec] = []
         self._patches: dict[str, Json] = {}
 
-    def add(self, item: Item, patch: Json, command: str | None) -> None:
+    def add(self, item: Item, args: argparse.Namespace, defaults: Sequence[str]) -> None:
+        patch = copy.deepcopy(self._common)
         try:
-            replace_code(patch, item.job, command)
+            apply_list_changes(patch, item.job, list_changes(args), defaults)
+            replace_code(patch, item.job, args.command)
             before = read_job_without_patterns(item.job)
             after = read_job_without_patterns(merge_patch(item.job, patch))
         except Invalid as error:
@@ -73,7 +82,7 @@ class _Edit:
         if after == before:
             item.result = "unchanged"
             return
-        item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after)))
+        item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after), defaults))
         self._items.append(item)
         self._specs.append(after)
         self._patches[item.name] = patch

@@ -1,7 +1,7 @@
 """List options of `job edit` (`--add-*`, `--remove-*`), and the summary of an edit."""
 
 import argparse
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from croncord.cli import format as fmt
@@ -14,12 +14,16 @@ from croncord.errors import FieldError, Invalid
 Job = Mapping[str, Any]
 
 _LISTS: Final = tuple(it for it in FIELDS if it.option and it.typed.kind is Kind.LIST)
+_EVENTS: Final = "notify.on"
 
 
 def add_list_options(parser: argparse.ArgumentParser) -> None:
     """Add `--add-tag`, `--remove-tag` and the same pair for each other list of names."""
     group = parser.add_argument_group("options that change single entries of a list (repeatable)")
     for field in _LISTS:
+        entry, target = "an entry", f"`{field.name}`"
+        if field.name == _EVENTS:
+            entry, target = "an event", "those that the job sends now"
         for verb, preposition in (("add", "to"), ("remove", "from")):
             group.add_argument(
                 f"--{verb}-{field.option.removeprefix('--')}",
@@ -27,7 +31,7 @@ def add_list_options(parser: argparse.ArgumentParser) -> None:
                 action="extend",
                 type=entries,
                 metavar="EVENT" if "|" in field.value else field.value,
-                help=f"{verb} an entry {preposition} `{field.name}`",
+                help=f"{verb} {entry} {preposition} {target}",
             )
 
 
@@ -47,26 +51,56 @@ def list_changes(args: argparse.Namespace) -> dict[JobField, tuple[list[str], li
     return changes
 
 
+def needs_default_events(args: argparse.Namespace, jobs: Sequence[Job]) -> bool:
+    """Whether the options change the events of a job that follows the default events."""
+    is_changed = getattr(args, _EVENTS) or any(it.name == _EVENTS for it in list_changes(args))
+    return bool(is_changed) and not all(value_of(job, _EVENTS) for job in jobs)
+
+
 def apply_list_changes(
-    fields: dict[str, Any], job: Job, changes: Mapping[JobField, tuple[list[str], list[str]]]
+    fields: dict[str, Any],
+    job: Job,
+    changes: Mapping[JobField, tuple[list[str], list[str]]],
+    default_events: Sequence[str],
 ) -> list[str]:
-    """Put the job's changed lists into `fields`. Returns a note for each entry that was not there."""
+    """Put the job's changed lists into `fields`. Returns a note for each entry that was not there.
+
+    Raises Invalid if no event would remain.
+    """
     notes = []
     for field, (added, removed) in changes.items():
-        old = value_of(job, field.name)
+        stored = value_of(job, field.name)
+        old = (stored or list(default_events)) if field.name == _EVENTS else stored
         notes += [f"{it!r} is not in `{field.name}`." for it in removed if it not in old]
-        set_field(
-            fields, field.name, [it for it in dict.fromkeys([*old, *added]) if it not in removed]
-        )
+        new = [it for it in dict.fromkeys([*old, *added]) if it not in removed]
+        if field.name == _EVENTS and old and not new:  # an empty list means the default events
+            message = "cannot remove the last event; to send nothing, use --notify-muted"
+            raise Invalid([FieldError(_EVENTS, message)])
+        set_field(fields, field.name, stored if new == old else new)
     return notes
 
 
-def describe_changes(before: Job, after: Job) -> Iterator[str]:
+def describe_changes(before: Job, after: Job, default_events: Sequence[str] = ()) -> Iterator[str]:
     """Yield one line for each field that differs."""
     for field in FIELDS:
         old, new = value_of(before, field.name), value_of(after, field.name)
-        if old != new:
+        if old == new:
+            continue
+        if field.name == _EVENTS and not (old and new):
+            yield f"{field.name}: {_switched_events(old, new, default_events)}"
+        elif field.name == "notify.channels" and not old:
+            yield f"{field.name}: {fmt.cell(new)}, instead of the routed or default channels"
+        else:
             yield f"{field.name}: {_change(field.name, old, new)}"
+
+
+def _switched_events(old: list[str], new: list[str], defaults: Sequence[str]) -> str:
+    """Describe how a job starts or stops following the default events, which may be unknown."""
+    if not new:
+        return f"the cluster's default events, instead of {fmt.cell(old)}"
+    if not defaults or set(new) == set(defaults):
+        return f"{fmt.cell(new)}, instead of the cluster's default events"
+    return f"{_changed_entries(defaults, new)}; no longer follows the cluster's default events"
 
 
 def _change(name: str, old: Any, new: Any) -> str:

@@ -17,8 +17,10 @@ from croncord.cli.jobs.changes import (
     apply_list_changes,
     describe_changes,
     list_changes,
+    needs_default_events,
 )
 from croncord.cli.jobs.checks import get_job
+from croncord.cli.jobs.default_events import default_events
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.jobs.printing import print_saved
@@ -173,7 +175,10 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
         hint = "To make the job call a URL, use --command 'curl -fsS URL'."
         await require_node_url(client, args, hint)
     job = await get_job(client, args.jobs[0])
-    for remark in apply_list_changes(fields, job.json, changes):
+    defaults = []
+    if needs_default_events(args, [job.json]):
+        defaults = await default_events(client, job.value.id)
+    for remark in apply_list_changes(fields, job.json, changes, defaults):
         note(remark)
     replace_code(fields, job.json, args.command)
     changed: Reply[ops.JobAnswer] | None
@@ -192,7 +197,9 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
         client, changed, "Updated" if is_saved else "No changes to", as_json=args.json
     )
     if is_saved and not args.json:
-        for line in list(describe_changes(job.json, changed.json)) or ["no field changed"]:
+        for line in list(describe_changes(job.json, changed.json, defaults)) or [
+            "no field changed"
+        ]:
             echo(f"  {line}")
     if args.command is not None and "\n" in job.value.script.strip() and "script" in fields:
         undo = f"croncord job restore {shlex.quote(changed.value.name)} {job.value.version}"

@@ -12,7 +12,6 @@ from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.service import NotificationService
 from croncord.operations import ReadInput
 from croncord.service import Caller
-from croncord.service.alert_routing import reports_failures
 from croncord.text.parsing import parse_list, quoted
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
@@ -51,7 +50,7 @@ class ChannelPage:
         typed: dict[str, Any] = {field: given.get(field, "") for field in _NOT_SECRET}
         if not form.error:
             typed["make_default"] = not (
-                stored or reports_failures(self._frame.services.replica.state)
+                stored or self._frame.services.replica.state.notify_rule.channels
             )
             if stored:
                 to = ", ".join(quoted(it, ",") for it in stored.to)

@@ -16,7 +16,7 @@ from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.cli_settings import add_settings
-from croncord.features.notifications.doctor import warn_of_unreported_failures
+from croncord.features.notifications.doctor import warn_of_alert_gaps
 from croncord.operations import ReadInput
 
 _STATES = ("pending", "delivered", "dropped")
@@ -196,7 +196,7 @@ async def list_channels(client: Transport, args: argparse.Namespace) -> None:
             Column("ERROR", lambda c: fmt.cell(c.error) or "-", priority="essential", wraps=True)
         )
     print_table(columns, reply.value.items, "There are no channels.")
-    warn_of_unreported_failures(reply)
+    warn_of_alert_gaps(reply)
 
 
 async def set_channel(client: Transport, args: argparse.Namespace) -> None:
@@ -238,7 +238,7 @@ async def set_channel(client: Transport, args: argparse.Namespace) -> None:
     if channel.error:
         echo(f"Its last delivery failed. Try it with `croncord notification test {channel.name}`.")
     else:
-        warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
+        warn_of_alert_gaps(await client.call(ops.LIST_CHANNELS, ReadInput()))
 
 
 async def test_channel(client: Transport, args: argparse.Namespace) -> None:

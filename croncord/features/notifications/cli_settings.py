@@ -13,7 +13,7 @@ from croncord.client.http import Transport
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS, ReportPlan
 from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
-from croncord.features.notifications.doctor import warn_of_unreported_failures
+from croncord.features.notifications.doctor import warn_of_alert_gaps
 from croncord.features.notifications.route_syntax import parse_routes, route_entries
 from croncord.operations import ReadInput
 
@@ -28,7 +28,7 @@ def add_settings(verbs: Verbs[Any]) -> None:
         "show or change cluster-wide alert settings: default channels, routing, email, heartbeat",
         example=(
             "croncord notification settings\n"
-            "croncord notification settings --channel ops-chat --on failure --on recovery\n"
+            "croncord notification settings --channel ops-chat\n"
             "croncord notification settings --smtp-host mail.example.com "
             "--smtp-sender cron@example.com\n"
             "croncord notification settings --heartbeat-file beat.url --heartbeat-every 60s"
@@ -38,7 +38,8 @@ def add_settings(verbs: Verbs[Any]) -> None:
         "--on",
         action="append",
         choices=JOB_KINDS,
-        help="events that send a notification, for jobs that do not set --notify-on; repeatable",
+        help="events that send a notification, for jobs that do not set --notify-on; repeatable; "
+        "replaces the whole list",
     )
     verb.add_argument(
         "--channel",
@@ -157,7 +158,7 @@ async def settings(client: Transport, args: argparse.Namespace) -> None:
         Column("VALUE", lambda row: row[1], priority="essential", wraps=True),
     ]
     print_table(columns, _rows(reply.value), "")
-    warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
+    warn_of_alert_gaps(await client.call(ops.LIST_CHANNELS, ReadInput()))
 
 
 def _changes(args: argparse.Namespace) -> dict[str, Any]:

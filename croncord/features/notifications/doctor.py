@@ -1,49 +1,75 @@
-"""The check that a channel receives job failures, for `croncord doctor` and as a warning."""
+"""The checks that alerts are turned on and reach a channel, for `croncord doctor` and as warnings."""
 
 import argparse
+from collections.abc import Iterator
 
+from croncord.cli import format as fmt
 from croncord.cli.output import note
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
-from croncord.domain.health import HealthCheck
+from croncord.domain.health import HealthCheck, named
+from croncord.domain.notifications.alert_gaps import no_default_channel_text
 from croncord.errors import CronCordError
 from croncord.features.notifications import operations as ops
 from croncord.operations import ReadInput
+from croncord.text.format import count
 
 
-def _failures_check(channels: Reply[ops.ChannelList]) -> HealthCheck | None:
-    """Return the check for a channel list, or None if an earlier release sent the list."""
-    if "reports_failures" not in channels.json:
-        return None
-    if channels.value.reports_failures and not channels.value.failure_channels_work:
+def _checks(channels: Reply[ops.ChannelList]) -> list[HealthCheck]:
+    if "reports_failures" not in channels.json:  # an earlier release sent the list
+        return []
+    warnings = [*_channel_warnings(channels.value), *_event_warnings(channels.value)]
+    return warnings or [HealthCheck("alerts", "ok", "a notification channel receives job failures")]
+
+
+def _channel_warnings(channels: ops.ChannelList) -> Iterator[HealthCheck]:
+    unreported = "no notification channel receives job failures"
+    if not any(it.is_default for it in channels.items):
+        jobs = channels.jobs_without_channel
+        message = no_default_channel_text(jobs.names, jobs.total)
+        advice = (
+            "Set a default channel with `croncord notification settings --channel NAME`."
+            if channels.items
+            else "Create one with `croncord notification set-channel NAME TYPE --default`."
+        )
+        yield _warning(message if channels.reports_failures else f"{unreported}; {message}", advice)
+    elif not channels.reports_failures:
+        advice = (
+            "Pass all default events, with `failure`, to `croncord notification settings --on`."
+        )
+        yield _warning(unreported, advice)
+    if channels.reports_failures and not channels.failure_channels_work:
         message = "every notification channel for job failures is failing"
-        advice = "See the errors with `croncord notification channels`."
-        return HealthCheck("alerts", "warning", message, advice)
-    if channels.value.reports_failures:
-        return HealthCheck("alerts", "ok", "a notification channel receives job failures")
-    advice = (
-        "Set a default channel with `croncord notification settings --channel NAME`, "
-        "and keep the event `failure` turned on."
-        if channels.value.items
-        else "Create one with `croncord notification set-channel NAME TYPE --default`."
-    )
-    return HealthCheck("alerts", "warning", "no notification channel receives job failures", advice)
+        yield _warning(message, "See the errors with `croncord notification channels`.")
 
 
-def warn_of_unreported_failures(channels: Reply[ops.ChannelList]) -> None:
-    """Print the warning to standard error if it applies."""
-    check = _failures_check(channels)
-    if check is not None and check.verdict != "ok":
-        note(f"Warning: {check.message}. {check.advice}")
+def _event_warnings(channels: ops.ChannelList) -> Iterator[HealthCheck]:
+    for event, jobs in sorted(channels.jobs_without_event.items()):
+        yield _warning(
+            f"the `{event}` alert is turned off for {count(jobs.total, 'job')}: "
+            f"{named(jobs.names, jobs.total)}",
+            f"Turn it on with `croncord job edit NAME --add-notify-on {event}`, or in the "
+            "cluster's default events if the job has no events of its own.",
+        )
+
+
+def _warning(message: str, advice: str) -> HealthCheck:
+    return HealthCheck("alerts", "warning", message, advice)
+
+
+def warn_of_alert_gaps(channels: Reply[ops.ChannelList]) -> None:
+    """Print the warnings that apply to standard error."""
+    for check in _checks(channels):
+        if check.verdict != "ok":
+            note(f"Warning: {fmt.printable(check.message)}. {check.advice}")
 
 
 async def _alerts(client: Transport) -> list[HealthCheck]:
-    """Check that failures are reported, if the token may list channels."""
+    """Run the checks if the token may list channels."""
     try:
-        check = _failures_check(await client.call(ops.LIST_CHANNELS, ReadInput(stale="allow")))
+        return _checks(await client.call(ops.LIST_CHANNELS, ReadInput(stale="allow")))
     except CronCordError:
         return []
-    return [check] if check else []
 
 
 def add_verbs(doctor: argparse.ArgumentParser) -> None:

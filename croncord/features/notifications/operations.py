@@ -20,6 +20,7 @@ from croncord.domain.notifications.model import (
 from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
 
 URL_CHARACTERS_MAX = 2000
+JOB_NAMES_MAX = 100
 ROUTES_MAX = 200
 Url = Annotated[str, msgspec.Meta(max_length=URL_CHARACTERS_MAX)]
 ChannelName = Annotated[str, msgspec.Meta(title="NAME", description="channel name")]
@@ -238,16 +239,28 @@ class NotificationPage(View, frozen=True, kw_only=True):
     pending: int
 
 
+class JobNames(View, frozen=True, kw_only=True):
+    """A number of jobs, and the names of the first 100 in alphabetical order."""
+
+    total: int
+    names: list[str]
+
+
 class ChannelList(View, frozen=True, kw_only=True):
     """All notification channels, sorted by name.
 
     `reports_failures` is false while no channel receives the failures of any job.
     `failure_channels_work` is false while the last attempt of every such channel has failed.
+    `jobs_without_channel` are the jobs whose alerts reach no channel. `jobs_without_event` has the
+    jobs that do not send `failure`, or the event of one of their thresholds, by that event. Both
+    count only jobs that you can see and that are not muted without an end time.
     """
 
     items: list[ChannelView]
     reports_failures: bool
     failure_channels_work: bool = True
+    jobs_without_channel: JobNames = JobNames(total=0, names=[])
+    jobs_without_event: dict[str, JobNames] = msgspec.field(default_factory=dict)
 
 
 class NotificationQuery(ReadInput, frozen=True, kw_only=True):

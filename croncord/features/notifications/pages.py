@@ -17,7 +17,7 @@ from croncord.features.notifications.service import NotificationService
 from croncord.operations import ReadInput
 from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
-from croncord.service.alert_routing import reports_failures
+from croncord.service.alert_routing import alert_coverage
 from croncord.text.parsing import parse_list, parse_seconds
 from croncord.web import auth
 from croncord.web.forms import Form
@@ -75,7 +75,7 @@ class NotificationPages:
         if caller.may_some_job("edit"):
             channels = (await self._notifications.list_channels(caller, ReadInput())).items
         context = {
-            "reports_failures": reports_failures(self._frame.services.replica.state),
+            "coverage": await alert_coverage(self._frame.services.state_client, caller),
             "job": job,
             "deliveries": history.items,
             "pending": history.pending,

@@ -42,7 +42,7 @@ from croncord.net.http_client import mail_address_error, redacted_url, url_error
 from croncord.operations import Json, ReadInput
 from croncord.schedule.zones import zone_info
 from croncord.service import Services
-from croncord.service.alert_routing import failure_channels, reports_failures
+from croncord.service.alert_routing import alert_coverage
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.filters import values_of
@@ -112,9 +112,16 @@ class NotificationService:
         caller.require_some_job("edit")
         state = await self._state_client.read(stale=bool(query.stale))
         items = await self._views(caller, *(it for _, it in sorted(state.channels.items())))
-        works = any(it not in CHANNEL_ERRORS.of(state) for it in failure_channels(state))
+        coverage = await alert_coverage(self._state_client, caller)
+        works = any(it not in CHANNEL_ERRORS.of(state) for it in coverage.failure_channels)
         return ops.ChannelList(
-            items=items, reports_failures=reports_failures(state), failure_channels_work=works
+            items=items,
+            reports_failures=coverage.reports_failures,
+            failure_channels_work=works,
+            jobs_without_channel=_job_names(coverage.without_channel),
+            jobs_without_event={
+                event: _job_names(names) for event, names in coverage.without_event.items()
+            },
         )
 
     @implements(ops.PUT_CHANNEL)
@@ -318,6 +325,10 @@ class NotificationService:
             )
             for it in channels
         ]
+
+
+def _job_names(names: list[str]) -> ops.JobNames:
+    return ops.JobNames(total=len(names), names=names[: ops.JOB_NAMES_MAX])
 
 
 def _settings_view(settings: NotifySettings) -> ops.NotifySettingsView:

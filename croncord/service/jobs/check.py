@@ -25,6 +25,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.adoption_status import adoption_as_seen
+from croncord.service.alert_routing import event_warnings
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import deletion_blockers, redact_job
@@ -79,7 +80,12 @@ class JobCheck:
             f"{adoption.entry.file} on {adoption.node}" if adoption and adoption.is_owned else ""
         )
         conflict = adoption.alert if adoption and adoption.has_conflict else ""
-        return ops.JobWarningList(warnings=found, adopted_from=origin, conflict=conflict)
+        return ops.JobWarningList(
+            warnings=found,
+            adopted_from=origin,
+            conflict=conflict,
+            default_events=list(state.notify_rule.on),
+        )
 
     async def warnings_of(self, caller: Caller, jobs: Sequence[Job]) -> list[list[str]]:
         """Return the warnings of each saved job. The caller must be allowed to see the jobs."""
@@ -95,6 +101,7 @@ class JobCheck:
         if saved is None:
             return []
         found = await ScriptWarnings(self._scripts, caller.name).of(saved.spec)
+        found += event_warnings(state, saved.spec, saved)
         return [*found, *turned_off_warnings(state, caller, saved.spec, saved, now)]
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:

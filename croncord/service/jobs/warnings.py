@@ -28,6 +28,7 @@ from croncord.domain.runs.start_window import catch_up_host
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission
+from croncord.service.alert_routing import event_warnings
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
@@ -137,6 +138,7 @@ class JobWarnings:
         yield from fan_out_warnings(spec)
         if is_valid:
             yield from heartbeat_warnings(self._state, spec, old)
+            yield from event_warnings(self._state, spec, old)
         yield from command_warnings(spec.container)
         yield from user_warnings(spec)
         if old and is_valid:

@@ -2,7 +2,6 @@
 
 from typing import NamedTuple
 
-from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.state.state import ClusterState
 
@@ -20,17 +19,15 @@ class FirstSteps(NamedTuple):
     has_run: bool
     nodes: int
     has_channel: bool
-    reports_failures: bool
     script: str = SCRIPT
     schedule: str = SCHEDULE
 
 
 def first_steps(
-    state: ClusterState, caller: Caller, *, jobs: int, has_run: bool, nodes: int
+    state: ClusterState, caller: Caller, *, jobs: int, has_run: bool, nodes: int, has_alerts: bool
 ) -> FirstSteps | None:
     """Return the checklist, or None if it is complete or not relevant to the caller."""
     if jobs > _JOBS_MAX or not caller.may_some_job("edit"):
         return None
-    is_reported = reports_failures(state)
-    is_done = has_run and nodes > 1 and is_reported
-    return None if is_done else FirstSteps(has_run, nodes, bool(state.channels), is_reported)
+    is_done = has_run and nodes > 1 and has_alerts
+    return None if is_done else FirstSteps(has_run, nodes, bool(state.channels))

@@ -22,7 +22,7 @@ from croncord.operations.runs import RunsQuery
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineQuery
 from croncord.protocol.ports import RunHistory
 from croncord.schedule import zone_info
-from croncord.service.alert_routing import reports_failures
+from croncord.service.alert_routing import alert_coverage
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.timeline import TimelineService
@@ -81,8 +81,14 @@ class Overview:
         cluster = await self._services.cluster.show(caller, ReadInput(stale="allow"))
         voters = voters_in(cluster.nodes)
         has_run = any(job.last_run for job in jobs.items)
+        coverage = await alert_coverage(self._services.state_client, caller)
         steps = first_steps(
-            state, caller, jobs=cluster.jobs, has_run=has_run, nodes=len(cluster.nodes)
+            state,
+            caller,
+            jobs=cluster.jobs,
+            has_run=has_run,
+            nodes=len(cluster.nodes),
+            has_alerts=coverage.is_set_up,
         )
         context = {
             "tags": tags,
@@ -93,7 +99,7 @@ class Overview:
             "fullest": fullest_disk(cluster.nodes),
             "quorum": Quorum(len(voters) or 1, sum(node.state != "down" for node in voters)),
             "jobs_total": jobs.total,
-            "reports_failures": reports_failures(state),
+            "coverage": coverage,
             "first_steps": None if tags else steps,
             **await self._attention(caller, tags),
             **await self._runs(

@@ -4,6 +4,7 @@
 import { dependency, entries, lines, unquote } from "./field-text.js";
 
 const list = (text) => entries(text).map(unquote);
+const sorted = (text) => list(text).sort().join();
 const number = (text) => (Number.isFinite(Number(text)) ? Number(text) : text);
 
 function pair(text) {
@@ -56,6 +57,7 @@ function jobOf(form, fields) {
     if (form.querySelector(`[name="${name}"]:disabled`)) continue;
     const raw = data.getAll(name).join(", ").replaceAll("\r\n", "\n");
     const text = ["script", "environment"].includes(name) ? raw : raw.trim();
+    if (name === "notify.on" && sorted(text) === sorted(data.get("default_events"))) continue;
     if (text === standard || !(text || nullable || kind === "tick")) continue;
     const [key, group] = name.split(".").reverse();
     const holder = group ? (job[group] ??= {}) : job;

@@ -62,6 +62,18 @@ function startHeartbeat(form) {
   period.addEventListener("input", () => heartbeat.value && schedule.value === preset?.value && setValue(schedule, "@manual"));
 }
 
+// A threshold or a heartbeat turns on its alert, but only once, so that the user can turn it off again.
+function startAlerts(form) {
+  const eventOf = JSON.parse(form.querySelector("[data-event-of-field]").dataset.eventOfField);
+  const { turned_on: turnedOn } = form.elements;
+  form.addEventListener("input", ({ target, isTrusted }) => {
+    const event = eventOf[target.name];
+    if (!isTrusted || !event || !target.value.trim() || turnedOn.value.includes(event)) return;
+    turnedOn.value = turnedOn.value ? `${turnedOn.value}, ${event}` : event;
+    form.querySelector(`[name="notify.on"][value="${event}"]`).checked = true;
+  });
+}
+
 function startSummaries(form) {
   const update = debounce(WAIT_MS, async (signal) => {
     const body = new URLSearchParams([...new FormData(form)].filter(([name]) => !name.startsWith("script")));
@@ -150,6 +162,7 @@ const form = document.querySelector("[data-job-form]");
 startPreview(form);
 startScheduleSwitch(form);
 startHeartbeat(form);
+startAlerts(form);
 startSummaries(form);
 startScript(form);
 startScriptBox(form);

@@ -41,6 +41,7 @@ from croncord.web.forms import Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs import form_sections, parameter_rows, url_template, wait_rows
 from croncord.web.pages.jobs.diff import compare
+from croncord.web.pages.jobs.event_boxes import EVENT_OF_FIELD, settle_events
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
     NEW_SCRIPT,
@@ -158,7 +159,7 @@ class JobEditor:
     async def create(self, request: web.Request) -> web.Response:
         """Create the job, or show the form again with errors."""
         caller = auth.caller(request)
-        typed, post = await read_form(request), await form_of(request)
+        typed, post = await self._read_form(request), await form_of(request)
         fields = fields_from(typed)
         # A form that the user has changed since is a new submission, and must not get the first result.
         content = ascii(fields)
@@ -176,7 +177,7 @@ class JobEditor:
             return await self._show_error(request, typed, error)
         if job.heartbeat and caller.may_job("run", job.tags):
             # The browser posts the form there again, which creates the ping URL and shows it once.
-            response = see_other(f"{job_path(job.name, job.id)}/addresses")
+            response = see_other(f"{job_path(job.name, job.id)}/addresses", " ".join(typed.notes))
             response.set_status(web.HTTPTemporaryRedirect.status_code)
             return response
         if post.get("then") == "run":
@@ -189,18 +190,19 @@ class JobEditor:
             if needs_values(job):
                 page = f"{job_path(job.name, job.id)}/run"
                 return see_other(page, _saved(job, typed) + more)
+            notes = "".join(f" {it}" for it in typed.notes)
             with once_per_submission(request, post, job.id):
                 run = await self._frame.services.jobs.run(caller, job.id)
             return see_other(
                 f"/runs/{run.id}",
-                f"Job {job.name} saved. This page shows its first run.{more}",
+                f"Job {job.name} saved. This page shows its first run.{notes}{more}",
             )
         return see_other(_next_page(typed, job_path(job.name, job.id)), _saved(job, typed))
 
     async def save(self, request: web.Request) -> web.Response:
         """Save the form, merged with the changes that were saved since it was opened."""
         caller, ref = auth.caller(request), request.match_info["job"]
-        typed = await read_form(request)
+        typed = await self._read_form(request)
         caller = _overriding(caller, typed)
         try:
             current = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
@@ -219,7 +221,7 @@ class JobEditor:
         """Show what saving would change. The page carries the form input along."""
         caller, ref = auth.caller(request), request.match_info["job"]
         caller.require_some_job("edit")
-        typed = await read_form(request)
+        typed = await self._read_form(request)
         caller = _overriding(caller, typed)
         try:
             job = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
@@ -251,7 +253,7 @@ class JobEditor:
     async def back(self, request: web.Request) -> web.Response:
         """Return from the review to the filled-in form."""
         auth.caller(request).require_some_job("edit")
-        typed = await read_form(request)
+        typed = await self._read_form(request)
         fields_from(typed)
         return await self._form(request, typed, ref=request.match_info["job"])
 
@@ -278,7 +280,7 @@ class JobEditor:
         """Validate the form without saving. Without JavaScript, show the form again."""
         if request.headers.get("X-Croncord-Live") == "url":
             return await _url_script(request)
-        typed = await read_form(request)
+        typed = await self._read_form(request)
         caller = _overriding(auth.caller(request), typed)
         if request.headers.get("X-Croncord-Live") == "summaries":
             return web.json_response(form_sections.summaries(typed))
@@ -300,7 +302,7 @@ class JobEditor:
     async def start_test_run(self, request: web.Request) -> web.Response:
         """Start a test run without saving. Without JavaScript, show the form with the run."""
         caller = auth.caller(request)
-        typed = await read_form(request)
+        typed = await self._read_form(request)
         ref = request.query.get("job", "")
         fields = fields_from(typed)
         trial, form_error = None, None
@@ -319,6 +321,15 @@ class JobEditor:
             context = {"trial": trial, "problems": typed.problems}
             return self._frame.fragment(request, "trial.html", context)
         return await self._form(request, typed, ref=ref, form_error=form_error, trial=trial)
+
+    async def _read_form(self, request: web.Request) -> Typed:
+        typed, state = await _submitted(request), self._frame.services.replica.state
+        ref = typed.get("job_id") or request.match_info.get("job") or request.query.get("job")
+        job = find_job(state, auth.caller(request), ref, missing_ok=True) if ref else None
+        if job and (version := typed.get("version")[:18]).isdecimal():
+            job = state.job_version(job.id, int(version)) or job
+        settle_events(typed, job.spec if job else None, state.notify_rule.on)
+        return typed
 
     async def _definition(
         self, caller: Caller, job: JobAnswer, version: str
@@ -419,6 +430,8 @@ class JobEditor:
             "job_file_fields": JOB_FILE_FIELDS,
             "channels": self._channels(auth.caller(request)),
             "kinds": JOB_KINDS,
+            "default_events": self._frame.services.replica.state.notify_rule.on,
+            "event_of_field": dict(EVENT_OF_FIELD),
             "zones": zone_names(),
             "presets": PRESETS,
             "script_bytes_max": SCRIPT_BYTES_MAX,
@@ -502,7 +515,7 @@ class JobEditor:
         return BusyMinute(planned, spread(expr)) if planned >= BUSY_MINUTE_RUNS else None
 
 
-async def read_form(request: web.Request) -> Typed:
+async def _submitted(request: web.Request) -> Typed:
     """Read the form. An uploaded script overrides the text box. Raises TooLarge."""
     post = await form_of(request)
     typed = typed_from_post((k, v) for k, v in post.items() if isinstance(v, str))

@@ -191,7 +191,7 @@ async def test_the_editor_of_a_job_has_it_all(page_client):
     assert answer.status == 303, await answer.text()
     spec = page_client.backend.replica.state.job_named("backup").spec
     assert spec.expect_within_seconds == 26 * 3600
-    assert (spec.notify.channels, spec.notify.on) == (("chat",), ("failure", "late"))
+    assert (spec.notify.channels, spec.notify.on) == (("chat",), ("failure", "late", "too_long"))
     assert spec.notify.too_long_seconds == 600
     page = await page_client.text("/jobs/backup")
     check_html(page)

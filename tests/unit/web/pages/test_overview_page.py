@@ -97,7 +97,7 @@ async def test_the_first_steps_are_checked_off_automatically_and_lead_to_a_first
     await page_client.backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=channel)
     )
-    assert "No channel receives job failures yet." in await page_client.text("/")
+    assert "No channel receives job failures." in await page_client.text("/")
     channel |= {"make_default": True}
     await page_client.backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=channel)

@@ -47,7 +47,7 @@ class FormFields(HTMLParser):
         elif tag == "option" and (self._select not in self.values or "selected" in attrs):
             self.values[self._select] = attrs["value"]
         elif tag == "input" and (attrs.get("type", "hidden") == "hidden" or "checked" in attrs):
-            self.values[name] = attrs["value"]
+            self.values[name] = ", ".join(filter(None, (self.values.get(name), attrs["value"])))
 
     def handle_data(self, data):
         if self._area:
