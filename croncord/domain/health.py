@@ -6,6 +6,7 @@ from typing import Literal
 import msgspec
 
 NAMES_SHOWN = 3
+DROPPING_LOGS = "run logs are being dropped"
 _WORK_CHECKS = frozenset({"ticks", "runs", "delay", "logs"})
 
 Verdict = Literal["ok", "warning", "bad"]

@@ -8,14 +8,14 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from functools import partial
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from croncord.domain.divergence import superseded_check
 from croncord.domain.feature_level import Rule
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
+from croncord.operations.check_table import LASTING
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
 from croncord.protocol.capability_faults import FAULT_CHECKS, MOUNTS
@@ -29,8 +29,15 @@ DISK_LIMIT_PERCENT = 95
 LAG_ENTRIES = 1000
 LAG_WARNING_SECONDS = 10
 LAG_LIMIT_SECONDS = 60
-_DETAILED_CHECKS = frozenset({"nodes", "delay", "jobs"})
-"""These report their kinds of open problems from other fields, which older releases also send."""
+_DETAILED_CHECKS = frozenset({"delay", "jobs", *LASTING})
+"""These have results of their own, which say more than the count of their open problems."""
+
+
+class Result(NamedTuple):
+    """A check's result, and the nodes that it is about."""
+
+    check: HealthCheck
+    nodes: Sequence[str] = ()
 
 
 def health_of(cluster: ClusterView) -> Health:
@@ -140,36 +147,64 @@ def _clock_time(instant: str) -> str:
 # Checks
 
 
-def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
+def _checks(cluster: ClusterFacts) -> list[HealthCheck]:
+    """Return the results and the open problems. No check passes while it has an open problem."""
+    checks = [it.check for it in results(cluster)]
+    shown = {it.check for it in checks if it.verdict != "ok"}
+    listed: list[HealthCheck] = []
+    for it in (it.check for it in cluster.problems):
+        if it.check not in _DETAILED_CHECKS:
+            listed.append(it)
+        elif it.check not in shown:
+            checks = [other for other in checks if other.check != it.check]
+            listed.append(
+                HealthCheck(it.check, "warning", it.message, advice_while_listed(it.check))
+            )
+    return checks + listed
+
+
+def advice_while_listed(check: str) -> str:
+    """Return the advice for an open problem whose check does not fail in this response."""
+    rule = LASTING.get(check)
+    if rule is None or not rule.calm:
+        return "croncord problem list"
+    return f"The problem ends when the check has passed for {rule.calm.seconds // 60} minutes."
+
+
+def results(cluster: ClusterFacts) -> Iterator[Result]:
+    """Run the checks. `doctor` prints their results, and the leader derives problems from them."""
     nodes = [node for node in cluster.nodes if is_expected(node)]
     present = [node for node in nodes if node.state != "down"]
-    yield _quorum(cluster)
-    yield _spare(cluster)
+    yield from map(Result, (_quorum(cluster), _spare(cluster), *_pause(cluster)))
+    waits_for_mounts = any(it.check == MOUNTS for node in present for it in node.checks)
+    all_up = "every node is reachable" + ("" if waits_for_mounts else " and accepts runs")
+    for check, found, ok_message in (
+        ("nodes", _up(nodes, can_remove=has_leader(cluster)), all_up),
+        ("clocks", _clocks(present), f"no clock is more than {CLOCK_WARNING_MS} ms off"),
+        ("versions", _versions(present), "every node runs the same version"),
+        ("time zones", _zones(cluster, present), "all members use the same time zone rules"),
+        ("disks", _disks(present), f"no disk is more than {DISK_WARNING_PERCENT} % full"),
+        (
+            "copies of the state",
+            _lag(present),
+            "every node is up to date with the replicated state",
+        ),
+    ):
+        yield from found or [Result(HealthCheck(check, "ok", ok_message))]
+    for run_check in (_ticks, _stranded, _delay, _jobs):
+        yield from map(Result, run_check(cluster))
+    yield from _own_checks(present)
+
+
+def _pause(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     if cluster.paused:
         summary = "the cluster is paused: scheduled runs are skipped, and pending ones held"
         summary += f", until {_clock_time(cluster.paused_until)}" if cluster.paused_until else ""
         summary += f" ({cluster.pause_note})" if cluster.pause_note else ""
         yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
-    waits_for_mounts = any(it.check == MOUNTS for node in present for it in node.checks)
-    all_up = "every node is reachable" + ("" if waits_for_mounts else " and accepts runs")
-    yield from _up(nodes, can_remove=has_leader(cluster)) or [HealthCheck("nodes", "ok", all_up)]
-    for check, run_check, ok_message in (
-        ("clocks", _clocks, f"no clock is more than {CLOCK_WARNING_MS} ms off"),
-        ("versions", _versions, "every node runs the same version"),
-        ("time zones", partial(_zones, cluster), "all members use the same time zone rules"),
-        ("disks", _disks, f"no disk is more than {DISK_WARNING_PERCENT} % full"),
-        ("copies of the state", _lag, "every node is up to date with the replicated state"),
-    ):
-        yield from run_check(present) or [HealthCheck(check, "ok", ok_message)]
-    yield from _ticks(cluster)
-    yield from _stranded(cluster)
-    yield from _delay(cluster)
-    yield from _jobs(cluster)
-    yield from (it.check for it in cluster.problems if it.check.check not in _DETAILED_CHECKS)
-    yield from _own_checks(present)
 
 
-def _own_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
+def _own_checks(nodes: Sequence[NodeView]) -> Iterator[Result]:
     """Yield what nodes found themselves. A shared fault, such as a sealed Vault, appears once."""
     names: dict[tuple[HealthCheck, str], list[str]] = {}
     for node in nodes:
@@ -177,7 +212,8 @@ def _own_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
             scope = "" if check.check in (*FAULT_CHECKS, "worker keys") else node.name
             names.setdefault((check, scope), []).append(node.name)
     for (check, _), affected in names.items():
-        yield msgspec.structs.replace(check, message=f"{named(affected)}: {check.message}")
+        message = f"{named(affected)}: {check.message}"
+        yield Result(msgspec.structs.replace(check, message=message), affected)
 
 
 def _quorum(cluster: ClusterFacts) -> HealthCheck:
@@ -273,7 +309,7 @@ def _spare(cluster: ClusterFacts) -> HealthCheck:
     return HealthCheck("spare", "ok", tolerate)
 
 
-def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[HealthCheck]:
+def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[Result]:
     found = []
     for node in nodes:
         name = node.name
@@ -284,24 +320,21 @@ def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[HealthCheck]:
                     " If it runs, but the members have new addresses, restart it with --join and a member's URL."
                     f" If the node is permanently gone: croncord node remove {shlex.quote(name)}"
                 )
-            found.append(HealthCheck("nodes", "bad", _problem(node), advice))
+            found.append(Result(HealthCheck("nodes", "bad", _problem(node), advice), [name]))
         elif node.state == "draining":
             summary = f"{name} is draining: it accepts no new runs"
-            found.append(
-                HealthCheck(
-                    "nodes", "warning", summary, f"croncord node undrain {shlex.quote(name)}"
-                )
-            )
+            advice = f"croncord node undrain {shlex.quote(name)}"
+            found.append(Result(HealthCheck("nodes", "warning", summary, advice), [name]))
         elif node.state == "joining":
             summary = (
                 f"{name} is joining: it does not count toward the quorum until it has caught up"
             )
             advice = "The node catches up automatically. If this persists, check its daemon log."
-            found.append(HealthCheck("nodes", "warning", summary, advice))
+            found.append(Result(HealthCheck("nodes", "warning", summary, advice), [name]))
     return found
 
 
-def _clocks(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+def _clocks(nodes: Sequence[NodeView]) -> list[Result]:
     found = []
     for node in nodes:
         offset = node.clock_offset_ms
@@ -312,7 +345,7 @@ def _clocks(nodes: Sequence[NodeView]) -> list[HealthCheck]:
             summary += ", so no runs are assigned to it"
         verdict: Verdict = "bad" if abs(offset) > CLOCK_LIMIT_MS else "warning"
         advice = "Enable time synchronization on that node: timedatectl set-ntp true"
-        found.append(HealthCheck("clocks", verdict, summary, advice))
+        found.append(Result(HealthCheck("clocks", verdict, summary, advice), [node.name]))
     return found
 
 
@@ -325,11 +358,11 @@ def _describe_offset(milliseconds: int) -> str:
     return f"{seconds:.1f} s {side}"
 
 
-def _versions(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+def _versions(nodes: Sequence[NodeView]) -> list[Result]:
     return _differing(nodes, "version", "versions", "Finish the upgrade, one node at a time.")
 
 
-def _zones(cluster: ClusterFacts, nodes: Sequence[NodeView]) -> list[HealthCheck]:
+def _zones(cluster: ClusterFacts, nodes: Sequence[NodeView]) -> list[Result]:
     if Rule.SHARED_ZONE_RULES.applies_at(cluster.level.agreed):
         return []
     advice = (
@@ -341,10 +374,10 @@ def _zones(cluster: ClusterFacts, nodes: Sequence[NodeView]) -> list[HealthCheck
 
 def _differing(
     nodes: Sequence[NodeView], field: Literal["version", "tzdata"], check: str, advice: str
-) -> list[HealthCheck]:
+) -> list[Result]:
     if len({getattr(node, field) for node in nodes if getattr(node, field)}) < 2:
         return []
-    return [HealthCheck(check, "warning", f"nodes differ: {counted(nodes, field)}", advice)]
+    return [Result(HealthCheck(check, "warning", f"nodes differ: {counted(nodes, field)}", advice))]
 
 
 def counted(nodes: Sequence[NodeView], field: Literal["version", "tzdata"]) -> str:
@@ -355,22 +388,24 @@ def counted(nodes: Sequence[NodeView], field: Literal["version", "tzdata"]) -> s
     return ", ".join(f"{value} on {plural(n, 'node')}" for value, n in counts.most_common())
 
 
-def _disks(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+def disk_percent(node: NodeView) -> float:
+    disk = node.disk
+    return 100 * disk.used_bytes / disk.total_bytes if disk and disk.total_bytes else 0.0
+
+
+def _disks(nodes: Sequence[NodeView]) -> list[Result]:
     found = []
     for node in nodes:
-        disk = node.disk
-        if not disk or not disk.total_bytes:
-            continue
-        percent = 100 * disk.used_bytes / disk.total_bytes
+        percent = disk_percent(node)
         if percent > DISK_WARNING_PERCENT:
             verdict: Verdict = "bad" if percent > DISK_LIMIT_PERCENT else "warning"
             summary = f"the disk of {node.name} is {percent:.0f} % full"
             advice = "Free up disk space, or lower the retention of the jobs with the largest logs."
-            found.append(HealthCheck("disks", verdict, summary, advice))
+            found.append(Result(HealthCheck("disks", verdict, summary, advice), [node.name]))
     return found
 
 
-def _lag(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+def _lag(nodes: Sequence[NodeView]) -> list[Result]:
     applied = {node.name: node.applied_index for node in nodes if node.applied_index}
     newest = max(applied.values(), default=0)
     found = []
@@ -383,7 +418,9 @@ def _lag(nodes: Sequence[NodeView]) -> list[HealthCheck]:
         summary += f", and has been for {seconds:.0f} s" if seconds > LAG_WARNING_SECONDS else ""
         verdict: Verdict = "bad" if seconds > LAG_LIMIT_SECONDS else "warning"
         advice = "The node catches up automatically. If this persists, check its daemon log, disk and network."
-        found.append(HealthCheck("copies of the state", verdict, summary, advice))
+        found.append(
+            Result(HealthCheck("copies of the state", verdict, summary, advice), [node.name])
+        )
     return found
 
 

@@ -25,8 +25,9 @@ from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError, NotFound
 from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import Input, ReadInput
+from croncord.operations.check_table import LASTING
 from croncord.operations.cluster import GET_CLUSTER, GET_CONSISTENCY, GET_JOB_CHECKS
-from croncord.operations.health_checks import health_of
+from croncord.operations.health_checks import advice_while_listed, health_of
 from croncord.operations.nodes import NodeView
 from croncord.text.manual import check_link, installed_file
 from croncord.text.os_errors import os_error_text
@@ -73,13 +74,13 @@ async def _checks(
         cluster = (await client.call(GET_CLUSTER, ReadInput())).value
         detailed = [it for check in feature_checks for it in await check(client)]
         detailed += await _job_checks(client)
-        replaced = {(it.check, it.advice) for it in detailed}
+        consistency = await _consistency_checks(client)
         return [
             *found,
-            *(it for it in health_of(cluster).checks if (it.check, it.advice) not in replaced),
+            *_not_repeated(health_of(cluster).checks, [*consistency, *detailed]),
             *backup_checks(cluster.nodes, SystemClock().now()),
             *_limit_checks(cluster.nodes),
-            *await _consistency_checks(client),
+            *consistency,
             *detailed,
             *await grant_checks(client),
             *await worker_checks(client, cluster),
@@ -90,6 +91,17 @@ async def _checks(
         return found
     # Another program may be using the node's port.
     return _with_local_failure(found, data_dir) or found
+
+
+def _not_repeated(
+    health: Sequence[HealthCheck], detailed: Sequence[HealthCheck]
+) -> list[HealthCheck]:
+    """Return the cluster's checks without its summaries of the problems that `detailed` shows."""
+    replaced = {(it.check, it.advice) for it in detailed}
+    for it in detailed:
+        if it.verdict != "ok" and it.check in LASTING:
+            replaced.add((it.check, advice_while_listed(it.check)))
+    return [it for it in health if (it.check, it.advice) not in replaced]
 
 
 def _limit_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:

@@ -289,7 +289,7 @@ class ProblemChange(_Value, frozen=True, kw_only=True):
 
 
 class ClusterProblem(_Value, frozen=True, kw_only=True):
-    """An expiry, or a fault that nodes report about themselves. The texts are those of `Problem`."""
+    """An expiry, a node's own fault or a failing health check. The texts are those of `Problem`."""
 
     key: str
     name: str
@@ -303,6 +303,8 @@ class ClusterProblem(_Value, frozen=True, kw_only=True):
     """Node names or token IDs."""
     validity: tuple[_Moment, _Moment] | None = None
     """The start and the end of what expires first."""
+    job_id: Annotated[str, feature_level.since(7)] = ""
+    """The job whose channels get the alert instead of the default ones."""
 
 
 class Notification(_Value, frozen=True, kw_only=True):

@@ -57,8 +57,7 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     unusual = UnusualRuns(name=name, replica=replica, clock=clock, run_history=run_history)
     yield "unusual-runs", unusual.run
     yield "node-outages", NodeOutages(name=name, replica=replica, clock=clock).run
-    reports, policy = services.state_client.node_reports, services.policy
-    yield "cluster-problems", partial(watch_cluster_problems, replica, clock, reports, policy)
+    yield "cluster-problems", partial(watch_cluster_problems, services)
     file = settings.data_dir / "quorum-alert"
     alarm = QuorumAlarm(name=name, replica=replica, clock=clock, send=send, file=file)
     yield "quorum-alarm", alarm.run

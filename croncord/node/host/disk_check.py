@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from croncord.clock import Clock
-from croncord.domain.health import HealthCheck
+from croncord.domain.health import DROPPING_LOGS, HealthCheck
 from croncord.errors import StoreError
 from croncord.state.port import Replica
 
@@ -48,7 +48,7 @@ class DiskCheck:
             yield HealthCheck("disks", "bad", message_text, next(iter(refusals.values())))
         elif shortage := self._no_room():
             advice = "Raise the node's log storage limit (--output-bytes), free up disk space, or reduce log retention."
-            yield HealthCheck("disks", "warning", f"run logs are being dropped: {shortage}", advice)
+            yield HealthCheck("disks", "warning", f"{DROPPING_LOGS}: {shortage}", advice)
         if not status.rolled_back:
             return
         now = self._clock.monotonic()

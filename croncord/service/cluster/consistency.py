@@ -33,6 +33,9 @@ class ConsistencyService:
     @implements(GET_CONSISTENCY)
     async def compare(self, caller: Caller, _given: Input) -> ConsistencyView:
         caller.require("viewer")
+        return ConsistencyView(items=await self.checks())
+
+    async def checks(self) -> list[HealthCheck]:
         state = self._replica.state
         names = sorted(name for name in members_of(state) if name != self._name)
         # Digests are comparable only at the same index, and other members are ahead or behind.
@@ -59,7 +62,7 @@ class ConsistencyService:
             statuses = dict(zip(names, await asyncio.gather(*calls), strict=True))
         finally:
             unsubscribe()
-        return ConsistencyView(items=judge_members(self._name, state.cluster_id, digests, statuses))
+        return judge_members(self._name, state.cluster_id, digests, statuses)
 
     async def _status_of(self, name: str, url: str) -> PeerStatus | None:
         if self._peers is None:

@@ -12,7 +12,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
-from croncord.scheduler.obstacles import obstacle_for
+from croncord.scheduler.obstacles import Obstacle, obstacle_for
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
@@ -21,6 +21,7 @@ from croncord.service.jobs.script_check import false_success_causes
 from croncord.service.lookup import seen_jobs
 from croncord.service.problems.summary import counts_by_kind
 from croncord.state.adoptions.table import is_left_to_host
+from croncord.state.state import ClusterState
 
 _CAUSES_SHOWN: Final = 20
 _SCRIPTS_SHOWN: Final = 100
@@ -63,11 +64,7 @@ class JobChecksService:
         async for job in paced(seen_jobs(state, caller)):
             if job.spec.paused and is_left_to_host(state, job.id):
                 continue
-            needs, is_delegated = (
-                Requirements.of(state, job),
-                bool(state.delegations.of_job(job.id)),
-            )
-            for cause in _causes(job, needs, admission, is_delegated=is_delegated):
+            for cause in _causes(job, Requirements.of(state, job), admission):
                 names.setdefault(cause, []).append(job.name)
             if job.id in held:
                 cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
@@ -78,15 +75,36 @@ class JobChecksService:
         return JobChecksView(items=adoptions + [_warning(it, names[it]) for it in commonest])
 
 
-def _causes(
-    job: Job, needs: Requirements, admission: Admission, *, is_delegated: bool
-) -> Iterator[_Cause]:
+async def jobs_without_node(state: ClusterState) -> dict[str, str]:
+    """Return by job ID the warnings of `job targets` that no node in the cluster can end.
+
+    A job that waits for a node to join is left out, and so is one that ephemeral workers may serve.
+    """
+    admission, found = Admission.from_reports(state), {}
+    ephemeral = {it.name for it in state.removed.values() if it.has_deregistered}
+    async for job in paced(list(state.jobs.values())):
+        target = job.spec.target
+        is_scaled_in = not ephemeral.isdisjoint(target.nodes) if target.nodes else bool(ephemeral)
+        if job.spec.paused or job.spec.heartbeat or target.on_join or is_scaled_in:
+            continue
+        obstacle = _obstacle(job, Requirements.of(state, job), admission)
+        if obstacle and obstacle.reason is Reason.NO_TARGET:
+            found[job.id] = obstacle.text
+    return found
+
+
+def _obstacle(job: Job, needs: Requirements, admission: Admission) -> Obstacle | None:
+    is_delegated = admission.state.delegations.of_job(job.id)
+    return None if is_delegated else obstacle_for(admission, needs)
+
+
+def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
     spec = job.spec
     if not spec.paused or spec.origin.line:  # an import stays paused until the old scheduler stops
         yield from (_Cause("job users", *it) for it in user_failures(admission, needs))
     if spec.paused:
         return
-    obstacle = None if is_delegated else obstacle_for(admission, needs)
+    obstacle = _obstacle(job, needs, admission)
     if obstacle and obstacle.reason is not Reason.NO_CAPACITY:  # that ends when other runs do
         yield _Cause("job targets", f"cannot run on any node, because {obstacle.text}")
     elif spec.target.every_node and (missing := admission.missing_settings(needs)):

@@ -127,14 +127,15 @@ class ClusterService:
         caller.require("viewer")
         await self._state_client.read(stale=bool(given.stale))
         await self._state_client.problem_index.refresh()
-        facts = self._facts(caller)
+        facts = self.facts(caller)
         return ClusterView(**msgspec.structs.asdict(facts), health=judge(facts))
 
     def health(self, caller: Caller | None = None) -> Health:
         """Return the cluster health visible to the caller (None sees all). Does not block."""
-        return judge(self._facts(caller))
+        return judge(self.facts(caller))
 
-    def _facts(self, caller: Caller | None) -> ClusterFacts:
+    def facts(self, caller: Caller | None = None) -> ClusterFacts:
+        """Return what the health checks read. Does not block."""
         state = self._state_client.state
         status = self._state_client.replica.status()
         voters = len(status.members) or 1

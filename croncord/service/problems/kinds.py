@@ -1,4 +1,7 @@
-"""The kinds of open problems. To add one, write its function and add a row to `KINDS`."""
+"""The kinds of open problems.
+
+To add one, write its function and add a row to `KINDS`. For a health check, add a row to `LASTING`.
+"""
 
 import shlex
 import zlib
@@ -15,6 +18,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.text import is_about_abandoned_entry
+from croncord.operations.check_table import LASTING, Lasting
 from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
@@ -232,6 +236,20 @@ def cluster_problem(alert: Notification) -> Problem:
     )
 
 
+def _lasting(alert: Notification) -> Problem:
+    """Describe a check that keeps failing. It has no stages, so an acknowledgment lasts to its end."""
+    problem = cluster_problem(alert)
+    path = f"/jobs/{alert.job_id}" if alert.job_id else "/nodes"
+    if problem.kind == LASTING["pause"].kind:
+        path = "/cluster"
+    return msgspec.structs.replace(problem, cause="", path=path, job_id=alert.job_id)
+
+
+def _redact_jobs(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
+    """Show a problem without a job, which stands for several, only to those who see all jobs."""
+    return problem if sees_job_id(state, caller, problem.job_id) else None
+
+
 def _redact_token(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:
     """Add the names for admins. The stored problem has none, because channels receive it."""
     if not caller.may("admin"):
@@ -251,7 +269,7 @@ class ProblemKind(NamedTuple):
     ended: str
     """Replaces the summary when the problem has ended."""
     check: str
-    """Its health check, which needs a row in docs/reference/doctor.md."""
+    """Its health check, which needs a row in `CHECKS`."""
     noun: str = "job"
     """What a heading counts."""
     of_job: Callable[[ClusterState, Job, datetime], Problem | None] | None = None
@@ -273,6 +291,19 @@ def _expiry_kind(label: str, ended: str, check: str) -> ProblemKind:
     )
 
 
+def _lasting_kind(check: str, rule: Lasting) -> ProblemKind:
+    """Its verdict is a warning, because the check itself says whether `doctor` fails now."""
+    return ProblemKind(
+        rule.label,
+        "warning",
+        rule.ended,
+        check,
+        "job" if rule.scope == "job" else "problem",
+        of_alert=_lasting,
+        redact=_redact_jobs if rule.is_about_jobs else None,
+    )
+
+
 KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
     {
         "nodes": ProblemKind(
@@ -281,6 +312,7 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
         "delay": ProblemKind(
             "Delays", "bad", "starts runs on time again", "delay", "problem", of_alert=_delay
         ),
+        **{rule.kind: _lasting_kind(check, rule) for check, rule in LASTING.items()},
         "failure": ProblemKind(
             "Failed", "warning", "has no open failure", "jobs", of_job=of_jobs.failure
         ),

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from croncord.domain.notifications.model import ClusterProblem, Notification
 from croncord.state.command import Event, LeaderCommand
-from croncord.state.notifications.outbox import notify_cluster
+from croncord.state.notifications.outbox import is_muted, notify_cluster, notify_job
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
 CLUSTER_ALERTS = FeatureTable("cluster_alerts", Notification)
@@ -37,17 +37,28 @@ class SetClusterProblem(LeaderCommand[None], frozen=True, kw_only=True, tag="Set
         known = alerts.get(problem.key)
         since = known.since if known else self.at
         alert = Notification(
-            kind="cluster_problem", at=self.at, since=since, cluster_problem=problem
+            kind="cluster_problem",
+            at=self.at,
+            job_id=problem.job_id,
+            job=problem.name if problem.job_id else "",
+            since=since,
+            cluster_problem=problem,
         )
         if self.has_ended:
             if alerts.pop(problem.key, None):
-                end = replace(alert, kind="cluster_recovery")
-                notify_cluster(state, end, f"{problem.key}/end", self.at)
+                _notify(state, replace(alert, kind="cluster_recovery"), f"{problem.key}/end")
             return Outcome()
         alerts[problem.key] = alert
         if not (known and known.cluster_problem and known.cluster_problem.stage == problem.stage):
-            notify_cluster(state, alert, problem.key, self.at)
+            _notify(state, alert, problem.key)
         return Outcome()
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
         return [{"kind": "cluster", "change": "problem"}]
+
+
+def _notify(state: ClusterState, notification: Notification, key: str) -> None:
+    if not notification.job_id:
+        notify_cluster(state, notification, key, notification.at)
+    elif (job := state.job_or_deleted(notification.job_id)) and not is_muted(state, job):
+        notify_job(state, job, notification, notification.at)

@@ -81,7 +81,7 @@ def _drop_overtaken_ends(state: ClusterState, alert: Delivery, at: datetime) -> 
 
 
 def has_ended(state: ClusterState, alert: Notification, now: datetime) -> bool:
-    if alert.job_id and not alert.adoption:
+    if alert.job_id and not (alert.adoption or alert.cluster_problem):
         job = state.jobs.get(alert.job_id)
         is_held = alert.job_id in LATE_REPORTS.of(state)
         return job is None or not (is_held or has_open_alert(state, job, now))

@@ -1,23 +1,25 @@
-"""The leader's check for expiries, and for the problems that members report about themselves."""
+"""The leader's check for expiries, the members' own problems, and health checks that keep failing."""
 
+import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
 
-from croncord.clock import Clock, sleep_in_step, to_milliseconds
+from croncord.clock import sleep_in_step, to_milliseconds
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.feature_level import Rule
 from croncord.domain.health import named
 from croncord.domain.notifications.model import ClusterProblem
 from croncord.errors import CronCordError
 from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.service import Services
 from croncord.service.problems.expiries import expiry_problems, stored_expiry, tokens_in_use
 from croncord.service.problems.kinds import KINDS, end_summary
+from croncord.service.problems.lasting import Change, LastingChecks, is_lasting
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, SetClusterProblem
-from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 
 log = logging.getLogger(__name__)
@@ -27,10 +29,9 @@ CHECK_SECONDS = 5.0
 
 def changes(
     state: ClusterState, reports: Sequence[NodeReport], policy: SecurityPolicy, now: datetime
-) -> list[tuple[ClusterProblem, bool]]:
-    """Return the problems that differ from the stored ones, each with whether it has ended."""
-    alerts = CLUSTER_ALERTS.of(state)
-    known = {key: it.cluster_problem for key, it in alerts.items() if it.cluster_problem}
+) -> list[Change]:
+    """Return the expiries and the members' own problems that differ from the stored ones."""
+    known = _stored(state)
     vitals = {it.vitals.name: it.vitals for it in reports if it.vitals.name in state.nodes}
     found = {it.key: it for it in _reported(vitals)}
     expiries = [(name, it) for name, own in vitals.items() for it in own.expiries]
@@ -48,6 +49,11 @@ def changes(
         if key not in found
     ]
     return [*((it, False) for key, it in found.items() if it != known.get(key)), *ended]
+
+
+def _stored(state: ClusterState) -> dict[str, ClusterProblem]:
+    problems = (it.cluster_problem for it in CLUSTER_ALERTS.of(state).values())
+    return {it.key: it for it in problems if it and not is_lasting(it.key)}
 
 
 def _reported(vitals: Mapping[str, Vitals]) -> Iterator[ClusterProblem]:
@@ -68,27 +74,31 @@ def _reported(vitals: Mapping[str, Vitals]) -> Iterator[ClusterProblem]:
         )
 
 
-async def watch_cluster_problems(
-    replica: Replica,
-    clock: Clock,
-    reports: Callable[[], Sequence[NodeReport]],
-    policy: SecurityPolicy,
-) -> None:
+async def watch_cluster_problems(services: Services) -> None:
     """Store the changes while this member is the leader; cancel to stop."""
-    term = 0
+    replica, clock = services.replica, services.clock
+    term, checks = 0, LastingChecks(services)
     while True:
         await sleep_in_step(clock, CHECK_SECONDS)
         status, state = replica.status(), replica.state
         if status.role != "leader" or not state.has(Rule.PROBLEM_REPORTS):
             continue
         if term != status.term:  # let the other nodes report first
-            term = status.term
+            term, checks = status.term, LastingChecks(services)
             continue
-        now, by = to_milliseconds(clock.now()), f"node:{status.name}"
         try:
-            for it, has_ended in changes(state, reports(), policy, now):
-                await replica.propose(
-                    SetClusterProblem(at=now, by=by, term=term, problem=it, has_ended=has_ended)
-                )
+            await store_changes(services, checks, term)
         except CronCordError as error:
             log.warning("could not update the open problems: %s", error)
+
+
+async def store_changes(services: Services, checks: LastingChecks, term: int) -> None:
+    """Propose all changes at once, so that a chat gets those with one cause in one message."""
+    found, replica = await checks.changes(), services.replica
+    now, by = to_milliseconds(services.clock.now()), f"node:{services.name}"
+    found += changes(replica.state, services.state_client.node_reports(), services.policy, now)
+    commands = (
+        SetClusterProblem(at=now, by=by, term=term, problem=it, has_ended=has_ended)
+        for it, has_ended in found
+    )
+    await asyncio.gather(*map(replica.propose, commands))

@@ -18,6 +18,7 @@ from croncord.errors import Forbidden, Invalid
 from croncord.features.notifications.weekly_report import other_problems, report_text
 from croncord.operations import ReadInput
 from croncord.operations import problems as ops
+from croncord.operations.check_table import LASTING_BY_KIND
 from croncord.operations.jobs import JobsQuery, WhyQuery
 from croncord.service import Caller
 from croncord.service.jobs.why import WhyService
@@ -110,6 +111,9 @@ async def open_problem(backend, kind):
             await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case "backup" | "empty_cluster" | "secret":
             it = ClusterProblem(key=kind, name="backups", summary="fail", advice="croncord doctor")
+            await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
+        case _ if kind in LASTING_BY_KIND:
+            it = ClusterProblem(key=kind, name="n2", summary="fails", advice="croncord doctor")
             await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case _:
             await open_job_problem(backend, kind, kind)
@@ -207,6 +211,7 @@ async def test_users_see_and_acknowledge_only_what_they_may(backend):
         "ca",
         "certificate",
         "backup",
+        *(kind for kind, it in LASTING_BY_KIND.items() if not it.is_about_jobs),
     ]
     assert sorted(it.kind for it in seen) == sorted([*shared, "late"])
     assert [it.name for it in seen if it.may_acknowledge] == ["ours"]
