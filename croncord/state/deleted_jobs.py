@@ -12,7 +12,7 @@ from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
 from croncord.state.failures.giving_up import GIVEN_UP
-from croncord.state.notifications.alerts import reopen_incidents, restart_alert_state
+from croncord.state.notifications.alerts import reopen_incidents, restore_alert_state
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.runs.after_end import start_delay
@@ -62,8 +62,7 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
     if summary is None:
         return
     state.restore_recent(job, summary)
-    if summary.watch is not None:
-        restart_alert_state(state, job.id, summary.watch, at)
+    restore_alert_state(state, job, deleted, summary, at)
     _restore_failures(state, job.id, summary, at)
     _count_runs_since_deletion(state, summary, at)
     _reopen_reconnected_runs(state, job.id, summary)

@@ -12,6 +12,7 @@ import msgspec
 
 from croncord.domain.jobs.failures import is_for_earlier_date
 from croncord.domain.model import Job
+from croncord.domain.notifications.lateness import with_success
 from croncord.domain.notifications.model import AlertState, JobKind
 from croncord.domain.notifications.routing import AlertDecision, alert_kind
 from croncord.domain.runs.gates import Gates, Source, gates_of, may_be_for_the_past, source_of
@@ -219,7 +220,7 @@ def _judge_success(
     # A backfill, or a run that had nothing to do, leaves the job as late as it was.
     if is_current and run.did_work:
         resolves_alert = resolves_alert or _has_late_alert(alert_state, wanted)
-        alert_state = _with_restarted_timer(alert_state, job, run)
+        alert_state = with_success(alert_state, job, run)
     if owed is not None:  # a success on n1 is no recovery while the job's alert is open for n2
         scopes.add("")
     is_open = _has_alert(alert_state, scopes, wanted) or _has_late_alert(alert_state, wanted)
@@ -256,15 +257,6 @@ def _without_resolved(
             kind = cast("JobKind", alert_state.trouble[scope])
             after = with_alert(after, "", kind, due=None, wanted=wanted)
     return after
-
-
-def _with_restarted_timer(alert_state: AlertState, job: Job, success: Run) -> AlertState:
-    """End the `late` alert, and count `late_after_seconds` from the end of this run."""
-    since = alert_state.since
-    if job.spec.late_after_seconds is not None:
-        finished_at = success.finished_at or success.decided_at
-        since = max(since or finished_at, finished_at)
-    return msgspec.structs.replace(alert_state, since=since, is_late=False)
 
 
 def _kinds_for_success(

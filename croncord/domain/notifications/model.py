@@ -434,6 +434,17 @@ class Unmet(_Value, frozen=True, kw_only=True):
     """The `Work.key` of the job's own run. A success of other work does not meet the deadline."""
 
 
+class Timer(_Value, frozen=True, kw_only=True):
+    """The time since a job's last success that does not count toward being late."""
+
+    restarted_at: _Moment | None = None
+    """Nothing before it counts, as after a restore from backup."""
+    pauses: tuple[tuple[_Moment, _Moment], ...] = ()
+    """The start and end of each finished pause or deletion, oldest first."""
+    paused_at: _Moment | None = None
+    """The start of the current one."""
+
+
 class AlertState(_Value, frozen=True, kw_only=True):
     """A job's alert state, which ensures that each alert and recovery is sent once."""
 
@@ -462,4 +473,6 @@ class AlertState(_Value, frozen=True, kw_only=True):
     last_unreported: Annotated[_Moment | None, feature_level.since(6)] = None
     """When the newest unreported run of the open alert was marked as lost."""
     set_back: Annotated[tuple[_Moment, _Moment] | None, feature_level.since(6)] = None
-    """The values of `since` before and after the clock was set back."""
+    """The start of the timer before and after the clock was set back."""
+    timer: Annotated[Timer | None, feature_level.since(7)] = None
+    """None if all time after `since` counts."""

@@ -8,6 +8,7 @@ import msgspec
 from croncord.domain.jobs.failures import Work
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
+from croncord.domain.notifications.lateness import expires_at
 from croncord.domain.notifications.model import (
     INCIDENT_TOOLS,
     AlertState,
@@ -136,18 +137,14 @@ def is_overdue(job: Job, alert_state: AlertState, now: datetime) -> bool:
     A paused job is exempt. A cluster-wide pause is not, because this alert should reveal a
     forgotten one.
     """
-    limit = job.spec.late_after_seconds
-    if limit is None or alert_state.since is None or alert_state.is_late or job.spec.paused:
-        return False
-    return now - alert_state.since > timedelta(seconds=limit)
+    return not (alert_state.is_late or job.spec.paused) and expires_at(job, alert_state) < now
 
 
 def late_since(job: Job, alert_state: AlertState, now: datetime) -> datetime | None:
-    """Return when the job became late, unless it was paused or got a higher limit since."""
-    limit = job.spec.late_after_seconds
-    if not alert_state.is_late or alert_state.since is None or limit is None or job.spec.paused:
+    """Return when the job became late, unless it got a higher limit since."""
+    if not alert_state.is_late:
         return None
-    since = alert_state.since + timedelta(seconds=limit)
+    since = expires_at(job, alert_state)
     return since if since <= now else None
 
 
@@ -187,15 +184,26 @@ def with_too_long_alert(job: Job, run: Run, alert_state: AlertState) -> AlertSta
 def alert_state_after_job_change(
     job: Job, alert_state: AlertState, at: datetime, *, resumed: bool
 ) -> AlertState:
-    """Return the alert state of a job after it was saved, paused or resumed."""
+    """Return the alert state of a saved, paused or resumed job below `Rule.LATENESS_LASTS`."""
+    alert_state = without_unused_alerts(job, alert_state)
+    if job.spec.late_after_seconds is None:
+        return msgspec.structs.replace(alert_state, since=None, is_late=False)
+    if alert_state.since is None or resumed:
+        return msgspec.structs.replace(alert_state, since=at, is_late=False)
+    return alert_state
+
+
+def without_unused_alerts(job: Job, alert_state: AlertState) -> AlertState:
+    """Remove what does not apply to a job's target, deadline or pause."""
     trouble = {
         place: kind
         for place, kind in alert_state.trouble.items()
         if overlap_scope(job.spec.target, place) == place
     }
     has_deadline = bool(job.spec.must_end_by)
-    alert_state = msgspec.structs.replace(
+    return msgspec.structs.replace(
         alert_state,
+        trouble=trouble,
         trouble_due={
             scope: due for scope, due in alert_state.trouble_due.items() if scope in trouble
         },
@@ -205,11 +213,6 @@ def alert_state_after_job_change(
         missed_deadline=alert_state.missed_deadline if has_deadline else None,
         recorded_until=alert_state.recorded_until if job.spec.heartbeat else None,
     )
-    if job.spec.late_after_seconds is None:
-        return msgspec.structs.replace(alert_state, trouble=trouble, since=None, is_late=False)
-    if alert_state.since is None or resumed:
-        return msgspec.structs.replace(alert_state, trouble=trouble, since=at, is_late=False)
-    return msgspec.structs.replace(alert_state, trouble=trouble)
 
 
 def next_try(at: datetime, tries: int, *, reached: bool) -> datetime:

@@ -16,6 +16,7 @@ from croncord.clock import Clock
 from croncord.clock.changes import wait_at_most
 from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule
+from croncord.domain.notifications.lateness import timer_start
 from croncord.domain.notifications.model import AlertState, Channel, Delivery
 from croncord.domain.notifications.routing import (
     LONGEST_DELAY_SECONDS,
@@ -91,12 +92,12 @@ def _late_jobs(
     """Return the IDs of the jobs that need a `late` alert."""
     found = []
     for job_id, alert_state in state.watches.items():
-        if alert_state.since is None:
+        if (start := timer_start(alert_state)) is None:
             continue
         job = state.jobs.get(job_id)
         if job is None or not is_overdue(job, alert_state, now):
             continue
-        if expectations.is_late(state, job, alert_state.since, now) and not must_wait(job_id):
+        if expectations.is_late(state, job, start, now) and not must_wait(job_id):
             found.append(job_id)
     return found
 

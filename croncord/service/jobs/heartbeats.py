@@ -15,8 +15,11 @@ _log = logging.getLogger(__name__)
 
 
 def next_ping(state: ClusterState, job: Job) -> ExpectedPing | None:
-    if not job.spec.heartbeat:
-        return None
+    return None if job.spec.paused else owed_ping(state, job)
+
+
+def owed_ping(state: ClusterState, job: Job) -> ExpectedPing | None:
+    """Like `next_ping`, but also for a job that was late before its current pause."""
     try:
         return expected_ping(job, state.watches.get(job.id), state.calendars)
     except ScheduleError as error:  # a time zone that only other nodes know

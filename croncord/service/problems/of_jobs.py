@@ -19,7 +19,7 @@ from croncord.domain.notifications.routing import (
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.status import status
-from croncord.service.jobs.heartbeats import next_ping
+from croncord.service.jobs.heartbeats import owed_ping
 from croncord.service.problems.problem import Problem
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.open_alerts import overdue_run
@@ -112,7 +112,7 @@ def late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     summary = f"is late: no successful run for more than {limit}"
     if job.spec.has_ping_schedule:
         summary = "is late: an expected success ping has not arrived"
-        if (ping := next_ping(state, job)) and ping.late_at <= now:
+        if (ping := owed_ping(state, job)) and ping.late_at <= now:
             since = ping.late_at
     return msgspec.structs.replace(_of_job(state, job, "late", "late", summary), since=since)
 

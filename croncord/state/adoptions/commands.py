@@ -11,12 +11,13 @@ from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import HANDOVER
 from croncord.domain.runs.record import Run
 from croncord.state.adoptions.alerts import notify_adoption
-from croncord.state.adoptions.table import ADOPTIONS, Adoption
+from croncord.state.adoptions.table import ADOPTIONS, Adoption, is_left_to_host
 from croncord.state.audit import job_audit
 from croncord.state.business_days import calendar_revision
 from croncord.state.command import AuditText, Command, Part
 from croncord.state.deleted_jobs import job_event
 from croncord.state.jobs import PauseJob
+from croncord.state.notifications.alerts import end_lateness
 from croncord.state.plans.batch import JobBatch, apply_batch
 from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
 from croncord.state.state import ClusterState, Outcome, StepReport, refuse
@@ -101,6 +102,7 @@ def _apply_changes(
     rows: list[Run] = []
     reports = []
     for change in changes:
+        was_left = is_left_to_host(state, change.adoption.key)
         old = table.pop(change.adoption.key, None)
         new = replace(change.adoption, step=change.adoption.step + 1)
         was_stopped = old is not None and old.is_stopped
@@ -115,6 +117,8 @@ def _apply_changes(
             new = replace(new, alert="")
         else:
             table[new.key] = new
+        if not was_left and is_left_to_host(state, new.key):
+            end_lateness(state, new.key, command.at)
         notify_adoption(state, old, new, command.at)
         if old is None or (old.phase, old.has_conflict) != (new.phase, new.has_conflict):
             reports.append(_report(state, new))

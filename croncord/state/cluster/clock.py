@@ -13,6 +13,7 @@ import msgspec
 from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import AHEAD, Instant, Job, ScheduleState, SetBack, script_sha256
+from croncord.domain.notifications.lateness import rewound, timer_of, timer_start
 from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
@@ -40,7 +41,8 @@ def is_ahead(job: Job, at: datetime) -> bool:
 
 def has_future_timers(state: ClusterState, at: datetime) -> bool:
     """Check whether a run, an alert timer or a time zone update counts from a time in the future."""
-    since = [alert_state.since for alert_state in state.watches.values()]
+    since = [timer_start(it) for it in state.watches.values()]
+    since += (timer_of(it).paused_at for it in state.watches.values())
     since += (it.until for it in REPLACED_RULES.of(state).values())
     return any(_counted_from(run) > at + AHEAD for run in state.open_runs.values()) or any(
         instant is not None and instant > at + AHEAD for instant in since
@@ -106,18 +108,18 @@ class RescheduleJobs(
 def _rewind_alert_timers(state: ClusterState, at: datetime) -> None:
     """Let the alert timers that count from a future time count from `at`."""
     for job_id, alert_state in [*state.watches.items()]:
-        rewound = msgspec.structs.replace(
-            alert_state,
-            since=alert_state.since and min(alert_state.since, at),
+        changed = msgspec.structs.replace(
+            rewound(alert_state, at),
             recorded_until=alert_state.recorded_until and min(alert_state.recorded_until, at),
         )
-        if alert_state.since and alert_state.since > at and state.has(Rule.RESUMED_TIMERS):
-            # The timer continues from `true_since` if the clock returns. After two steps back in
+        start = timer_start(alert_state)
+        if start and start > at and state.has(Rule.RESUMED_TIMERS):
+            # The timer continues from `true_start` if the clock returns. After two steps back in
             # a row, as from 12:00 to 11:00 to 10:00, that is still its start before the first.
-            before, after = alert_state.set_back or (alert_state.since, alert_state.since)
-            true_since = before if after == alert_state.since else alert_state.since
-            rewound = msgspec.structs.replace(rewound, set_back=(true_since, at))
-        store_alert_state(state, job_id, alert_state, rewound)
+            before, after = alert_state.set_back or (start, start)
+            true_start = before if after == start else start
+            changed = msgspec.structs.replace(changed, set_back=(true_start, at))
+        store_alert_state(state, job_id, alert_state, changed)
 
 
 def _restart_timers(run: Run, at: datetime) -> Run:

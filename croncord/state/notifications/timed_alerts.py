@@ -10,6 +10,7 @@ import msgspec
 from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import with_alert
+from croncord.domain.notifications.lateness import after_clock_return
 from croncord.domain.notifications.model import AlertState, Notification, Unmet
 from croncord.domain.notifications.routing import (
     is_overdue,
@@ -26,6 +27,7 @@ from croncord.state.command import LeaderCommand, Part
 from croncord.state.delegations.alerts import release
 from croncord.state.notifications.alerts import (
     DETAIL_CHARACTERS,
+    late_notification,
     run_notification,
     store_alert_state,
 )
@@ -117,7 +119,7 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         job, alert_state = state.jobs.get(job_id), state.watches.get(job_id)
         if job is None or alert_state is None or not is_overdue(job, alert_state, self.at):
             return False
-        if resumed := _resumed_timer(alert_state, self.at):
+        if resumed := after_clock_return(alert_state, self.at):
             store_alert_state(state, job_id, alert_state, resumed)
             return False
         notify_overdue(state, job, self.at, None)
@@ -160,19 +162,6 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         return (found.run_id for found in self.unusual)
 
 
-def _resumed_timer(alert_state: AlertState, at: datetime) -> AlertState | None:
-    """Correct a timer that counts from a clock in the past, if the clock has returned since."""
-    if alert_state.set_back is None or alert_state.since is None:
-        return None
-    before, after = alert_state.set_back
-    if not alert_state.since < before <= at:
-        return None
-    has_succeeded_since = alert_state.since != after
-    # The true time of a success by the wrong clock is unknown, so the timer then starts now.
-    true_since = at if has_succeeded_since else before
-    return msgspec.structs.replace(alert_state, since=true_since, set_back=None)
-
-
 def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:
     """Record an anomaly on a run and notify the subscribers of `too_long`, once per run."""
     run = state.run(found.run_id)
@@ -205,15 +194,7 @@ def overdue_notification(
     state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
 ) -> Notification:
     if run is None:
-        alert_state = state.watches.get(job.id, AlertState())
-        return Notification(
-            kind="late",
-            at=at,
-            job_id=job.id,
-            job=job.name,
-            failures=job.failures,
-            since=alert_state.since,
-        )
+        return late_notification(state, job, at)
     notification = run_notification(run, job, at, kind="too_long")
     if deadline is None:
         return notification

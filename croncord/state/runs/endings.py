@@ -19,7 +19,7 @@ from croncord.state.failures.auto_pause import count_result
 from croncord.state.failures.recording import record_group, record_run
 from croncord.state.groups.group import restart_canaries
 from croncord.state.groups.results import Ending, close_member
-from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
+from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished, pause_timer
 from croncord.state.notifications.delay_alert import record_delay
 from croncord.state.notifications.output import notify_output
 from croncord.state.quiet.table import clear_pause_details
@@ -276,5 +276,6 @@ def _count_failures(
         return []
     job = set_paused(state, job, command, paused=True, by=AUTO_PAUSE_ACTOR)
     state.put_job(job)
+    pause_timer(state, job, command.at)
     update_next_due(state, job, command.at)
     return _skipped(state.in_order(_follow_pause(state, job, command)), Reason.PAUSED, command)

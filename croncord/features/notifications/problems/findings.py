@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
@@ -23,6 +24,7 @@ from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
 from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import notified_job
+from croncord.state.adoptions.table import is_left_to_host
 from croncord.state.failures.giving_up import was_given_up
 from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
@@ -164,7 +166,9 @@ class Findings:
             summary = ended
         elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
             summary = "is stable again" if row.heard == "unstable" else "recovered"
-        elif kind == "late" and job.spec.paused:
+        elif kind == "late" and is_left_to_host(state, job.id) and job.spec.paused:
+            summary = "was released to its host while it was late"
+        elif kind == "late" and job.spec.paused and not state.has(Rule.LATENESS_LASTS):
             summary = "was paused while it was late"
         else:
             summary = KINDS[kind].ended

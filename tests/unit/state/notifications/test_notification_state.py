@@ -156,7 +156,7 @@ def test_a_pause_stops_the_clock_of_the_dead_mans_switch():
     for seconds, paused in ((30, True), (300, False)):
         cluster.now = at(seconds)
         cluster.do(PauseJob(at=cluster.now, job_id=job.id, paused=paused))
-    cluster.now = at(359)
+    cluster.now = at(329)
     cluster.do(RaiseAlarms(at=cluster.now, term=cluster.term, late=(job.id,)))
     assert told(cluster) == []
 

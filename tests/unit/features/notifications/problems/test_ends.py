@@ -246,8 +246,13 @@ async def test_a_recovery_counts_the_time_before_an_upgrade(cluster, is_late):
     assert (recovery.kind, recovery.since) == ("recovery", began)
 
 
-@pytest.mark.parametrize("edit", [{"paused": True}, {"expect_within_seconds": 86400}], ids=repr)
-async def test_a_job_that_is_no_longer_late_ends_its_incident_and_can_be_late_again(cluster, edit):
+@pytest.mark.parametrize(
+    ("level", "edit"), [(6, {"paused": True}), (7, {"expect_within_seconds": 86400})], ids=repr
+)
+async def test_a_job_that_is_no_longer_late_ends_its_incident_and_can_be_late_again(
+    cluster, level, edit
+):
+    cluster.state.level = level
     for fields in ({}, edit, {}):
         cluster.job(**{"expect_within_seconds": 60, **fields})
         await cluster.passes(5)
