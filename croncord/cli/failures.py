@@ -1,6 +1,8 @@
 """`croncord failure`: list open failures by cause, and rerun or acknowledge them."""
 
 import argparse
+import shlex
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -10,10 +12,12 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
+from croncord.client.typed import Reply
 from croncord.domain.reasons import reason_words
 from croncord.errors import ConfigError, NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops
+from croncord.operations.problems import acknowledgment_terms, failures_effect, given_up_work
 
 _Change = Operation[Any, ops.FailureReport]
 _NONE = "No failures match. Acknowledged failures are listed only with --acknowledged."
@@ -45,7 +49,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "acknowledge",
         ops.ACKNOWLEDGE_FAILURES,
         "acknowledged",
-        "acknowledge the failures of a group or a job; a new cause needs attention again",
+        "acknowledge the failures of a group or a job; work that nothing will repeat is given up",
     )
     acknowledge.add_argument("--note", metavar="TEXT", help="a note for other users")
     undo = _add_change(
@@ -86,7 +90,6 @@ def _add_change(
 async def _change(
     operation: _Change, done: str, client: Transport, args: argparse.Namespace
 ) -> int:
-    """Return the exit status 1 unless the change succeeded for every selected failure."""
     if not (args.group or args.job or args.run or args.all):
         raise ConfigError(
             "no failures are selected",
@@ -102,17 +105,95 @@ async def _change(
     if "acknowledged" in args:
         body["acknowledged"] = args.acknowledged
     reply = await client.call(operation, operation.input(body=body))
+    if not reply.value.results:
+        reply = await _try_others(operation, client, args)
+    status = finish_report(args, reply, done)
+    if operation is ops.ACKNOWLEDGE_FAILURES and not args.json:
+        _print_effect(reply)
+    return status
+
+
+async def _try_others(
+    operation: _Change, client: Transport, args: argparse.Namespace
+) -> Reply[ops.FailureReport]:
+    """Rerun the acknowledged failures of a named job or run, or raise why nothing matched."""
+    wanted_acknowledged = operation is ops.UNACKNOWLEDGE_FAILURES or vars(args).get("acknowledged")
+    query = ops.FailuresQuery(
+        group=args.group or "",
+        job=args.job or "",
+        tag=tuple(args.tag or ()),
+        acknowledged=not wanted_acknowledged,
+    )
+    others = [it for it in await find_failures(client, query) if args.run in (None, it.run)]
+    is_named = args.run or (args.job and not any(it.is_given_up for it in others))
+    if not (others and is_named and query.acknowledged and operation is ops.RERUN_FAILURES):
+        raise _no_match(operation, others, args)
+    body = ops.FailureRerunBody(
+        group=query.group, job=query.job, run=args.run or "", tags=query.tag, acknowledged=True
+    )
+    return await client.call(ops.RERUN_FAILURES, ops.FailureRerun(body=body))
+
+
+def _no_match(
+    operation: _Change, others: Sequence[ops.FailureView], args: argparse.Namespace
+) -> NotFound:
+    """`others` match the selection, apart from whether they are acknowledged."""
+    if not others:
+        hint = "`croncord problem list` shows what is open now."
+        if args.group:
+            hint += " To select a job, use --job NAME."
+        return NotFound("no open failure matches", hint=hint)
+    first, name = others[0], shlex.quote(others[0].job)
+    subject = (
+        f"the failure of {first.job} is" if len(others) == 1 else f"{len(others)} failures are"
+    )
+    if not first.acknowledged_at:
+        hint = f"To acknowledge the job, run `croncord problem ack {name}`."
+        if operation is ops.RERUN_FAILURES:
+            hint = "Omit --acknowledged."
+        return NotFound(f"{subject} open, but not acknowledged", hint=hint)
+    hint = f"To repeat the work, run `croncord problem rerun {name}`."
+    if operation is ops.RERUN_FAILURES:
+        hint = "To repeat the work anyway, add --acknowledged."
+    how = "given up" if all(it.is_given_up for it in others) else "acknowledged"
+    return NotFound(f"{subject} already {how}", hint=hint)
+
+
+async def find_failures(client: Transport, query: ops.FailuresQuery) -> list[ops.FailureView]:
+    pages = client.call_pages(ops.LIST_FAILURES, query)
+    return [it async for page in pages for it in page.value.items]
+
+
+async def rerun_selection(client: Transport, body: ops.FailureRerunBody) -> ops.FailureReport:
+    return (await client.call(ops.RERUN_FAILURES, ops.FailureRerun(body=body))).value
+
+
+def finish_report(args: argparse.Namespace, reply: Reply[ops.FailureReport], done: str) -> int:
+    """Print it, and return the exit status 1 unless the change succeeded for every failure."""
     report = reply.value
-    if not report.results:
-        raise NotFound(
-            "no open failure matches",
-            hint="It may be fixed, or this may be done already. Check with `croncord failure list`, with and without --acknowledged."
-            + (" To select a job, use --job NAME." if args.group else ""),
-        )
     print_reply(args, reply, partial(_print_report, done))
     if report.remaining:
         note(f"{fmt.plural(report.remaining, 'failure')} not processed yet. Repeat the command.")
     return int(bool(report.remaining) or any(it.error for it in report.results))
+
+
+def _print_effect(reply: Reply[ops.FailureReport]) -> None:
+    done = [it for it in reply.value.results if not it.error]
+    # Release 0.6.0 lacks the field, and keeps no acknowledged failure listed.
+    if not done or "is_given_up" not in reply.json["results"][0]:
+        return
+    given_up = given_up_work(done)
+    echo(fmt.printable(failures_effect(given_up, len(done) - len(given_up))))
+    if jobs := {it.job for it in done if it.is_given_up}:
+        echo(fmt.printable(undo_advice(jobs.pop() if len(jobs) == 1 else "JOB")))
+
+
+def undo_advice(job: str) -> str:
+    name = shlex.quote(job)
+    return (
+        f"To undo that, run `croncord problem unack {name}`. "
+        f"To only silence it, run `croncord problem ack {name} --for 7d`."
+    )
 
 
 def _print_groups(found: ops.FailureGroupPage) -> None:
@@ -141,12 +222,18 @@ def _print_failures(found: ops.FailurePage) -> None:
             Column("ACKNOWLEDGED BY", lambda it: fmt.cell(it.acknowledged_by)),
             Column("AT", lambda it: fmt.relative(it.acknowledged_at, datetime.now(UTC))),
         ]
+    if any(map(_terms, found.items)):
+        columns.append(Column("TERMS", lambda it: fmt.cell(_terms(it)), wraps=True))
     if any(it.note for it in found.items):
         columns.append(Column("NOTE", lambda it: fmt.cell(it.note), wraps=True))
     print_table(columns, found.items, _NONE)
     for it in found.items:
         if it.cannot_rerun:
             note(f"{_job(it)}: {fmt.cell(it.cannot_rerun)}")
+
+
+def _terms(failure: ops.FailureView) -> str:
+    return acknowledgment_terms(failure, lambda at: fmt.absolute(at, datetime.now(UTC)))
 
 
 def _cause(failure: ops.FailureView) -> str:

@@ -47,9 +47,7 @@ NOUNS: Nouns = {
     "failure": Noun(
         "croncord.cli.failures", "list open failures by cause; rerun or acknowledge them"
     ),
-    "problem": Noun(
-        "croncord.cli.problems", "list and acknowledge everything that needs attention"
-    ),
+    "problem": Noun("croncord.cli.problems", "list, acknowledge and rerun what needs attention"),
     "schedule": Noun("croncord.cli.schedule", "preview the run times of a cron expression"),
     "node": Noun("croncord.cli.cluster.nodes", "list, drain and remove nodes"),
     "cluster": Noun(
@@ -70,7 +68,7 @@ NOUNS: Nouns = {
 }
 
 _SECTIONS = {
-    "basic commands": ("job", "run", "problem", "failure", "node", "doctor"),
+    "basic commands": ("job", "run", "problem", "node", "doctor"),
     "getting started": ("demo", "discover", "crontab", "import", "completion"),
     "more job commands": ("schedule", "notification", "secret", "workflow", "calendar", "webhook"),
     "cluster commands": ("cluster", "join", "service", "serve"),

@@ -1,4 +1,4 @@
-"""The options `--for`, `--until` and `--note` of pauses and mutes."""
+"""The options `--for`, `--until` and `--note` of pauses, mutes and acknowledgments."""
 
 import argparse
 
@@ -40,11 +40,15 @@ async def quiet_body(client: Transport, args: argparse.Namespace) -> QuietBody:
     """Return the options. Raises Conflict if an older node could ignore them."""
     body = QuietBody(for_seconds=args.for_seconds, until=args.until or "", note=args.note or "")
     if body != INDEFINITELY:
-        cluster = (await client.call(GET_CLUSTER, GET_CLUSTER.input())).value
-        if not Rule.TIMED_PAUSES.applies_at(cluster.level.agreed):
-            raise Conflict(
-                f"--for, --until and --note need cluster feature level {Rule.TIMED_PAUSES.level}, "
-                "so nothing was changed",
-                hint="Finish upgrading the cluster, or omit these options.",
-            )
+        await require_rule(client, Rule.TIMED_PAUSES, "--for, --until and --note")
     return body
+
+
+async def require_rule(client: Transport, rule: Rule, options: str) -> None:
+    """Raise Conflict if the cluster's feature level is too low for these options."""
+    cluster = (await client.call(GET_CLUSTER, GET_CLUSTER.input())).value
+    if not rule.applies_at(cluster.level.agreed):
+        raise Conflict(
+            f"{options} need cluster feature level {rule.level}, so nothing was changed",
+            hint="Finish upgrading the cluster, or omit these options.",
+        )

@@ -210,9 +210,7 @@ def _other_event_lines(notification: Notification, zone: tzinfo) -> list[str]:
     if notification.kind == "missed" and notification.reason == "no_quorum":
         lines.append(CATCH_UP_ADVICE)
     if notification.kind == "missed" and notification.reason == "dependency_failed":
-        lines.append(
-            f"To start it, run: croncord failure rerun --job {shlex.quote(notification.job)}"
-        )
+        lines.append(f"To start it, run: croncord problem rerun {shlex.quote(notification.job)}")
     if notification.kind == "delayed":
         lines.append("Run `croncord doctor` for advice.")
     if notification.kind == "approval":

@@ -48,6 +48,10 @@ _REPEATED: Final = {
     "repeated": "This call started nothing. The result is the run that you started earlier with "
     "this key. To start another run, use a new key."
 }
+_PROBLEM_ROW: Final = (
+    "kind name summary since run_id muted notification "
+    "acknowledged_by acknowledged_until any_error is_given_up note"
+)
 _JOB_ROW: Final = "name state problems paused schedule timezone tags next_run next_ping last_run"
 _RUN_ROW: Final = "id job state reason trigger nominal_time node attempt exit_code duration_ms"
 
@@ -116,11 +120,7 @@ async def list_problems(call: Call[args.ListFailures]) -> Json:
     )
     if not page.items:
         await _require_jobs(call, call.input.job, call.input.tag)
-    problems = [
-        pick(it, "kind name summary since run_id muted acknowledged_by note")
-        | {"untrusted_detail": it.detail}
-        for it in page.items
-    ]
+    problems = [pick(it, _PROBLEM_ROW) | {"untrusted_detail": it.detail} for it in page.items]
     return {"problems": Page(problems), **pick(page, "total next_cursor")}
 
 

@@ -324,7 +324,7 @@ class JobWarnings:
         if ended and any(it.run.id in ended for it in self._state.failures.of_job(old.id)):
             yield (
                 "An edit has ended runs that a pause held. To repeat them with the new definition, "
-                f"run `croncord failure rerun --job {shlex.quote(old.name)}`."
+                f"run `croncord problem rerun {shlex.quote(old.name)}`."
             )
 
     def _first_steps(self, name: str) -> frozenset[str]:

@@ -55,10 +55,10 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
         alerting or failures,
         key=lambda it: (status(it.run).job == "failure", not it.silence, it.failed_at, it.run.id),
     )
-    option = " --acknowledged" if shown.acknowledgment else ""
+    command = "job why" if job.spec.heartbeat else "problem rerun"
     return msgspec.structs.replace(
         _of_job(state, job, "failure", "failure", describe_failures(failures)),
-        advice=f"croncord failure list --job {shlex.quote(job.name)}{option}",
+        advice=f"croncord {command} {shlex.quote(job.name)}",
         label="No result" if all(it.run.state == "lost" for it in failures) else "",
         run_id=shown.run.id,
         since=min(it.since for it in failures),

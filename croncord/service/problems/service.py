@@ -1,29 +1,38 @@
 """Listing and acknowledging open problems."""
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 from functools import partial
 from heapq import nsmallest
 from operator import attrgetter
+from typing import Any
+
+from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.result import Acknowledgment
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import problems as ops
-from croncord.operations.failures import FailureChange, FailureSelection
+from croncord.operations.failures import FailureChange, FailureReport, FailureSelection
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import tags_of
 from croncord.service.filters import values_of
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
+from croncord.service.jobs.pauses import end_time
 from croncord.service.lookup import find_job
 from croncord.service.paging import Position, page_in_order
 from croncord.service.problems.index import GROUPS, Problems
 from croncord.service.problems.kinds import KINDS, label_of
+from croncord.service.problems.notified import NotificationStatus
 from croncord.service.problems.problem import Problem
 from croncord.service.problems.summary import count
 from croncord.service.runs.failure_actions import FailureActions
+from croncord.state.failures.giving_up import is_given_up, would_give_up
+from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.notifications.reports import AcknowledgeProblem
 from croncord.text.format import plural
@@ -60,48 +69,130 @@ class ProblemService:
         self, caller: Caller, found: Problems, limit: int, cursor: str = ""
     ) -> ops.OpenProblemPage:
         shown, following = page_in_order(partial(_after, found, limit), limit=limit, cursor=cursor)
-        items = [await self._view(caller, it) async for it in paced(shown)]
+        status = NotificationStatus(self._state_client.state, caller)
+        items = [await self._view(caller, it, status) async for it in paced(shown)]
         return ops.OpenProblemPage(items=items, next_cursor=following, total=count(found))
 
-    async def _view(self, caller: Caller, problem: Problem) -> ops.OpenProblem:
+    async def _view(
+        self, caller: Caller, problem: Problem, status: NotificationStatus
+    ) -> ops.OpenProblem:
         state, known = self._state_client.state, problem.acknowledgment
         job, tags = state.jobs.get(problem.job_id), tags_of(state, problem.job_id)
         is_allowed = caller.may_job("run", tags) if problem.job_id else caller.may("operator")
         rule = Rule.JOB_RESULTS if problem.kind == "failure" else Rule.PROBLEM_REPORTS
-        detail = problem.detail
-        if job is not None and problem.kind == "failure":
-            detail = await self._failures.error_text(caller, job, problem.run_id)
-        return ops.OpenProblem.of(
+        notified = status.of(problem)
+        view = ops.OpenProblem.of(
             problem,
-            detail=detail,
             label=label_of(problem),
             occurrence=_occurrence(problem),
             muted=job is not None and is_muted(state, job),
             may_acknowledge=is_allowed and state.has(rule),
             acknowledged_by=known.by if known else None,
             acknowledged_at=iso_or_none(known.at if known else None),
+            acknowledged_until=iso_or_none(known.until if known else None),
+            any_error=isinstance(known, Acknowledgment) and known.any_error,
             note=known.note if known else "",
+            is_given_up=False,
+            gives_up=False,
+            may_rerun=False,
+            is_notified=notified.is_notified,
+            notification=notified.text,
+        )
+        if job is None or problem.kind != "failure":
+            return view
+        now = self._state_client.now()
+        failures = still_failing(state, job, now)
+        kept = [it for it in failures if not is_given_up(state, it, now)]
+        return replace(
+            view,
+            is_given_up=bool(failures) and not kept,
+            gives_up=any(would_give_up(state, it, now) for it in kept),
+            may_rerun=is_allowed and not job.spec.heartbeat,
+            detail=await self._failures.error_text(caller, job, problem.run_id),
         )
 
     @implements(ops.ACKNOWLEDGE_PROBLEMS)
     async def acknowledge(
         self, caller: Caller, given: ops.AcknowledgeProblems
     ) -> ops.ChangedProblems:
-        return await self._change(caller, given.body, given.body.note, undo=False)
+        body, now, changed = given.body, self._state_client.now(), []
+        for it in await self._select(caller, body):
+            job = self._state_client.state.jobs.get(it.job_id)
+            until = end_time(body.quiet, job.spec.timezone if job else "UTC", now)
+            change = self._acknowledge_failures if it.kind == "failure" else self._acknowledge_other
+            changed.append(await change(caller, it, body, until))
+        return _changed(changed)
+
+    async def _acknowledge_failures(
+        self,
+        caller: Caller,
+        it: Problem,
+        body: ops.ProblemAcknowledgmentBody,
+        until: datetime | None,
+    ) -> ops.ChangedProblem | None:
+        report = await self._actions.acknowledge_job(
+            caller, it.job_id, note=body.note, until=until, any_error=body.any_error
+        )
+        _require_complete(report, it.name)
+        if not report.results:
+            return None
+        return ops.ChangedProblem(
+            key=it.key,
+            name=it.name,
+            until=iso_or_none(until),
+            any_error=body.any_error,
+            failures=len(report.results),
+            given_up=ops.given_up_work(report.results),
+        )
+
+    async def _acknowledge_other(
+        self,
+        caller: Caller,
+        it: Problem,
+        body: ops.ProblemAcknowledgmentBody,
+        until: datetime | None,
+    ) -> ops.ChangedProblem | None:
+        known = it.acknowledgment
+        note = body.note or (known.note if known else "")
+        if known and (known.until, known.note) == (until, note):
+            return None
+        await self._propose(caller, it, note=note, until=until)
+        return ops.ChangedProblem(key=it.key, name=it.name, until=iso_or_none(until))
 
     @implements(ops.UNACKNOWLEDGE_PROBLEMS)
     async def unacknowledge(
         self, caller: Caller, given: ops.UnacknowledgeProblems
     ) -> ops.ChangedProblems:
-        return await self._change(caller, given.body, "", undo=True)
+        selected, changed = await self._select(caller, given.body), []
+        jobs = {it.job_id: it.name for it in selected if it.kind == "failure"}
+        for job_id, name in (jobs or self._job_with_given_up_work(caller, given.body)).items():
+            change = FailureChange(body=FailureSelection(job=job_id))
+            report = await self._actions.unacknowledge(caller, change)
+            _require_complete(report, name)
+            if report.results:
+                changed.append(ops.ChangedProblem(key=f"failure/{job_id}", name=name))
+        for it in selected:
+            if it.kind != "failure" and it.acknowledgment:
+                await self._propose(caller, it, undo=True)
+                changed.append(ops.ChangedProblem(key=it.key, name=it.name))
+        return _changed(changed)
 
-    async def _change(
-        self, caller: Caller, wanted: ops.ProblemSelection, note: str, *, undo: bool
-    ) -> ops.ChangedProblems:
+    def _job_with_given_up_work(
+        self, caller: Caller, wanted: ops.ProblemSelection
+    ) -> dict[str, str]:
+        """Return the name by ID of a selected job, whose failures may have left the list."""
+        ref = wanted.job or wanted.key.removeprefix("failure/")
+        job = find_job(self._state_client.state, caller, ref, missing_ok=True)
+        if job is None or wanted.occurrence or wanted.key not in ("", f"failure/{job.id}"):
+            return {}
+        return {job.id: job.name}
+
+    async def _select(self, caller: Caller, wanted: ops.ProblemSelection) -> Sequence[Problem]:
+        """Return the listed problems. Raises Forbidden unless the caller may change them all."""
         caller.require_some_job("run")
         if not (wanted.key or wanted.job):
             raise Invalid([FieldError("key", "is required unless you specify a job")])
-        found = await self.find(caller, ops.ProblemsQuery(job=wanted.job, acknowledged=undo))
+        found = await self.find(caller, ops.ProblemsQuery(job=wanted.job))
         if wanted.job:
             find_job(self._state_client.state, caller, wanted.job, "run")
         selected = [
@@ -115,11 +206,9 @@ class ProblemService:
                 caller.require_job("run", tags_of(self._state_client.state, it.job_id))
             else:
                 caller.require("operator")
-            change = self._change_failures if it.kind == "failure" else self._change_other
-            await change(caller, it, note, undo=undo)
-        return ops.ChangedProblems(keys=[it.key for it in selected])
+        return selected
 
-    async def _change_other(self, caller: Caller, it: Problem, note: str, *, undo: bool) -> None:
+    async def _propose(self, caller: Caller, it: Problem, **terms: Any) -> None:
         # A repeated request selects other problems, so its commands must not reuse IDs.
         with handling_repetition():
             await self._state_client.propose(
@@ -129,24 +218,25 @@ class ProblemService:
                     key=it.key,
                     occurrence=it.occurrence,
                     job_id=it.job_id,
-                    note=note,
-                    undo=undo,
+                    **terms,
                 )
             )
 
-    async def _change_failures(self, caller: Caller, it: Problem, note: str, *, undo: bool) -> None:
-        change = self._actions.unacknowledge if undo else self._actions.acknowledge
-        report = await change(
-            caller, FailureChange(body=FailureSelection(job=it.job_id, note=note))
+
+def _changed(problems: Iterable[ops.ChangedProblem | None]) -> ops.ChangedProblems:
+    changed = [it for it in problems if it]
+    return ops.ChangedProblems(keys=[it.key for it in changed], problems=changed)
+
+
+def _require_complete(report: FailureReport, name: str) -> None:
+    errors = [result.error for result in report.results if result.error]
+    if left := report.remaining + len(errors):
+        given_up = ops.given_up_work(report.results)
+        effect = f"{ops.failures_effect(given_up, 0)} " if given_up else ""
+        raise Conflict(
+            ": ".join((f"could not change {plural(left, 'failure')} of {name}", *errors[:1])),
+            hint=f"{effect}Repeat the request.",
         )
-        errors = [result.error for result in report.results if result.error]
-        if left := report.remaining + len(errors):
-            raise Conflict(
-                ": ".join(
-                    (f"could not change {plural(left, 'failure')} of {it.name}", *errors[:1])
-                ),
-                hint="Repeat the request.",
-            )
 
 
 def _after(

@@ -392,7 +392,7 @@ class RunService:
         if run.is_unreported:
             raise Conflict(
                 f"only {run.delegated_to} can report the result of this run",
-                hint="Reconnect the node, or acknowledge the failure with `croncord failure acknowledge`.",
+                hint="Reconnect the node, or acknowledge the failure with `croncord problem ack JOB`.",
             )
         if run.state is not RunState.LOST or run.node is None:
             raise Conflict(

@@ -10,12 +10,14 @@ from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import Conflict, NotFound
-from croncord.operations.failures import FailureGroup
+from croncord.operations.failures import FailureGroup, FailureView
 from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
+from croncord.service.problems.notified import NotificationStatus, Notified
 from croncord.service.runs.views import run_view
 from croncord.service.services import Services
+from croncord.state.failures.reading import is_failing
 
 
 class Workflow(NamedTuple):
@@ -39,6 +41,7 @@ class Attention(NamedTuple):
     may_acknowledge: bool
     retry_from: str
     """For a single failure, the ID of its last try, which a user may have killed."""
+    notification: str
 
 
 async def attention(
@@ -46,6 +49,8 @@ async def attention(
 ) -> list[Attention]:
     state, rows = services.replica.state, []
     outcomes: dict[str, WorkflowOutcome] = {}
+    status = NotificationStatus(state, caller)
+    await services.state_client.problem_index.refresh()
     async for group in paced(groups):
         steps = (
             _run(services, caller, it.run)
@@ -60,8 +65,34 @@ async def attention(
             with suppress(Conflict):  # the button then explains why it cannot be retried
                 retry_from = services.reruns.last_try(run.id).id
         may_acknowledge = group.may_change and state.has(Rule.JOB_RESULTS)
-        rows.append(Attention(group, run, workflow, may_acknowledge, retry_from))
+        notification = _notification(services, status, group)
+        rows.append(Attention(group, run, workflow, may_acknowledge, retry_from, notification))
     return rows
+
+
+def _notification(services: Services, status: NotificationStatus, group: FailureGroup) -> str:
+    """Say whether anyone was notified of the group's newest failures. Bad news comes first."""
+    found = [it for view in group.failures if (it := _notified(services, status, view))]
+    if not found:
+        return ""
+    worst = min(found, key=lambda it: (False, None, True).index(it.is_notified))
+    same, checked = found.count(worst), len(group.failures)
+    if same == group.runs:
+        return worst.text
+    if group.runs == checked:
+        return f"{worst.text} ({same} of {checked} failures)"
+    share = "" if same == checked else f"{same} of "
+    return f"{worst.text} ({share}the newest {checked} failures)"
+
+
+def _notified(services: Services, status: NotificationStatus, view: FailureView) -> Notified | None:
+    """Return None for a failure that has left the list of problems."""
+    state, problems = services.replica.state, services.state_client.problem_index
+    problem = next((it for it in problems.of_job(view.job_id) if it.kind == "failure"), None)
+    failure = state.failures.of_run(view.run)
+    if problem is None or failure is None or not is_failing(state, failure, services.clock.now()):
+        return None
+    return status.of_failure(problem, failure)
 
 
 def _run(services: Services, caller: Caller, run_id: str) -> RunView | None:

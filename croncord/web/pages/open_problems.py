@@ -1,5 +1,8 @@
 """The list of all open problems, and the forms that acknowledge them."""
 
+from functools import partial
+from typing import Any
+
 import msgspec
 from aiohttp import web
 
@@ -8,8 +11,11 @@ from croncord.operations import problems as ops
 from croncord.service.filters import values_of
 from croncord.service.problems.service import ProblemService
 from croncord.web import auth
+from croncord.web.format import stamp
 from croncord.web.forms import Form, form_of
+from croncord.web.pages.failures import UNDO_GIVING_UP
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.jobs.quiet import read_quiet
 from croncord.web.pages.paging import shown
 from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.query import local_path
@@ -44,24 +50,43 @@ class OpenProblemPages:
         return await self._frame.page(request, "open_problems.html", context)
 
     async def acknowledge(self, request: web.Request) -> web.Response:
-        form = await form_of(request)
-        body = read_fields(ops.ProblemAcknowledgmentBody, _fields(form))
+        form, zone = await form_of(request), self._frame.choices(request).zone
+        terms = {**msgspec.structs.asdict(read_quiet(form)), "any_error": "any_error" in form}
+        body = read_fields(ops.ProblemAcknowledgmentBody, _fields(form) | terms)
         done = await self._problems.acknowledge(
             auth.caller(request), ops.AcknowledgeProblems(body=body)
         )
-        return _back(form, done, "Problem acknowledged.")
+        message = f"Acknowledged {done.names}. {done.effect(partial(stamp, zone=zone))}"
+        if any(it.given_up for it in done.problems):
+            message += f" {UNDO_GIVING_UP}"
+        return await self._back(request, body, done, message)
 
     async def unacknowledge(self, request: web.Request) -> web.Response:
-        form = await form_of(request)
-        given = ops.UnacknowledgeProblems(body=read_fields(ops.ProblemSelection, _fields(form)))
-        done = await self._problems.unacknowledge(auth.caller(request), given)
-        return _back(form, done, "Acknowledgment removed.")
+        body = read_fields(ops.ProblemSelection, _fields(await form_of(request)))
+        done = await self._problems.unacknowledge(
+            auth.caller(request), ops.UnacknowledgeProblems(body=body)
+        )
+        return await self._back(request, body, done, "Acknowledgment removed.")
+
+    async def _back(
+        self,
+        request: web.Request,
+        wanted: ops.ProblemSelection,
+        done: ops.ChangedProblems,
+        message: str,
+    ) -> web.Response:
+        if not done.keys:
+            message = f"Nothing was done, because {await self._why_unchanged(request, wanted)}."
+        return see_other(local_path(str((await form_of(request)).get("next", ""))), message)
+
+    async def _why_unchanged(self, request: web.Request, wanted: ops.ProblemSelection) -> str:
+        found = await self._problems.find(auth.caller(request), ops.ProblemsQuery())
+        it = next((it for group in found.values() for it in group if it.key == wanted.key), None)
+        if it is None:
+            return "the problem is no longer listed"
+        known = "is acknowledged" if it.acknowledgment else "needs attention"
+        return f"the page was out of date. Now {it.name} {it.summary}, and {known}"
 
 
-def _fields(form: Form) -> dict[str, str]:
-    return {it: str(form[it]) for it in ("key", "occurrence", "note") if it in form}
-
-
-def _back(form: Form, done: ops.ChangedProblems, message: str) -> web.Response:
-    unchanged = "Nothing was done, because the problem has changed or ended in the meantime."
-    return see_other(local_path(str(form.get("next", ""))), message if done.keys else unchanged)
+def _fields(form: Form) -> dict[str, Any]:
+    return {it: str(form[it]) for it in ("key", "occurrence") if it in form}

@@ -17,16 +17,23 @@ from croncord.web.pages.jobs.detail import go_back
 def read_quiet(form: Form) -> QuietBody:
     """Read the fields of `quiet_fields.html`. Raises Invalid."""
     fields: Json = {"note": str(form.get("note", "")).strip()}
-    if duration := str(form.get("duration", "")).strip():
-        try:
-            fields["for_seconds"] = parse_seconds(duration)
-        except ValueError as error:
-            raise Invalid([FieldError("duration", str(error))]) from None
-        if not 1 <= fields["for_seconds"] <= SECONDS_MAX:
-            raise Invalid([FieldError("duration", "must be between 1 second and 366 days")])
+    fields["for_seconds"] = read_duration(form)
     if until := str(form.get("until", "")):
         fields["until"] = instant_in(until, str(form.get("zone", "UTC")), field="until").isoformat()
     return read_fields(QuietBody, fields)
+
+
+def read_duration(form: Form) -> int | None:
+    """Return the seconds in the field `duration`. Raises Invalid."""
+    if not (duration := str(form.get("duration", "")).strip()):
+        return None
+    try:
+        seconds = parse_seconds(duration)
+    except ValueError as error:
+        raise Invalid([FieldError("duration", str(error))]) from None
+    if not 1 <= seconds <= SECONDS_MAX:
+        raise Invalid([FieldError("duration", "must be between 1 second and 366 days")])
+    return seconds
 
 
 class QuietPages:

@@ -63,7 +63,7 @@ async def test_an_edit_that_has_ended_a_held_run_says_how_to_repeat_it(backend):
     await backend.services.jobs.pause(ADMIN, "report")
     await backend.services.jobs.patch(ADMIN, "report", {"wait_for": []})
     found = await backend.services.get(JobCheck).warnings(ADMIN, JobQuery(job="report"))
-    assert [it for it in found.warnings if "`croncord failure rerun --job report`" in it]
+    assert [it for it in found.warnings if "`croncord problem rerun report`" in it]
 
 
 async def test_a_continued_rollout_still_holds_for_its_dead_canary_and_doctor_says_so(backend):

@@ -34,7 +34,7 @@ async def test_the_skipped_step_alerts_until_it_succeeds(cluster, is_still_runni
     await cluster.report()
     for channel in ("chat", "ops", "pager"):
         assert cluster.heard(channel).count(SKIPPED) == 1
-    assert "croncord failure rerun --job upload" in cluster.last_text("chat")
+    assert "croncord problem rerun upload" in cluster.last_text("chat")
 
     cluster.succeeds(upload)
     await cluster.passes(20)
