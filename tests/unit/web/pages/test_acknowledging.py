@@ -44,11 +44,11 @@ async def test_giving_up_is_announced_before_and_afterward(backend, page_client)
     await backend.ran("nightly", state="failed")
     assert "give up" not in await page_client.text("/")
     assert "until it succeeds" in await submit(page_client, *await form(page_client, "acknowledge"))
-    await fail(backend, "import")
-    for path in ("/", "/problems", "/jobs/import"):
+    await fail(backend, "load")
+    for path in ("/", "/problems", "/jobs/load"):
         assert "Acknowledge and give up" in await page_client.text(path)
     message = await submit(page_client, *await form(page_client, "acknowledge"))
-    assert "Gave up import (WHO=import), because nothing will repeat that work." in message
+    assert "Gave up load (WHO=load), because nothing will repeat that work." in message
     assert ", given up" in await page_client.text("/problems")
 
 
