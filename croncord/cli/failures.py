@@ -192,7 +192,7 @@ def undo_advice(job: str) -> str:
     name = shlex.quote(job)
     return (
         f"To undo that, run `croncord problem unack {name}`. "
-        f"To only silence it, run `croncord problem ack {name} --for 7d`."
+        f"To only silence it, follow that with `croncord problem ack {name} --for 7d`."
     )
 
 

@@ -31,7 +31,8 @@ from croncord.web.query import local_path
 _GROUPS: Final = 10
 _FAILURES: Final = 50
 UNDO_GIVING_UP: Final = (
-    "To undo that, unacknowledge it on the Failures page. To only silence it, set a duration."
+    "To undo that, unacknowledge it on the Failures page. "
+    "To only silence it, then acknowledge it with a duration."
 )
 
 
