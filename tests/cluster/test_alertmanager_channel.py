@@ -100,3 +100,33 @@ def test_alerts_fire_survive_restarts_and_are_resolved(tmp_path):
             node.change("DELETE", "/api/v1/jobs/backup")
             wait_for(lambda: firing() == {}, what="the end of the deleted job's alert")
         assert PASSWORD_IN_URL not in node.log.read_text()
+
+
+def test_an_alert_follows_its_problem(tmp_path):
+    (port,) = free_ports(1)
+    channel = {"kind": "alertmanager", "url": f"http://ada:{PASSWORD_IN_URL}@127.0.0.1:{port}"}
+    job = {"script": "exit 3", "schedule": "@yearly", "pause_after_failures": 1}
+    with (
+        Fleet(tmp_path, 1).running(("-c", RESENDS_OFTEN)) as fleet,
+        alertmanager(tmp_path, port) as firing,
+    ):
+
+        def annotations():
+            return firing().get("CronCordJobFailed", {}).get("annotations", {})
+
+        (node,) = fleet.nodes
+        node.change("PUT", "/api/v1/notifications/channels/ops", channel)
+        node.change("PUT", "/api/v1/notifications/settings", {"channels": ["ops"]})
+        node.change("PUT", "/api/v1/jobs/backup", job | {"schedule": "@every 1s"})
+        wait_for(lambda: "is now paused" in annotations().get("summary", ""), what="the pause")
+        first = firing()["CronCordJobFailed"]
+        node.change("PUT", "/api/v1/jobs/backup", job | {"paused": True})
+        node.post("/api/v1/jobs/backup/resume")
+        wait_for(lambda: "paused" not in str(annotations()), what="the end of the pause")
+        node.post("/api/v1/problems:acknowledge", {"job": "backup", "note": "new disk on Monday"})
+        said = wait_for(lambda: annotations().get("acknowledged"), what="the acknowledgment")
+        assert said.endswith(": new disk on Monday")
+        last = firing()["CronCordJobFailed"]
+        assert (last["fingerprint"], last["startsAt"]) == (first["fingerprint"], first["startsAt"])
+        run(node, "true")
+        wait_for(lambda: firing() == {}, what="the recovery")

@@ -158,7 +158,7 @@ def circumstances(notification: Notification, facts: JobFacts = _NO_FACTS) -> li
     lines = [] if is_summary(notification) else _event_lines(notification, facts.zone)
     lines += map(readable, _autonomy_lines(notification))
     return lines + [
-        readable(line) for line in (*_job_lines(notification, facts), *problem_lines(notification))
+        readable(line) for line in (*job_lines(notification, facts), *problem_lines(notification))
     ]
 
 
@@ -168,7 +168,7 @@ def needs_action(notification: Notification) -> bool:
     return notification.kind not in (*RESOLVING_KINDS, "output")
 
 
-def _job_lines(notification: Notification, facts: JobFacts) -> list[str]:
+def job_lines(notification: Notification, facts: JobFacts) -> list[str]:
     lines = []
     if notification.is_paused and notification.kind != "output":
         lines.append(f"To resume it, run: croncord job resume {shlex.quote(notification.job)}")

@@ -34,7 +34,11 @@ def tasks(services: Services, settings: Settings) -> Tasks:
         node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy
     )
     alertmanagers = Alertmanagers(
-        replica=replica, clock=clock, address_of=sinks.address_of, record_of=run_history.get
+        replica=replica,
+        clock=clock,
+        problems=services.state_client.problems,
+        address_of=sinks.address_of,
+        record_of=run_history.get,
     )
 
     async def send(

@@ -44,7 +44,7 @@ def _is_given_up(state: ClusterState, job: Job, alert_state: AlertState, now: da
 
 
 def jobs_that_may_have_alerts(state: ClusterState) -> list[str]:
-    """Return the IDs of all jobs for which `has_open_alert` or `recorded_alerts` may find one."""
+    """Return the IDs of all jobs for which `has_open_alert` may find one."""
     watched = (
         job_id
         for job_id, it in state.watches.items()
@@ -59,20 +59,6 @@ def _auto_paused_jobs(state: ClusterState) -> list[str]:
     if not found:
         return []
     return [it for it in state.jobs if it in found]  # the order of a set differs between nodes
-
-
-def recorded_alerts(job: Job, alert_state: AlertState) -> set[str]:
-    """Return the kinds of the job's alerts, also of those that no longer apply."""
-    kinds = set(alert_state.trouble.values())
-    if "missed" in kinds and job.failures:  # a missed run replaces the entry of an earlier failure
-        kinds.add("failure")
-    if job.is_auto_paused:
-        kinds.add("failure")
-    if alert_state.is_late:
-        kinds.add("late")
-    if alert_state.long_runs or alert_state.deadlines:
-        kinds.add("too_long")
-    return kinds
 
 
 def overdue_run(state: ClusterState, job: Job, now: datetime) -> tuple[datetime, str] | None:

@@ -1,25 +1,25 @@
-"""Derives active alerts and their Alertmanager labels from the replicated state (pure).
+"""Derives Alertmanager's active alerts, and their labels, from the list of open problems."""
 
-An alert is represented by a notification that describes it.
-"""
-
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
+from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import AlertState, Kind, Notification
 from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.runs.status import status
+from croncord.service.problems.listing import ProblemList
+from croncord.service.problems.of_jobs import why_silent
+from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import alert_notification, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.incidents import standing_alerts
-from croncord.state.notifications.open_alerts import (
-    has_open_alert,
-    jobs_that_may_have_alerts,
-    recorded_alerts,
-)
+from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import is_muted
+from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.state import ClusterState
 
 _FAILED: Final = ("CronCordJobFailed", "critical")
@@ -42,8 +42,18 @@ _NAME_AND_SEVERITY: Final[dict[Kind, tuple[str, str]]] = {
     "test": ("CronCordTest", "info"),
 }
 _RATE_LIMITED: Final = ("CronCordRateLimited", "warning")
+_NOTHING: Final = AlertState()
 
 Labels = frozenset[tuple[str, str]]
+
+
+class ActiveAlert(NamedTuple):
+    notification: Notification
+    """Gives it its labels."""
+    problems: Sequence[Problem] = ()
+    """The listed problems that it stands for. The first one describes it."""
+    may_start: bool = True
+    """If not, it only continues where it is firing."""
 
 
 def is_one_off(notification: Notification) -> bool:
@@ -78,48 +88,136 @@ def labels_of(state: ClusterState, notification: Notification) -> Labels:
     return frozenset((name, value) for name, value in labels.items() if value)
 
 
-def jobs_with_alerts(state: ClusterState) -> set[str]:
-    """Return the IDs of the jobs for which `job_alerts` may return an alert."""
-    waiting = {run.job_id for run in state.open_runs.values() if run.awaits_approval}
-    adopting = {key for key, it in ADOPTIONS.of(state).items() if it.alert}
-    return {*waiting, *adopting, *jobs_that_may_have_alerts(state)}
+def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notification]:
+    return (it for it in standing_alerts(state, now) if not it.job_id)
 
 
-def job_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notification]:
-    """Yield the active alerts that the job has turned on. A deleted job has only its adoption's."""
-    adoption = ADOPTIONS.of(state).get(job.id)
-    if adoption is not None and adoption.alert and not is_muted(state, job):
-        yield alert_notification(state, adoption, now)
-    if job.id in state.jobs:
-        yield from _run_alerts(state, job, now)
-        yield from _approval_alerts(state, job, now)
+class ActiveAlerts:
+    """Caches the alerts about a job's runs for as long as the list caches its problems."""
+
+    def __init__(self, problems: ProblemList) -> None:
+        self._problems = problems
+        self._of_runs: dict[str, tuple[list[Problem], list[ActiveAlert]]] = {}
+
+    def job_ids(self, state: ClusterState) -> set[str]:
+        """Return the jobs for which `of_job` may find an alert."""
+        listed = set(self._problems.job_ids(state))
+        self._of_runs = {key: it for key, it in self._of_runs.items() if key in listed}
+        waiting = {run.job_id for run in state.open_runs.values() if run.awaits_approval}
+        adopting = {key for key, it in ADOPTIONS.of(state).items() if it.alert}
+        return listed | waiting | adopting
+
+    def of_cluster(self, state: ClusterState, now: datetime) -> list[ActiveAlert]:
+        return [self._standing(state, it, now) for it in cluster_alerts(state, now)]
+
+    def of_job(self, state: ClusterState, job: Job, now: datetime) -> Iterator[ActiveAlert]:
+        """Yield the alerts that the job has turned on. A deleted job has only its adoption's."""
+        if job.id in state.jobs:
+            yield from _approval_alerts(state, job, now)
+        if is_muted(state, job):
+            return
+        adoption = ADOPTIONS.of(state).get(job.id)
+        if adoption is not None and adoption.alert:
+            yield self._standing(state, alert_notification(state, adoption, now), now)
+        if job.id in state.jobs:
+            problems, known = self._problems.of_job(state, job, now), self._of_runs.get(job.id)
+            if known is None or known[0] is not problems:
+                known = self._of_runs[job.id] = problems, _run_alerts(state, job, problems, now)
+            yield from known[1]
+
+    def _standing(self, state: ClusterState, alert: Notification, now: datetime) -> ActiveAlert:
+        """Such a notification describes its problem in full, except for the acknowledgment."""
+        key = problem_key(alert)
+        if key not in ACKNOWLEDGED.of(state):
+            return ActiveAlert(alert)
+        listed = self._problems.of_cluster(state, now)
+        return ActiveAlert(alert, [it for it in listed if it.key == key])
 
 
-def _run_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notification]:
-    has_ended = state.has(Rule.PROBLEM_REPORTS) and not has_open_alert(state, job, now)
-    if has_ended or is_muted(state, job):
-        return
-    alert_state = state.watches.get(job.id, AlertState())
-    recorded = recorded_alerts(job, alert_state)
-    for kind in kinds_of(job, state.notify_rule):
-        if kind in recorded:
-            yield Notification(
-                kind="late" if kind == "too_long" else kind,  # its text needs a run or a deadline
-                at=now,
-                job_id=job.id,
-                job=job.name,
-                failures=job.failures,
-                since=alert_state.since,
-            )
+def _run_alerts(
+    state: ClusterState, job: Job, problems: Sequence[Problem], now: datetime
+) -> list[ActiveAlert]:
+    """Sort a job's problems into its two alerts, for which the events `failure` and `late` stand."""
+    alert_state = state.watches.get(job.id, _NOTHING)
+    raised = _raised(state, job, alert_state)
+    of_failures = _of_failures(state, job, raised, now)
+    covered: dict[Kind, list[Problem]] = {
+        kind: [it for it in problems if it.kind == "failure"] for kind in of_failures
+    }
+    starting = raised | {kind for kind, may_start in of_failures.items() if may_start}
+    # A job that has missed its deadline because it failed has one alert.
+    is_explained = "failure" in of_failures and "late" not in raised and not alert_state.deadlines
+    for it in problems:
+        if it.kind != "failure" and not it.is_silent:
+            is_failure = it.kind == "auto_pause" or (it.kind == "deadline" and is_explained)
+            kind: Kind = "failure" if is_failure else "late"
+            covered.setdefault(kind, []).append(it)
+            starting.add(kind)
+    for kind in _unlisted(state, job, alert_state, raised, now):
+        covered.setdefault(kind, [])
+    return [
+        ActiveAlert(_brief(job, kind, found, now), found, may_start=kind in starting)
+        for kind, found in covered.items()
+    ]
 
 
-def _approval_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[Notification]:
+def _raised(state: ClusterState, job: Job, alert_state: AlertState) -> set[Kind]:
+    """Return the alerts to which the events of the job's last runs belong."""
+    events = set(alert_state.trouble.values())
+    # A missed run replaces the entry of an earlier failure.
+    if "missed" in events and job.failures >= job.spec.notify.after_failures:
+        events.add("failure")
+    sent = (it for it in kinds_of(job, state.notify_rule) if it in events)
+    return {"failure" if _NAME_AND_SEVERITY[it] == _FAILED else "late" for it in sent}
+
+
+def _of_failures(
+    state: ClusterState, job: Job, raised: set[Kind], now: datetime
+) -> dict[Kind, bool]:
+    """Return the alerts of the job's open failures, each with whether it starts without an event.
+
+    It does not for an acknowledged failure, or for a member of a rollout, which may tolerate it.
+    """
+    found: dict[Kind, bool] = {}
+    for it in still_failing(state, job, now):
+        if not why_silent(state, job, it):
+            kind: Kind = "failure" if status(it.run).alert in ("failure", "lost") else "late"
+            found[kind] = found.get(kind, False) or not (it.acknowledgment or it.group)
+    if found and job.failures and "failure" in raised:  # the same work was missed afterward
+        found.setdefault("failure", False)
+    if "failure" in found and "late" not in raised:  # a later failure takes over
+        found.pop("late", None)
+    return found
+
+
+def _unlisted(
+    state: ClusterState, job: Job, alert_state: AlertState, raised: set[Kind], now: datetime
+) -> set[Kind]:
+    """Return the alerts that last without a listed problem."""
+    if not raised or not has_open_alert(state, job, now):
+        return set()
+    # An acknowledged failure has left the list, but returns to it at the next feature level.
+    if not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+        return raised
+    # A run can be dropped without a failure of its own, such as the step of a paused job.
+    is_dropped = "missed" in alert_state.trouble.values() and bool(alert_state.trouble_due)
+    return raised & {"late"} if is_dropped else set()
+
+
+def _brief(job: Job, kind: Kind, problems: Sequence[Problem], now: datetime) -> Notification:
+    if problems:
+        return Notification(
+            kind=kind, at=now, job_id=job.id, job=job.name, run_id=problems[0].run_id
+        )
+    event: Kind = "missed" if kind == "late" else kind
+    return Notification(kind=event, at=now, job_id=job.id, job=job.name)
+
+
+def _approval_alerts(state: ClusterState, job: Job, now: datetime) -> Iterator[ActiveAlert]:
     if job.spec.notify.muted:
         return
     for run in state.runs_of_job(job.id):
         if run.awaits_approval:
-            yield Notification(kind="approval", at=now, job_id=job.id, job=job.name, run_id=run.id)
-
-
-def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notification]:
-    return (it for it in standing_alerts(state, now) if not it.job_id)
+            yield ActiveAlert(
+                Notification(kind="approval", at=now, job_id=job.id, job=job.name, run_id=run.id)
+            )

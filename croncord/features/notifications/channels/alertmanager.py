@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from itertools import chain
@@ -13,26 +13,36 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
+from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import Channel, Delivery, Kind, Notification
 from croncord.domain.notifications.routing import channels_of
-from croncord.domain.notifications.text import circumstances, headline, link_to, output
+from croncord.domain.notifications.text import (
+    JobFacts,
+    circumstances,
+    headline,
+    job_lines,
+    link_to,
+    output,
+)
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.features.notifications.alerts.active import (
+    ActiveAlert,
+    ActiveAlerts,
     Labels,
-    cluster_alerts,
     is_one_off,
-    job_alerts,
-    jobs_with_alerts,
     labels_of,
 )
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.context import base_url, job_facts
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt, post_json
+from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import masked_notification
+from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 log = logging.getLogger(__name__)
 
@@ -61,6 +71,36 @@ class _Alert:
     notice: Notification
     starts_at: datetime
     resolved_at: datetime | None = None
+    problems: Sequence[Problem] = ()
+    is_described: bool = True
+    """Whether the notification has the details. If not, the annotations are those of the problems."""
+    rendered: tuple[object, dict[str, str]] | None = None
+    """The last annotations after their inputs, because masking is most of the cost of a resend."""
+
+    def follow(self, active: ActiveAlert, recent: Notification | None) -> None:
+        """Take the newest description that is still true."""
+        self.problems, basic = active.problems, active.notification
+        # The state has the nodes that are still down, and the first notification has them all.
+        if basic.outage or basic.cluster_problem:
+            self.notice, self.is_described = basic, True
+            return
+        if not self.problems or basic.kind not in ("failure", "late"):
+            self.notice = recent or (self.notice if self.is_described else basic)
+            self.is_described = True
+            return
+        known = (recent, self.notice) if self.is_described else (recent,)
+        found = next((it for it in known if it and _reports(it, self.problems)), None)
+        self.notice, self.is_described = found or basic, found is not None
+
+
+def _reports(notification: Notification, problems: Sequence[Problem]) -> bool:
+    """Whether it is about one of the problems, and not about an earlier one with the same labels."""
+    key = problem_key(notification)
+    return any(
+        it.since is None or it.since <= notification.at or notification.run_id == it.run_id != ""
+        for it in problems
+        if it.key == key
+    )
 
 
 @dataclass
@@ -76,27 +116,67 @@ class _Destination:
     def update(
         self,
         subject: str,
-        active: Mapping[Labels, Notification],
+        active: Mapping[Labels, ActiveAlert],
         recent: Mapping[Labels, Notification],
         now: datetime,
     ) -> None:
         """Fire the active alerts and resolve the others. `recent` has more detailed descriptions."""
         alerts = self.alerts.pop(subject, {})
-        for labels, basic in active.items():
+        for labels, it in active.items():
             known = alerts.get(labels)
-            # The state has the nodes that are still down, and the first notification has them all.
-            newer = basic if basic.outage or basic.cluster_problem else recent.get(labels)
-            if known is None or known.resolved_at is not None:
-                notification = newer or basic
-                alerts[labels] = _Alert(notification, starts_at=notification.at)
-            else:
-                known.notice = newer or known.notice
+            if known is not None and known.resolved_at is None:
+                known.follow(it, recent.get(labels))
+            elif it.may_start:
+                new = alerts[labels] = _Alert(it.notification, now, is_described=False)
+                new.follow(it, recent.get(labels))
+                new.starts_at = new.notice.at if new.is_described else it.problems[0].since or now
         for labels in alerts.keys() - active.keys():
             resolved_at = alerts[labels].resolved_at = alerts[labels].resolved_at or now
             if abs(now - resolved_at) > RESEND_RESOLVED_FOR:
                 del alerts[labels]
         if alerts:
             self.alerts[subject] = alerts
+
+    def firing(self, subject: str, labels: Labels) -> _Alert | None:
+        alert = self.alerts.get(subject, {}).get(labels)
+        return alert if alert is not None and alert.resolved_at is None else None
+
+
+def _only_adds_failure(notification: Notification, alert: _Alert) -> bool:
+    """Whether the alert stays as it is, so that a burst need not read the job's failures each time."""
+    if notification.kind not in ("failure", "lost", "missed") or notification.is_paused:
+        return False
+    return _reports(notification, alert.problems) and not _acknowledgment(alert.problems)
+
+
+def _annotations(alert: _Alert, notification: Notification, facts: JobFacts) -> dict[str, str]:
+    if alert.is_described:
+        told = {problem_key(notification)}
+        if notification.is_paused:
+            told.add(f"auto_pause/{notification.job_id}")
+        summary, lines = headline(notification, facts), circumstances(notification, facts)
+        others = [it for it in alert.problems if it.key not in told]
+    else:
+        first, *others = alert.problems
+        summary = f"{first.name} {first.summary}"
+        lines = [f"Run: {first.advice}", *job_lines(notification, facts)]
+    if alert.resolved_at is None:
+        lines += [f"{it.name} {it.summary}." for it in others]
+    return {
+        "summary": summary,
+        "description": "\n".join(lines),
+        "logs": output(notification),
+        "acknowledged": _acknowledgment(alert.problems),
+    }
+
+
+def _acknowledgment(problems: Sequence[Problem]) -> str:
+    """Describe it if all the problems have one."""
+    known = problems[0].acknowledgment if problems else None
+    if known is None or not all(it.acknowledgment for it in problems):
+        return ""
+    words = f"by {known.by} until {iso_utc(known.until)}" if known.until else f"by {known.by}"
+    return f"{words}: {known.note}" if known.note else words
 
 
 class Alertmanagers:
@@ -107,11 +187,13 @@ class Alertmanagers:
         *,
         replica: Replica,
         clock: Clock,
+        problems: ProblemList,
         address_of: Callable[[Channel], Address],
         record_of: Callable[[str], Run | None],
     ) -> None:
         self._replica = replica
         self._clock = clock
+        self._alerts = ActiveAlerts(problems)
         self._address_of = address_of
         self._record_of = record_of
         self._destinations: dict[tuple[str, str], _Destination] = {}
@@ -133,19 +215,29 @@ class Alertmanagers:
         self._find_destinations()
         destination = self._destination(channel)
         if notification.kind == "recovery" and subject not in destination.alerts:
-            # The alert may have been sent before this node started.
-            possible = (replace(notification, kind="failure"), replace(notification, kind="late"))
+            # The alert may have been sent before this node started, and its work given up since.
+            end = Notification(
+                kind="recovery",
+                at=notification.at,
+                job_id=notification.job_id,
+                job=notification.job,
+                reason="closed",
+            )
+            possible = (replace(end, kind="failure"), replace(end, kind="late"))
             destination.alerts[subject] = {
-                labels_of(state, it): _Alert(notification, starts_at=notification.at)
-                for it in possible
+                labels_of(state, it): _Alert(end, starts_at=end.at) for it in possible
             }
-        if notification.kind in _RESOLVES:  # as above
+        if notification.kind in _RESOLVES:  # it may have been sent before this node started
             alerts = destination.alerts.setdefault(subject, {})
             alert_labels = labels_of(
                 state, replace(notification, kind=_RESOLVES[notification.kind])
             )
             alerts.setdefault(alert_labels, _Alert(notification, starts_at=notification.at))
-        self._update(subject, {labels: notification})
+        known = destination.firing(subject, labels)
+        if known and _only_adds_failure(notification, known):
+            known.notice, known.is_described = notification, True
+        else:
+            self._update(subject, {labels: notification})
         return await self._send_subjects(destination, [subject])
 
     async def run(self) -> None:
@@ -166,7 +258,7 @@ class Alertmanagers:
         history.sort(key=lambda it: it.notice.at)
         recent = {labels_of(state, it.notice): it.notice async for it in paced(history)}
         known = chain.from_iterable(it.alerts for it in self._destinations.values())
-        async for subject in paced({_CLUSTER, _QUORUM, *jobs_with_alerts(state), *known}):
+        async for subject in paced({_CLUSTER, _QUORUM, *self._alerts.job_ids(state), *known}):
             self._update(subject, recent)
         await asyncio.gather(
             *(
@@ -199,21 +291,22 @@ class Alertmanagers:
     def _destination(self, channel: Channel) -> _Destination:
         return self._destinations.setdefault((channel.name, channel.shown), _Destination(channel))
 
-    def _active(self, subject: str, now: datetime) -> tuple[Iterable[str], Iterable[Notification]]:
+    def _active(self, subject: str, now: datetime) -> tuple[Iterable[str], Iterable[ActiveAlert]]:
         """Return the names of a subject's channels, and its active alerts."""
         state = self._replica.state
         if subject == _QUORUM:
-            return state.notify_rule.channels, [self._no_quorum] if self._no_quorum else []
+            it = self._no_quorum
+            return state.notify_rule.channels, [ActiveAlert(it)] if it else []
         if subject == _CLUSTER:
-            return state.notify_rule.channels, cluster_alerts(state, now)
+            return state.notify_rule.channels, self._alerts.of_cluster(state, now)
         if (job := notified_job(state, subject)) is None:
             return (), ()
-        return channels_of(job, state.notify_rule), job_alerts(state, job, now)
+        return channels_of(job, state.notify_rule), self._alerts.of_job(state, job, now)
 
     def _update(self, subject: str, recent: Mapping[Labels, Notification]) -> None:
         state, now = self._replica.state, self._clock.now()
-        names, notifications = self._active(subject, now)
-        active = {labels_of(state, notification): notification for notification in notifications}
+        names, alerts = self._active(subject, now)
+        active = {labels_of(state, it.notification): it for it in alerts}
         channels = (state.channels[name] for name in names if name in state.channels)
         routed = {(it.name, it.shown) for it in channels if it.kind == "alertmanager"}
         hosts = {host for _, host in routed}
@@ -257,23 +350,27 @@ class Alertmanagers:
 
     def _encode(self, labels: Labels, alert: _Alert, lifetime: timedelta) -> _Json:
         now = self._clock.now()
-        notification = masked_notification(self._replica.state, self._record_of, alert.notice)
-        facts = job_facts(self._replica.state, notification)
-        annotations = {
-            "summary": headline(notification, facts),
-            "description": "\n".join(circumstances(notification, facts)),
-            "logs": output(notification),
-        }
+        state = self._replica.state
         encoded = {
             "labels": dict(sorted(labels)),
-            "annotations": {name: text for name, text in annotations.items() if text},
+            "annotations": self._annotations_of(alert),
             "startsAt": min(alert.starts_at, alert.resolved_at or now).isoformat(),
             "endsAt": (alert.resolved_at or now + lifetime).isoformat(),
         }
-        link = link_to(
-            base_url(self._replica.state, self._replica.status().leader or ""), notification
-        )
+        link = link_to(base_url(state, self._replica.status().leader or ""), alert.notice)
         return encoded | {"generatorURL": link} if link else encoded
+
+    def _annotations_of(self, alert: _Alert) -> dict[str, str]:
+        state, notification = self._replica.state, alert.notice
+        job = state.jobs.get(notification.job_id)
+        inputs = notification, alert.problems, alert.resolved_at, job
+        if alert.rendered is None or alert.rendered[0] != inputs:
+            if not (job and job.is_auto_paused):
+                notification = replace(notification, is_paused=False)
+            notification = masked_notification(state, self._record_of, notification)
+            texts = _annotations(alert, notification, job_facts(state, notification))
+            alert.rendered = inputs, {name: text for name, text in texts.items() if text}
+        return alert.rendered[1]
 
     async def _post(self, channel: Channel, alerts: list[_Json]) -> Receipt:
         """Post alerts.

@@ -1,14 +1,14 @@
 """Alertmanager shows the alerts that are active in CronCord, and no others."""
 
 import json
-from datetime import datetime
+from datetime import datetime, timedelta
 
-import msgspec
 import pytest
 
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
 from croncord.domain.notifications.model import Delivery, Notification, Notify, NotifySettings
+from croncord.features.notifications.alerts import active
 from croncord.features.notifications.channels.alertmanager import (
     LIFETIME,
     RESEND_SECONDS,
@@ -16,10 +16,13 @@ from croncord.features.notifications.channels.alertmanager import (
 )
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.webhook import DeliveryError
+from croncord.service.problems.listing import ProblemList
 from croncord.state.cluster.nodes import PutNode
+from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications.channels import DeleteChannel, SetNotifySettings
 from croncord.state.notifications.node_alerts import RaiseNodeAlert, RecoverNodes
+from croncord.state.notifications.reports import AcknowledgeProblem
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.manual import TriggerRun
@@ -52,6 +55,7 @@ class Cluster:
         self.nodes[name] = Alertmanagers(
             replica=seat,
             clock=self.harness.clock,
+            problems=ProblemList(),
             address_of=lambda _: self.address,
             record_of=lambda _: None,
         )
@@ -100,6 +104,17 @@ class Cluster:
 
     async def succeeds(self):
         await self.harness.ends(await self.harness.starts("job"), "succeeded")
+
+    async def acknowledge(self, **fields):
+        (failure,) = self.harness.state.failures.of_job("id-job")
+        at, run_id = self.harness.clock.now(), failure.run.id
+        await self.harness.do(
+            AcknowledgeFailure(at=at, by="user:ada", job_id="id-job", run_id=run_id, **fields)
+        )
+
+    def annotations(self):
+        (alert,) = self.firing()
+        return alert["annotations"]
 
     async def default_channels(self, *names):
         await self.harness.do(SetNotifySettings(at=NOON, settings=NotifySettings(channels=names)))
@@ -191,7 +206,9 @@ async def test_a_restarted_node_fires_from_the_state_alone(failing, harness):
     failing.start("n1")
     failing.alerts.clear()
     assert await failing.resend() == [FAILED]
-    assert failing.firing()[0]["annotations"] == {"summary": "job failed"}
+    annotations = failing.firing()[0]["annotations"]
+    assert annotations["summary"] == "job failed"
+    assert annotations["description"].startswith("Run: croncord ")
 
 
 async def test_a_restarted_node_fires_for_a_job_that_stays_paused_after_a_success(cluster, harness):
@@ -203,6 +220,105 @@ async def test_a_restarted_node_fires_for_a_job_that_stays_paused_after_a_succes
     assert await cluster.resend(LIFETIME.total_seconds()) == [FAILED]
     await harness.do(PauseJob(at=harness.clock.now(), job_id="id-job", paused=False))
     assert await cluster.resend() == []
+
+
+async def test_the_alert_of_a_resumed_job_no_longer_says_that_it_is_paused(cluster, harness):
+    await harness.job("job", pause_after_failures=1)
+    await harness.fails()
+    await cluster.deliver()
+    assert cluster.annotations()["summary"] == "job failed, and is now paused"
+    await harness.do(PauseJob(at=harness.clock.now(), job_id="id-job", paused=False))
+    assert await cluster.resend() == [FAILED]
+    assert "paused" not in str(cluster.annotations())
+    assert "resume" not in str(cluster.annotations())
+
+
+async def test_a_repaired_job_that_is_still_paused_is_described_by_its_pause(cluster, harness):
+    await harness.job("job", pause_after_failures=1)
+    await harness.fails()
+    await cluster.deliver()
+    await cluster.succeeds()
+    await cluster.resend()
+    assert cluster.annotations()["summary"].startswith("job was paused after too many failures")
+    assert cluster.annotations()["description"] == "Run: croncord job resume job"
+
+
+async def test_a_notification_about_an_earlier_problem_describes_no_new_one(cluster, harness):
+    for _ in range(2):
+        await harness.fails()
+    await cluster.succeeds()
+    await cluster.deliver()
+    await harness.clock.advance(60)
+    await harness.job("job", notify=Notify(muted=True))
+    await harness.fails()
+    await harness.job("job")
+    await cluster.resend()
+    assert cluster.annotations()["summary"] == "job failed"
+
+
+async def test_an_acknowledged_alert_keeps_firing_and_says_so(failing):
+    (before,) = failing.firing()
+    await failing.acknowledge(note="new disk on Monday", until=NOON + timedelta(days=3))
+    assert await failing.resend(2 * 86400) == [FAILED]
+    (after,) = failing.firing()
+    assert (after["labels"], after["startsAt"]) == (before["labels"], before["startsAt"])
+    expected = f"by user:ada until {NOON + timedelta(days=3):%FT%T}.000Z: new disk on Monday"
+    assert failing.annotations() == before["annotations"] | {"acknowledged": expected}
+    await failing.acknowledge(undo=True)
+    await failing.resend()
+    assert failing.annotations() == before["annotations"]
+
+
+async def test_an_acknowledged_cluster_alert_says_so(cluster, harness):
+    harness.state.delays[NOTIFY_KEY] = Delays(alerted_at=NOON)
+    (problem,) = ProblemList().of_cluster(harness.state, NOON)
+    await harness.do(
+        AcknowledgeProblem(at=NOON, by="user:ada", key=problem.key, occurrence=problem.occurrence)
+    )
+    assert await cluster.resend() == ["CronCordRunsDelayed"]
+    assert cluster.annotations()["acknowledged"] == "by user:ada"
+
+
+async def test_an_acknowledgment_neither_starts_nor_resolves_an_alert(failing, harness):
+    del harness.state.watches["id-job"]  # as if a threshold had held the failure back
+    await failing.acknowledge(any_error=True)
+    assert await failing.resend() == [FAILED]
+    failing.start("n1")
+    failing.alerts.clear()
+    assert await failing.resend() == []
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_given_up_work_is_resolved_but_not_recovered(failing, restarts):
+    await failing.acknowledge()
+    if restarts:
+        failing.start("n1")
+        await failing.harness.clock.advance(2 * 86400)
+        await failing.send("recovery", job_id="id-job", job="job")
+    else:
+        await failing.resend(2 * 86400)
+    assert await failing.resend() == []
+    assert "recovered" not in str(failing.alerts)
+
+
+async def test_a_failure_between_two_resends_fires_and_is_resolved_at_once(cluster, harness):
+    await harness.fails()
+    assert await cluster.deliver() == [FAILED]
+    await cluster.succeeds()
+    assert await cluster.deliver() == []
+
+
+async def test_a_failure_that_ended_before_its_delivery_arrives_as_resolved(cluster, harness):
+    await harness.fails()
+    await cluster.succeeds()
+    assert await cluster.deliver() == []
+    assert FAILED in {it["labels"]["alertname"] for it in cluster.alerts.values()}
+
+
+async def test_a_burst_of_failures_does_not_read_all_open_ones(failing, harness, monkeypatch):
+    monkeypatch.delattr(active, "still_failing")
+    await harness.fails()
+    assert await failing.deliver() == [FAILED]
 
 
 async def test_a_job_that_a_user_has_paused_fires_no_alert(cluster, harness):
@@ -256,12 +372,6 @@ async def test_new_tags_replace_the_alert(failing, harness):
     await harness.job("job", tags=("prod", "db"))
     assert await failing.resend() == [FAILED]
     assert failing.firing()[0]["labels"]["tags"] == ",db,prod,"
-
-
-async def test_a_missed_run_does_not_resolve_a_failure(failing, harness):
-    alert_state = harness.state.watches["id-job"]
-    harness.state.watches["id-job"] = msgspec.structs.replace(alert_state, trouble={"": "missed"})
-    assert await failing.resend() == [FAILED, LATE]
 
 
 async def test_a_late_job_and_a_long_run_fire_one_warning(cluster, harness):
