@@ -10,16 +10,17 @@ from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import AlertState, Kind, Notification
 from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.status import status
+from croncord.operations.check_table import LASTING
 from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.of_jobs import why_silent
 from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import alert_notification, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.failures.reading import still_failing
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.incidents import standing_alerts
 from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import is_muted
-from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.state import ClusterState
 
 _FAILED: Final = ("CronCordJobFailed", "critical")
@@ -43,6 +44,7 @@ _NAME_AND_SEVERITY: Final[dict[Kind, tuple[str, str]]] = {
 }
 _RATE_LIMITED: Final = ("CronCordRateLimited", "warning")
 _NOTHING: Final = AlertState()
+_JOB_CHECKS: Final = tuple(it.kind for it in LASTING.values() if it.scope == "job")
 
 Labels = frozenset[tuple[str, str]]
 
@@ -98,40 +100,46 @@ class ActiveAlerts:
     def __init__(self, problems: ProblemList) -> None:
         self._problems = problems
         self._of_runs: dict[str, tuple[list[Problem], list[ActiveAlert]]] = {}
+        self._acknowledged: dict[str, Problem] = {}
+        """The acknowledged problems that are not about runs, as of the last `refresh`."""
 
-    def job_ids(self, state: ClusterState) -> set[str]:
-        """Return the jobs for which `of_job` may find an alert."""
+    def refresh(self, state: ClusterState, now: datetime) -> set[str]:
+        """Begin a pass over all alerts. Return the jobs for which `of_job` may find one."""
+        others = self._problems.of_cluster(state, now)
+        self._acknowledged = {it.key: it for it in others if it.acknowledgment}
         listed = set(self._problems.job_ids(state))
         self._of_runs = {key: it for key, it in self._of_runs.items() if key in listed}
         waiting = {run.job_id for run in state.open_runs.values() if run.awaits_approval}
-        adopting = {key for key, it in ADOPTIONS.of(state).items() if it.alert}
-        return listed | waiting | adopting
+        standing = {it.job_id for it in standing_alerts(state, now) if it.job_id}
+        return listed | waiting | standing
 
     def of_cluster(self, state: ClusterState, now: datetime) -> list[ActiveAlert]:
-        return [self._standing(state, it, now) for it in cluster_alerts(state, now)]
+        return [self._standing(it) for it in cluster_alerts(state, now)]
 
     def of_job(self, state: ClusterState, job: Job, now: datetime) -> Iterator[ActiveAlert]:
-        """Yield the alerts that the job has turned on. A deleted job has only its adoption's."""
+        """Yield the alerts that the job has turned on. A deleted job has none about runs."""
         if job.id in state.jobs:
             yield from _approval_alerts(state, job, now)
         if is_muted(state, job):
             return
-        adoption = ADOPTIONS.of(state).get(job.id)
-        if adoption is not None and adoption.alert:
-            yield self._standing(state, alert_notification(state, adoption, now), now)
+        yield from map(self._standing, _standing_alerts_of(state, job, now))
         if job.id in state.jobs:
             problems, known = self._problems.of_job(state, job, now), self._of_runs.get(job.id)
             if known is None or known[0] is not problems:
                 known = self._of_runs[job.id] = problems, _run_alerts(state, job, problems, now)
             yield from known[1]
 
-    def _standing(self, state: ClusterState, alert: Notification, now: datetime) -> ActiveAlert:
+    def _standing(self, alert: Notification) -> ActiveAlert:
         """Such a notification describes its problem in full, except for the acknowledgment."""
-        key = problem_key(alert)
-        if key not in ACKNOWLEDGED.of(state):
-            return ActiveAlert(alert)
-        listed = self._problems.of_cluster(state, now)
-        return ActiveAlert(alert, [it for it in listed if it.key == key])
+        known = self._acknowledged.get(problem_key(alert))
+        return ActiveAlert(alert, [known] if known else ())
+
+
+def _standing_alerts_of(state: ClusterState, job: Job, now: datetime) -> Iterator[Notification]:
+    adoption = ADOPTIONS.of(state).get(job.id)
+    if adoption is not None and adoption.alert:
+        yield alert_notification(state, adoption, now)
+    yield from filter(None, (CLUSTER_ALERTS.of(state).get(f"{it}/{job.id}") for it in _JOB_CHECKS))
 
 
 def _run_alerts(

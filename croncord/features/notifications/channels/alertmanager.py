@@ -258,7 +258,8 @@ class Alertmanagers:
         history.sort(key=lambda it: it.notice.at)
         recent = {labels_of(state, it.notice): it.notice async for it in paced(history)}
         known = chain.from_iterable(it.alerts for it in self._destinations.values())
-        async for subject in paced({_CLUSTER, _QUORUM, *self._alerts.job_ids(state), *known}):
+        job_ids = self._alerts.refresh(state, self._clock.now())
+        async for subject in paced({_CLUSTER, _QUORUM, *job_ids, *known}):
             self._update(subject, recent)
         await asyncio.gather(
             *(

@@ -33,7 +33,7 @@ class Cluster(AlertCluster):
         assert self.do(command).refusal is None
 
     def alerts(self):
-        if self.job_id not in self.source.job_ids(self.state):
+        if self.job_id not in self.source.refresh(self.state, self.now):
             return {}
         found = self.source.of_job(self.state, self.state.jobs[self.job_id], self.now)
         return {

@@ -7,7 +7,13 @@ import pytest
 
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
-from croncord.domain.notifications.model import Delivery, Notification, Notify, NotifySettings
+from croncord.domain.notifications.model import (
+    ClusterProblem,
+    Delivery,
+    Notification,
+    Notify,
+    NotifySettings,
+)
 from croncord.features.notifications.alerts import active
 from croncord.features.notifications.channels.alertmanager import (
     LIFETIME,
@@ -21,6 +27,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications.channels import DeleteChannel, SetNotifySettings
+from croncord.state.notifications.cluster_problems import SetClusterProblem
 from croncord.state.notifications.node_alerts import RaiseNodeAlert, RecoverNodes
 from croncord.state.notifications.reports import AcknowledgeProblem
 from croncord.state.notifications.timed_alerts import RaiseAlarms
@@ -408,6 +415,21 @@ async def test_cluster_alerts_follow_the_state(cluster, harness):
     assert cluster.names() == ["CronCordCalendarUnavailable"]
     del state.calendars["holidays"]
     assert await cluster.resend() == []
+
+
+async def test_a_job_without_a_node_fires_on_its_own_channels(cluster, harness):
+    await cluster.default_channels()
+    await harness.job("job", notify=Notify(channels=("ops",)))
+    problem = ClusterProblem(
+        key="no_node/id-job", name="job", summary="cannot run on any node", job_id="id-job"
+    )
+    await harness.do(SetClusterProblem(at=NOON, term=1, problem=problem))
+    assert await cluster.deliver() == ["CronCordClusterProblem"]
+    cluster.start("n1")
+    assert await cluster.resend(LIFETIME.total_seconds()) == ["CronCordClusterProblem"]
+    assert cluster.firing()[0]["labels"]["job_name"] == "job"
+    await harness.do(SetClusterProblem(at=NOON, term=1, problem=problem, has_ended=True))
+    assert await cluster.deliver() == []
 
 
 async def test_a_node_alert_fires_until_its_last_node_is_back(cluster, harness):
