@@ -20,6 +20,10 @@ from croncord.operations import failures as ops
 from croncord.operations.problems import acknowledgment_terms, failures_effect, given_up_work
 
 _Change = Operation[Any, ops.FailureReport]
+OLD_NODE_GIVES_UP = (
+    "note: this node's release gives up every acknowledged failure. It leaves the list at the "
+    "job's next success, or 24 hours after the job last failed."
+)
 _NONE = "No failures match. Acknowledged failures are listed only with --acknowledged."
 
 
@@ -179,8 +183,10 @@ def finish_report(args: argparse.Namespace, reply: Reply[ops.FailureReport], don
 
 def _print_effect(reply: Reply[ops.FailureReport]) -> None:
     done = [it for it in reply.value.results if not it.error]
-    # Release 0.6.0 lacks the field, and keeps no acknowledged failure listed.
-    if not done or "is_given_up" not in reply.json["results"][0]:
+    if not done:
+        return
+    if "is_given_up" not in reply.json["results"][0]:
+        note(OLD_NODE_GIVES_UP)
         return
     given_up = given_up_work(done)
     echo(fmt.printable(failures_effect(given_up, len(done) - len(given_up))))

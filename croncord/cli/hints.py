@@ -72,6 +72,7 @@ _OPTIONS: Final = {
 """Options, each with the names that other tools use for it."""
 _TASKS: Final = {
     "acknowledge": "To acknowledge a job's problems, use `croncord problem ack NAME`.",
+    "rerun": "To rerun a job's failures, use `croncord problem rerun NAME`. For one run, use `croncord run rerun ID`.",
     "mute": "To stop a job's notifications for a while, use `croncord job mute NAME --for 2h`.",
 }
 """Verbs that users look for under many nouns."""

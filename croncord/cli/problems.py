@@ -11,7 +11,13 @@ import msgspec
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
-from croncord.cli.failures import find_failures, finish_report, rerun_selection, undo_advice
+from croncord.cli.failures import (
+    OLD_NODE_GIVES_UP,
+    find_failures,
+    finish_report,
+    rerun_selection,
+    undo_advice,
+)
 from croncord.cli.output import echo, note, paint
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_old_name, add_verb
 from croncord.cli.quiet import add_quiet_options, require_rule
@@ -147,6 +153,8 @@ def _print_acknowledged(target: str, done: ops.ChangedProblems) -> None:
     now = datetime.now(UTC)
     effect = done.effect(lambda at: fmt.absolute(at, now))
     echo(fmt.printable(f"Acknowledged {done.names or target}. {effect}".strip()))
+    if not done.problems and any(it.startswith("failure/") for it in done.keys):
+        note(OLD_NODE_GIVES_UP)
     for it in done.problems:
         if it.given_up:
             echo(fmt.printable(undo_advice(it.name)))

@@ -177,7 +177,7 @@ async def test_a_problem_is_acknowledged_and_its_job_muted_with_notes(desk_windo
     page, dialog = desk_window.page, desk_window.page.get_by_role("dialog")
     row = page.get_by_role("row").filter(has_text="was paused after too many failures")
     for opener, note, button in (
-        (row.get_by_role("button", name="Options…"), "disk <b>ordered", "Confirm"),
+        (row.get_by_role("button", name="More…"), "disk <b>ordered", "Confirm"),
         (page.get_by_role("button", name="Mute…"), "supplier is down", "Mute job"),
     ):
         await opener.click()

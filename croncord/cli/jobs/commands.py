@@ -205,7 +205,7 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
             command = f"croncord problem list --job {shlex.quote(job.name)}"
             echo(f"It needs attention ({_state(job)}): {fmt.cell(command)}")
         if job.open_failures:
-            command = f"croncord failure show --job {shlex.quote(job.name)}"
+            command = f"croncord problem list --job {shlex.quote(job.name)}"
             echo(f"It has {fmt.plural(job.open_failures, 'open failure')}: {fmt.cell(command)}")
         if remarks.conflict:
             echo(fmt.printable(f"It is in conflict with its host: {remarks.conflict}"))

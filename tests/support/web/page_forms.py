@@ -64,7 +64,7 @@ FORMS = {
     # Failures
     "POST /failures/acknowledge": "/ | fail east west | go / | press Acknowledge and give up: 2 jobs | see 2 failures acknowledged. Gave up",
     "POST /failures/unacknowledge": "/ | press 2 jobs acknowledged and still failing | press Unacknowledge: 2 jobs | see 2 acknowledgments removed.",
-    "POST /problems/acknowledge": "/problems | press Options…: east (failed) | fill Note for east (failed): ticket 7 | press Confirm | see ticket 7",
+    "POST /problems/acknowledge": "/problems | press More…: east (failed) | fill Note for east (failed): ticket 7 | press Confirm | see ticket 7",
     "POST /problems/unacknowledge": "/jobs/east | press Unacknowledge: east (failed) | see Acknowledgment removed.",
     "POST /problems/rerun": "/jobs/east | press Rerun: east | press Rerun | see 1 rerun created.",
     "POST /failures/rerun": "/ | press Rerun all: 2 jobs | press Rerun all | see 2 reruns created.",

@@ -23,7 +23,7 @@ STATES = {
         "/ | session ends | see Your session has expired",
         "/?tag=prod",
     ],
-    "GET /problems": ["/problems", "/problems | press Options…: crm-sync (failed)"],
+    "GET /problems": ["/problems", "/problems | press More…: crm-sync (failed)"],
     "GET /failures": [
         "/failures",
         "/failures?acknowledged=true",
