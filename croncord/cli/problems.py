@@ -27,7 +27,6 @@ from croncord.domain.feature_level import Rule
 from croncord.errors import ConfigError, Invalid, NotFound
 from croncord.operations import problems as ops
 from croncord.operations.failures import FailureReport, FailuresQuery
-from croncord.operations.jobs import GET_JOB
 
 _LIST = "`croncord problem list` shows what is open now."
 
@@ -52,14 +51,14 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "stop a problem's reminders; work that nothing will repeat is given up",
         example="croncord problem ack backup\n"
         "croncord problem ack backup --for 2d --any-error --note 'Disk ordered'\n"
-        "croncord problem ack channel/ops",
+        "croncord problem acknowledge channel/ops",
     )
     _add_target(acknowledge)
     add_quiet_options(acknowledge, "end the acknowledgment", "the job's time zone or UTC")
     acknowledge.add_argument(
         "--any-error", action="store_true", help="stay acknowledged if the job fails in another way"
     )
-    about, example = "undo an acknowledgment", "croncord problem unack backup"
+    about, example = "undo an acknowledgment", "croncord problem unacknowledge backup"
     _add_target(add_verb(verbs, "unacknowledge", connected(_unacknowledge), about, example=example))
     about = "rerun a job's open failures, acknowledged or not"
     example = "croncord problem rerun backup"
@@ -235,6 +234,8 @@ def _job_of(problem: ops.OpenProblem) -> str:
 async def _nothing_to_rerun(
     client: Transport, target: str, listed: Sequence[ops.OpenProblem]
 ) -> NotFound:
+    from croncord.operations.jobs import GET_JOB  # noqa: PLC0415  # slow to import
+
     job = (await client.call(GET_JOB, GET_JOB.input(job=target))).value
     start = f"To start it now, run `croncord job run {shlex.quote(job.name)}`."
     if job.heartbeat:
