@@ -16,6 +16,8 @@ RUNS_TWICE: Final = "Resuming the job can run its command twice"
 ABOUT_SCRIPT: Final = "Script"
 ABOUT_VARIABLE: Final = "The variable "
 """These two begin the warnings about a script that cannot work."""
+NO_ALERT: Final = "No alert is sent when"
+"""Begins the warning about an event that a job needs but does not send."""
 BODY_BYTES_MAX: Final = 32 * 2**20
 JOBS_MAX: Final = 10_000
 """The maximum number of definitions in one request."""
@@ -34,6 +36,11 @@ def pause_warnings(warnings: Iterable[str]) -> list[str]:
 
 def is_script_warning(warning: str) -> bool:
     return warning.startswith((ABOUT_SCRIPT, ABOUT_VARIABLE))
+
+
+def is_import_warning(warning: str) -> bool:
+    """Whether a plan's warning is shown for a converted job, whose importer explains the rest."""
+    return is_script_warning(warning) or warning.startswith(NO_ALERT)
 
 
 class Location(Value, frozen=True, kw_only=True):

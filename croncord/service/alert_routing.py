@@ -1,16 +1,15 @@
 """Where job notifications go, according to a node's copy of the state."""
 
+import shlex
 from collections.abc import Iterator
-from typing import NamedTuple
+from types import MappingProxyType
+from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.notifications.alert_gaps import (
-    missing_event_warnings,
-    missing_events,
-    no_default_channel_text,
-)
+from croncord.domain.notifications.alert_gaps import missing_events, no_default_channel_text
 from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.operations.job_plans import NO_ALERT
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visibility_key
 from croncord.service.cache import size_of
@@ -18,6 +17,15 @@ from croncord.service.lookup import seen_jobs
 from croncord.service.state_client import StateClient
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.state import ClusterState
+
+_SITUATIONS: Final = MappingProxyType(
+    {
+        "failure": "a run fails",
+        "late": "no run succeeds in the expected time",
+        "too_long": "a run takes too long or misses its deadline",
+    }
+)
+"""What goes unreported without each event that `missing_events` can return."""
 
 
 class Recipients(NamedTuple):
@@ -34,8 +42,14 @@ def recipients(state: ClusterState, job: Job) -> Recipients:
 def event_warnings(state: ClusterState, spec: JobSpec, old: Job | None) -> Iterator[str]:
     """Yield a warning for each alert that saving `spec` over `old` would leave turned off."""
     mute = MUTES.of(state).get(old.id) if old else None
-    if mute is None or mute.until:
-        yield from missing_event_warnings(spec, missing_events(spec, state.notify_rule.on))
+    if mute is not None and mute.until is None:
+        return
+    cause = "notify.on leaves out" if spec.notify.on else "the cluster's default events leave out"
+    for event in missing_events(spec, state.notify_rule.on):
+        yield (
+            f"{NO_ALERT} {_SITUATIONS[event]}, because {cause} `{event}`. Add it there, "
+            f"or run `croncord job edit {shlex.quote(spec.name)} --add-notify-on {event}`."
+        )
 
 
 class Coverage(NamedTuple):

@@ -13,11 +13,11 @@ from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
 from croncord.cli.jobs.changes import (
     apply_list_changes,
     describe_changes,
+    get_default_events,
     list_changes,
     needs_default_events,
 )
 from croncord.cli.jobs.checks import Verdict, check_changes
-from croncord.cli.jobs.default_events import default_events
 from croncord.cli.jobs.options import fields_of, replace_code, uses_container
 from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
@@ -50,7 +50,7 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
         )
     defaults = []
     if needs_default_events(args, [it.job for it in items]):
-        defaults = await default_events(client, items[0].job["id"])
+        defaults = await get_default_events(client, items[0].job["id"])
     edit = _Edit(client, fields, args.override)
     for item in items:
         edit.add(item, args, defaults)

@@ -6,15 +6,28 @@ from typing import Any, Final
 
 from croncord.cli import format as fmt
 from croncord.cli.jobs.options import set_field
+from croncord.cli.output import note
 from croncord.cli.parser import entries
+from croncord.client.http import Transport
 from croncord.domain.jobs.field_table import ARGUMENT_LISTS, FIELDS, JobField, Kind, value_of
 from croncord.domain.jobs.field_text import command_text, wait_condition_text
-from croncord.errors import FieldError, Invalid
+from croncord.domain.notifications.model import DEFAULT_KINDS
+from croncord.errors import FieldError, Forbidden, Invalid, NotFound
+from croncord.operations import Operation, ReadInput, View
+from croncord.operations import jobs as ops
 
 Job = Mapping[str, Any]
 
 _LISTS: Final = tuple(it for it in FIELDS if it.option and it.typed.kind is Kind.LIST)
 _EVENTS: Final = "notify.on"
+
+
+class _Settings(View, frozen=True, kw_only=True):
+    on: list[str]
+
+
+_GET_SETTINGS: Final = Operation("GET /api/v1/notifications/settings", ReadInput, _Settings, "")
+"""The part of the notification feature's operation that is needed here."""
 
 
 def add_list_options(parser: argparse.ArgumentParser) -> None:
@@ -55,6 +68,27 @@ def needs_default_events(args: argparse.Namespace, jobs: Sequence[Job]) -> bool:
     """Whether the options change the events of a job that follows the default events."""
     is_changed = getattr(args, _EVENTS) or any(it.name == _EVENTS for it in list_changes(args))
     return bool(is_changed) and not all(value_of(job, _EVENTS) for job in jobs)
+
+
+async def get_default_events(client: Transport, job_id: str) -> list[str]:
+    """Return the default events. `job_id` is that of any job that the caller can see."""
+    try:
+        reply = await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))
+    except NotFound:
+        return await _from_earlier_release(client)
+    events = reply.value.default_events
+    return await _from_earlier_release(client) if events is None else events
+
+
+async def _from_earlier_release(client: Transport) -> list[str]:
+    try:
+        return (await client.call(_GET_SETTINGS, ReadInput())).value.on
+    except Forbidden:
+        note(
+            "note: the node runs an older release, which shows the cluster's default events only "
+            f"to admins. This command assumes that they are {', '.join(DEFAULT_KINDS)}."
+        )
+        return list(DEFAULT_KINDS)
 
 
 def apply_list_changes(

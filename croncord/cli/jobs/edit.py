@@ -16,11 +16,11 @@ from croncord.cli.jobs.changes import (
     add_list_options,
     apply_list_changes,
     describe_changes,
+    get_default_events,
     list_changes,
     needs_default_events,
 )
 from croncord.cli.jobs.checks import get_job
-from croncord.cli.jobs.default_events import default_events
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.jobs.printing import print_saved
@@ -177,7 +177,7 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     job = await get_job(client, args.jobs[0])
     defaults = []
     if needs_default_events(args, [job.json]):
-        defaults = await default_events(client, job.value.id)
+        defaults = await get_default_events(client, job.value.id)
     for remark in apply_list_changes(fields, job.json, changes, defaults):
         note(remark)
     replace_code(fields, job.json, args.command)

@@ -1,23 +1,11 @@
 """Alerts that a job asks for but does not send, and alerts that reach no channel. Pure."""
 
-import shlex
-from collections.abc import Iterable, Iterator, Sequence
-from types import MappingProxyType
-from typing import Final
+from collections.abc import Sequence
 
 from croncord.domain.health import named
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import JobKind
 from croncord.text.format import count
-
-_SITUATIONS: Final = MappingProxyType(
-    {
-        "failure": "a run fails",
-        "late": "no run succeeds in the expected time",
-        "too_long": "a run takes too long or misses its deadline",
-    }
-)
-"""What goes unreported without each event that `missing_events` can return."""
 
 
 def missing_events(spec: JobSpec, default_events: Sequence[str]) -> list[JobKind]:
@@ -30,15 +18,6 @@ def missing_events(spec: JobSpec, default_events: Sequence[str]) -> list[JobKind
     if spec.notify.too_long_seconds or spec.must_end_by:
         needed.append("too_long")
     return [it for it in needed if it not in (spec.notify.on or default_events)]
-
-
-def missing_event_warnings(spec: JobSpec, missing: Iterable[str]) -> Iterator[str]:
-    cause = "notify.on leaves out" if spec.notify.on else "the cluster's default events leave out"
-    for event in missing:
-        yield (
-            f"No alert is sent when {_SITUATIONS[event]}, because {cause} `{event}`. Add it there, "
-            f"or run `croncord job edit {shlex.quote(spec.name)} --add-notify-on {event}`."
-        )
 
 
 def no_default_channel_text(names: Sequence[str], total: int) -> str:

@@ -28,7 +28,7 @@ from croncord.features.discovery.steps import as_released
 from croncord.features.imports.changes import Change, ChangeSet
 from croncord.features.imports.node_notes import node_notes
 from croncord.features.imports.node_plan import NodePlan
-from croncord.operations.job_plans import is_script_warning
+from croncord.operations.job_plans import is_import_warning
 from croncord.service import Caller, Services
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.warnings import JobWarnings
@@ -218,7 +218,7 @@ class AdoptionPlan:
             if refusal := plan.refused.get(it.spec.name):
                 it.item.refuse(refusal)
                 continue
-            it.item.warnings += filter(is_script_warning, warnings.get(it.spec.name, ()))
+            it.item.warnings += filter(is_import_warning, warnings.get(it.spec.name, ()))
         self._candidates = [it for it in self._candidates if it.item.result == "ready"]
 
     def _confirm(self, item: Selected) -> None:

@@ -20,7 +20,7 @@ from croncord.jobfiles.reader import Definition, JobFiles
 from croncord.operations.job_plans import (
     PlannedChange,
     PlanRequest,
-    is_script_warning,
+    is_import_warning,
     pause_warnings,
 )
 
@@ -82,7 +82,7 @@ class ImportPlan:
                 ]
                 for it in plan.items:
                     note_warnings(pause_warnings(it.warnings), it.job)
-                    note_warnings(filter(is_script_warning, it.warnings), it.job)
+                    note_warnings(filter(is_import_warning, it.warnings), it.job)
                 for text in plan.notes:
                     note(f"note: {fmt.printable(text)}")
                 return

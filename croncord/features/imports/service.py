@@ -55,7 +55,7 @@ from croncord.operations.job_plans import (
     BODY_BYTES_MAX,
     FieldDifference,
     Location,
-    is_script_warning,
+    is_import_warning,
     pause_warnings,
 )
 from croncord.protocol.vitals import NodeReport
@@ -332,9 +332,9 @@ def _warnings_by_job(planned: Planned) -> dict[str, list[str]]:
 
 
 def _add_warnings(item: ImportedJob, warnings: Sequence[str], *, is_job_file: bool) -> None:
-    """Add all of a plan's warnings for a job file, and otherwise those on scripts and pauses."""
+    """Add all of a plan's warnings for a job file, and otherwise on scripts, alerts and pauses."""
     if item.is_change and not item.refusal:
-        shown = warnings if is_job_file else filter(is_script_warning, warnings)
+        shown = warnings if is_job_file else filter(is_import_warning, warnings)
         item.remarks = [*item.remarks, *shown]
     if about_pause := pause_warnings(warnings):
         _keep_paused(item, about_pause)

@@ -34,9 +34,7 @@ def _channel_warnings(channels: ops.ChannelList) -> Iterator[HealthCheck]:
         )
         yield _warning(message if channels.reports_failures else f"{unreported}; {message}", advice)
     elif not channels.reports_failures:
-        advice = (
-            "Pass all default events, with `failure`, to `croncord notification settings --on`."
-        )
+        advice = "Add `failure` to the default events: `croncord notification settings` takes one --on for each."
         yield _warning(unreported, advice)
     if channels.reports_failures and not channels.failure_channels_work:
         message = "every notification channel for job failures is failing"

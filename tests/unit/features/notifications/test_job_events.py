@@ -148,6 +148,15 @@ def test_a_job_file_keeps_its_events_and_gets_a_warning(croncord, node, tmp_path
     assert croncord("job", "edit", "slow", "--add-notify-on", "too_long")[::2] == (0, "")
 
 
+def test_an_import_warns_if_the_default_events_leave_out_failures(croncord, tmp_path):
+    set_defaults(croncord, "late")
+    file = tmp_path / "crontab"
+    file.write_text("5 4 * * * /bin/true\n")
+    status, _, err = croncord("crontab", "import", str(file))
+    assert status == 0
+    assert "the cluster's default events leave out `failure`" in err
+
+
 async def test_the_response_to_a_save_has_the_warning(backend):
     job = await backend.job(notify={"on": ["success"]})
     [warning] = await backend.services.jobs.checks.saved_warnings(ADMIN, job)
