@@ -153,7 +153,9 @@ def _quiet(job: ops.JobAnswer, now: datetime) -> str:
 
 def _state(job: ops.JobAnswer) -> str:
     if job.problems:
-        return fmt.cell([it.label.lower() for it in job.problems])
+        labels = [it.label.lower() for it in job.problems]
+        shows_pause = any(it.kind == "auto_pause" for it in job.problems)
+        return fmt.cell([*labels, "paused"] if job.paused and not shows_pause else labels)
     if job.state == "succeeded" and job.last_run and job.last_run.reason == "nothing_to_do":
         return "nothing to do"
     if job.exact_state == job.state:

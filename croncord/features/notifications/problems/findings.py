@@ -166,13 +166,17 @@ class Findings:
             summary = ended
         elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
             summary = "is stable again" if row.heard == "unstable" else "recovered"
-        elif kind == "late" and is_left_to_host(state, job.id) and job.spec.paused:
-            summary = "was released to its host while it was late"
-        elif kind == "late" and job.spec.paused and not state.has(Rule.LATENESS_LASTS):
-            summary = "was paused while it was late"
+        elif kind == "late" and job.spec.paused:
+            summary = _end_of_paused_lateness(state, job)
         else:
             summary = KINDS[kind].ended
         return replace(known, name=job.name, summary=summary)
+
+
+def _end_of_paused_lateness(state: ClusterState, job: Job) -> str:
+    if is_left_to_host(state, job.id):
+        return "was released to its host while it was late"
+    return KINDS["late"].ended if state.has(Rule.LATENESS_LASTS) else "was paused while it was late"
 
 
 def has_healed_itself(state: ClusterState, problem: ProblemChange) -> bool:
