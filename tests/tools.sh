@@ -33,7 +33,7 @@ needs() {
       needs helm ;;
     full | future | previous)
       needs gate
-      debian firefox-esr webkit2gtk-driver xvfb prometheus-alertmanager
+      debian firefox-esr webkit2gtk-driver xvfb prometheus prometheus-alertmanager
       conda node nodejs=22.22 ;;
     slow)
       needs full

@@ -20,6 +20,7 @@ tests:
       - {series: 'croncord_runs_ended_total{job="c", instance="a", state="missed"}', values: 0x10 1x10}
       - {series: 'croncord_runs_ended_total{job="c", instance="b", state="missed"}', values: 0x10 1x10}
       - {series: 'croncord_job_consecutive_failures{job="c", instance="a", job_name="x"}', values: 3x20}
+      - {series: 'croncord_job_problems{job="c", job_name="x", kind="failure", acknowledged="false", state="failed"}', values: 1x20}
       - {series: 'croncord_job_last_success_timestamp_seconds{job="c", instance="a", job_name="backup"}', values: -93500x20}
       - {series: 'croncord_job_paused{job="c", instance="a", job_name="backup"}', values: 0x20}
       - {series: 'croncord_job_last_success_timestamp_seconds{job="c", instance="a", job_name="backup-old"}', values: -99999x20}
@@ -30,7 +31,7 @@ tests:
       - alertname: CronCordNodeDown
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: c, instance: a, name: n3}
+          - exp_labels: {severity: warning, job: c, instance: a, name: n3, kind: nodes}
             exp_annotations: {summary: Node n3 is unreachable from the leader}
       - alertname: CronCordOneLossAway
         eval_time: 15m
@@ -40,12 +41,12 @@ tests:
       - alertname: CronCordDiskFilling
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: c, instance: a, name: n1}
+          - exp_labels: {severity: warning, job: c, instance: a, name: n1, kind: disk}
             exp_annotations: {summary: The disk of n1 has 5% free space left}
       - alertname: CronCordClockOff
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: c, instance: a, name: n2}
+          - exp_labels: {severity: warning, job: c, instance: a, name: n2, kind: clock_skew}
             exp_annotations: {summary: The clock of n2 is 0.8 s off from the leader's clock}
       - {alertname: CronCordTickMissed, eval_time: 10m, exp_alerts: []}
       - alertname: CronCordTickMissed
@@ -93,22 +94,23 @@ tests:
       - alertname: CronCordOutputDropped
         eval_time: 16m
         exp_alerts:
-          - exp_labels: {severity: warning, job: d, instance: a}
+          - exp_labels: {severity: warning, job: d, instance: a, kind: disk}
             exp_annotations: {summary: a dropped run logs because it ran out of space for them}
       - {alertname: CronCordTickMissed, eval_time: 30m, exp_alerts: []}
       - {alertname: CronCordRunLost, eval_time: 30m, exp_alerts: []}
 
-  # A failover delays runs in two minutes; later the delay lasts.
+  # The cluster begins to delay runs.
   - interval: 1m
     input_series:
-      - {series: 'croncord_delayed_ratio{job="c", instance="a"}', values: 0.2x9 0.4x10}
+      - {series: 'croncord_problems{job="c", kind="delay", acknowledged="false"}', values: 0x9 1x10}
     alert_rule_test:
       - {alertname: CronCordDelayingRuns, eval_time: 5m, exp_alerts: []}
       - alertname: CronCordDelayingRuns
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: warning, job: c}
-            exp_annotations: {summary: The cluster delayed or skipped scheduled runs in 40% of the last 10 minutes}
+          - exp_labels: {severity: warning, job: c, kind: delay}
+            exp_annotations: {summary: The cluster has repeatedly delayed or skipped scheduled runs}
+      - {alertname: CronCordProblem, eval_time: 15m, exp_alerts: []}
 
   # One of two clusters is unreachable.
   - interval: 1m
@@ -139,7 +141,7 @@ tests:
       - alertname: CronCordLogsLost
         eval_time: 32m
         exp_alerts:
-          - exp_labels: {severity: warning, job: c, instance: a, reason: lost}
+          - exp_labels: {severity: warning, job: c, instance: a, reason: lost, kind: logs}
             exp_annotations: {summary: a found that no node has the logs of 2 runs}
       - alertname: CronCordLeaderStalled
         eval_time: 32m
@@ -151,7 +153,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'croncord_job_consecutive_failures{job="c", job_name="new"}', values: _x10 3x5 stale}
-      - {series: 'croncord_job_open_failures{job="c", job_name="new"}', values: _x10 1x1600}
+      - {series: 'croncord_job_problems{job="c", job_name="new", kind="failure", acknowledged="false", state="failed"}', values: _x10 1x1600}
       - {series: 'croncord_job_last_success_timestamp_seconds{job="c", job_name="backup-a"}', values: 0x1620}
       - {series: 'croncord_job_last_success_timestamp_seconds{job="c", job_name="backup-b"}', values: 0x1620}
       - {series: 'croncord_job_paused{job="c", job_name="backup-b"}', values: _x10 1x1610}
@@ -163,12 +165,150 @@ tests:
             exp_annotations: {summary: Job new failed 3 times in a row}
       - {alertname: CronCordJobFailing, eval_time: 16m, exp_alerts: []}
       - alertname: CronCordOpenFailures
-        eval_time: 24h10m
+        eval_time: 40m
         exp_alerts:
           - exp_labels: {severity: warning, job: c, job_name: new}
-            exp_annotations: {summary: Job new has had open failures for a day}
+            exp_annotations: {summary: Job new has had open failures for 15 minutes}
       - alertname: CronCordNoSuccess
         eval_time: 27h
         exp_alerts:
           - exp_labels: {severity: warning, job: c, job_name: backup-a}
             exp_annotations: {summary: Job backup-a last succeeded 1d 3h 0m 0s ago}
+
+  # Each job has one alert, whatever else follows from its fault.
+  - interval: 1m
+    input_series:
+      - {series: 'croncord_info{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_is_leader{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="failure", acknowledged="false"}', values: 5x60}
+      - {series: 'croncord_problems{job="c", kind="late", acknowledged="false"}', values: 2x60}
+      - {series: 'croncord_problems{job="c", kind="auto_pause", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="no_node", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="backup", kind="failure", acknowledged="false", state="failed"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="backup", kind="late", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_job_consecutive_failures{job="c", job_name="backup"}', values: 1x29 3x30}
+      - {series: 'croncord_job_last_success_timestamp_seconds{job="c", job_name="backup"}', values: -99999x60}
+      - {series: 'croncord_job_problems{job="c", job_name="paused", kind="failure", acknowledged="false", state="lost"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="paused", kind="auto_pause", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_job_consecutive_failures{job="c", job_name="paused"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="lost", kind="failure", acknowledged="false", state="lost"}', values: 1x60}
+      - {series: 'croncord_runs_ended_total{job="c", instance="a", state="lost"}', values: 0 2x59}
+      - {series: 'croncord_job_problems{job="c", job_name="missed", kind="failure", acknowledged="false", state="missed"}', values: 1x60}
+      - {series: 'croncord_runs_ended_total{job="c", instance="a", state="missed"}', values: 0+1x60}
+      - {series: 'process_start_time_seconds{job="c", instance="a"}', values: -90000x60}
+      - {series: 'croncord_job_problems{job="c", job_name="stray", kind="failure", acknowledged="false", state="missed"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="stray", kind="no_node", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="slow", kind="late", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="slow", kind="too_long", acknowledged="false"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname, job_name, name, kind) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CronCordOpenFailures", job_name="backup"}', value: 1}
+          - {labels: '{alertname="CronCordJobFailing", job_name="paused"}', value: 1}
+          - {labels: '{alertname="CronCordRunLost", job_name="lost"}', value: 1}
+          - {labels: '{alertname="CronCordTickMissed", job_name="missed"}', value: 1}
+          - {labels: '{alertname="CronCordProblem", job_name="stray", kind="no_node"}', value: 1}
+          - {labels: '{alertname="CronCordJobLate", job_name="slow"}', value: 1}
+      - expr: count by (alertname, job_name, name, kind) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="CronCordJobFailing", job_name="backup"}', value: 1}
+          - {labels: '{alertname="CronCordJobFailing", job_name="paused"}', value: 1}
+          - {labels: '{alertname="CronCordRunLost", job_name="lost"}', value: 1}
+          - {labels: '{alertname="CronCordTickMissed", job_name="missed"}', value: 1}
+          - {labels: '{alertname="CronCordProblem", job_name="stray", kind="no_node"}', value: 1}
+          - {labels: '{alertname="CronCordJobLate", job_name="slow"}', value: 1}
+
+  # Acknowledged problems fire nothing. That of `old` returns to the list with an upgrade.
+  - interval: 1m
+    input_series:
+      - {series: 'croncord_info{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_is_leader{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="failure", acknowledged="false"}', values: 0x60}
+      - {series: 'croncord_problems{job="c", kind="failure", acknowledged="true"}', values: 2x9 3x50}
+      - {series: 'croncord_job_problems{job="c", job_name="backup", kind="failure", acknowledged="true", state="failed"}', values: 1x60}
+      - {series: 'croncord_job_problems{job="c", job_name="backup", kind="late", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_job_consecutive_failures{job="c", job_name="backup"}', values: 5x60}
+      - {series: 'croncord_job_last_success_timestamp_seconds{job="c", job_name="backup"}', values: -99999x60}
+      - {series: 'croncord_job_problems{job="c", job_name="missed", kind="failure", acknowledged="true", state="missed"}', values: 1x60}
+      - {series: 'croncord_runs_ended_total{job="c", instance="a", state="missed"}', values: 0+1x60}
+      - {series: 'process_start_time_seconds{job="c", instance="a"}', values: -90000x60}
+      - {series: 'croncord_job_problems{job="c", job_name="old", kind="failure", acknowledged="true", state="failed"}', values: _x10 1x50}
+      - {series: 'croncord_job_consecutive_failures{job="c", job_name="old"}', values: 3x60}
+      - {series: 'croncord_problems{job="c", kind="nodes", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_problems{job="c", name="n3", kind="nodes", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_up{job="c", instance="a", name="n3"}', values: 0x60}
+      - {series: 'croncord_voters{job="c", instance="a"}', values: 3x60}
+      - {series: 'croncord_voters_spare{job="c", instance="a"}', values: 0x60}
+      - {series: 'croncord_problems{job="c", kind="disk", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_problems{job="c", name="n1", kind="disk", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_disk_free_bytes{job="c", instance="a", name="n1"}', values: 2x60}
+      - {series: 'croncord_node_disk_size_bytes{job="c", instance="a", name="n1"}', values: 100x60}
+      - {series: 'croncord_output_dropped_bytes_total{job="c", instance="a"}', values: 0+9x60}
+      - {series: 'croncord_problems{job="c", kind="clock_skew", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_problems{job="c", name="n2", kind="clock_skew", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_clock_offset_seconds{job="c", instance="a", name="n2"}', values: 9x60}
+      - {series: 'croncord_problems{job="c", kind="scheduler", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_scheduling_lag_seconds{job="c", instance="a"}', values: 99x60}
+      - {series: 'croncord_problems{job="c", kind="channel", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_notifications_pending{job="c", instance="a"}', values: 9x60}
+      - {series: 'croncord_problems{job="c", kind="task", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_task_failing{job="c", instance="a", task="notifier"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="logs", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_output_copies_missing{job="c", instance="a"}', values: 9x60}
+      - {series: 'croncord_problems{job="c", kind="certificate", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_certificate_expires_seconds{job="c", instance="a"}', values: 9x60}
+      - {series: 'croncord_problems{job="c", kind="delay", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="later_kind", acknowledged="true"}', values: 1x60}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS[1h])', eval_time: 1h, exp_samples: []}
+
+  # An acknowledged node hides no other. A fault with a rule of its own fires no second alert, also while it ends.
+  - interval: 1m
+    input_series:
+      - {series: 'croncord_info{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_is_leader{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="nodes", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="nodes", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_node_problems{job="c", name="lab", kind="nodes", acknowledged="true"}', values: 1x60}
+      - {series: 'croncord_node_problems{job="c", name="w2", kind="nodes", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_node_up{job="c", instance="a", name="lab"}', values: 0x60}
+      - {series: 'croncord_node_up{job="c", instance="a", name="w2"}', values: 0x60}
+      - {series: 'croncord_problems{job="c", kind="disk", acknowledged="false"}', values: 0x4 1x30 0x24}
+      - {series: 'croncord_node_disk_free_bytes{job="c", instance="a", name="n1"}', values: 2x29 50x30}
+      - {series: 'croncord_node_disk_size_bytes{job="c", instance="a", name="n1"}', values: 100x60}
+    promql_expr_test:
+      - expr: count by (alertname, job_name, name, kind) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="CronCordNodeDown", name="w2", kind="nodes"}', value: 1}
+      - expr: count by (alertname, job_name, name, kind) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CronCordNodeDown", name="w2", kind="nodes"}', value: 1}
+          - {labels: '{alertname="CronCordDiskFilling", name="n1", kind="disk"}', value: 1}
+      - expr: count by (alertname, job_name, name, kind) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="CronCordNodeDown", name="w2", kind="nodes"}', value: 1}
+
+  # The last rule covers a later release's kind, a disk that has space but cannot be written, and
+  # the failures on nodes that lack `croncord_job_problems`.
+  - interval: 1m
+    input_series:
+      - {series: 'croncord_info{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_is_leader{job="c", instance="a"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="later_kind", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="disk", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_node_disk_free_bytes{job="c", instance="a", name="n1"}', values: 50x60}
+      - {series: 'croncord_node_disk_size_bytes{job="c", instance="a", name="n1"}', values: 100x60}
+      - {series: 'croncord_problems{job="c", kind="failure", acknowledged="false"}', values: 1x60}
+      - {series: 'croncord_problems{job="c", kind="token", acknowledged="false"}', values: 0x60}
+    promql_expr_test:
+      - expr: count by (alertname, job_name, name, kind) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="CronCordProblem", kind="later_kind"}', value: 1}
+          - {labels: '{alertname="CronCordProblem", kind="disk"}', value: 1}
+          - {labels: '{alertname="CronCordProblem", kind="failure"}', value: 1}

@@ -2,6 +2,7 @@
 
 import json
 import re
+import subprocess
 
 import pytest
 import yaml
@@ -11,6 +12,7 @@ from docs.generate.metrics import all_metrics
 from tests import ROOT
 from tests.support.nodes.fleet import wait_for
 from tests.support.nodes.tls_fleet import TlsFleet
+from tests.support.prerequisites import require
 
 DOCS = ROOT / "docs" / "prometheus"
 NAME = re.compile(r"\b(?:croncord|process)_\w+")
@@ -59,6 +61,7 @@ def test_a_node_exports_all_metrics_that_the_rules_and_the_dashboard_use(tmp_pat
             wait_for(lambda each=each: success in page(each), what="a success on each node")
         # A node writes its first snapshot after thousands of commands.
         asked_for = wanted() - {"croncord_snapshot_timestamp_seconds"}
+        asked_for -= {"croncord_job_problems", "croncord_node_problems"}  # it has no problem
         # A node shows the others' vitals when it has heard of them.
         wait_for(lambda: asked_for <= {name for name, _ in page(node)}, what="every figure")
         wait_for(lambda: nodes_up(page(node)) == (3, 1), what="three nodes up, one to spare")
@@ -69,6 +72,10 @@ def test_a_node_exports_all_metrics_that_the_rules_and_the_dashboard_use(tmp_pat
         ):
             wait_for(lambda key=counted: page(node).get(key, 0) > 0, what=f"{counted} above 0")
         assert missing_from_reference(node) == set()
+
+
+def test_the_rules_pass_their_tests():
+    subprocess.run([require("promtool"), "test", "rules", DOCS / "alerts_test.yml"], check=True)
 
 
 def nodes_up(samples):

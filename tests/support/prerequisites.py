@@ -28,6 +28,7 @@ _DEBIAN_PACKAGES = {
     "node": "nodejs npm",
     "postgres": "postgresql",
     "podman": "podman netavark",
+    "promtool": "prometheus",
     "rpmbuild": "rpm",
     "ssh-keygen": "openssh-client",
     "sshd": "openssh-server",

@@ -18,6 +18,7 @@ from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.service import ClusterService
 from croncord.service.lookup import open_runs_of
 from croncord.service.metrics.jobs import JobMetrics
+from croncord.service.metrics.problems import problems_by_subject
 from croncord.service.metrics.runs import RunTally
 from croncord.service.problems.summary import problem_metrics
 from croncord.service.source_status import source_metrics, source_statuses
@@ -48,8 +49,9 @@ class MetricsService:
         found += _node_metrics(self._cluster.node_views())
         await checkpoint()
         await self._state_client.problem_index.refresh()
-        found.append(problem_metrics(self._state_client.problem_index.visible(caller)))
-        found += _health(self._cluster.health(caller))
+        problems = self._state_client.problem_index.visible(caller)
+        found += [problem_metrics(problems), *_health(self._cluster.health(caller))]
+        found += await problems_by_subject(self._state_client.state, problems)
         found += source_metrics(await source_statuses(self._state_client.state, caller))
         found.append(adoption_metrics(self._state_client.state, caller))
         return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
@@ -159,7 +161,11 @@ class MetricsService:
 def _health(health: Health) -> Iterator[Family]:
     found = Counter({it.check: 0 for it in health.checks})
     found.update(it.check for it in health.problems)
-    yield gauge("croncord_healthy", "1 if all cluster health checks pass", health.verdict == "ok")
+    yield gauge(
+        "croncord_healthy",
+        "1 if all cluster health checks pass and no problem is open, not even an acknowledged one",
+        health.verdict == "ok",
+    )
     yield gauges(
         "croncord_checks_failed",
         "Number of problems found, by health check; run `croncord doctor` for details",

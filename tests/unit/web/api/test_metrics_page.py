@@ -8,6 +8,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from croncord.service.problems.kinds import KINDS
 from tests import ROOT
 
 RULES = yaml.safe_load((ROOT / "docs" / "prometheus" / "alerts.yml").read_text())
@@ -66,3 +67,10 @@ def test_every_alert_says_how_bad_it_is_and_what_is_wrong():
     assert [rule["alert"] for rule in ALERTS if not rule["annotations"]["summary"]] == []
     assert {rule["labels"]["severity"] for rule in ALERTS} == {"warning", "critical"}
     assert len({rule["alert"] for rule in ALERTS}) == len(ALERTS)
+
+
+def test_the_rules_name_only_kinds_of_problems_that_exist():
+    named = {rule["labels"]["kind"] for rule in ALERTS if "kind" in rule["labels"]}
+    for kinds in re.findall(r'\bkind[=!~]+"([\w|]+)"', " ".join(EXPRESSIONS)):
+        named.update(kinds.split("|"))
+    assert named <= KINDS.keys()
