@@ -166,6 +166,7 @@ class Rule(Enum):
     LATENESS_LASTS = 7, "A pause or a restore neither ends lateness nor restarts its timer"
     FAILURES_OF_SAME_WORK = 7, "`notify.after_failures` counts the failures of the same work"
     LASTING_CHECKS = 7, "A health check that keeps failing is an open problem"
+    REPAIRING_MEMBERS = 7, "A run group recovers if any member has closed the last failure"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -182,7 +182,19 @@ def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -
     count = state.failures.counts[row.job_id]
     if is_tolerated:  # or a rollout that always has a failure would never recover
         count -= sum(it.group == row.group for it in state.failures.of_job(row.job_id))
-    return Owed(count, repairs)
+    return Owed(count, repairs or (not count and _has_repairing_member(state, row)))
+
+
+def _has_repairing_member(state: ClusterState, row: Run) -> bool:
+    """Whether a member has closed the failure that the alert is about, before its group ended."""
+    if not (row.group and state.has(Rule.REPAIRING_MEMBERS)):
+        return False
+    alert_state = state.watches.get(row.job_id, _NO_ALERTS)
+    # An alert with a due time is about a dropped run, which may have opened no failure.
+    return any(
+        kind != "too_long" and scope not in alert_state.trouble_due
+        for scope, kind in alert_state.trouble.items()
+    )
 
 
 def _as_problems_require(

@@ -191,4 +191,4 @@ def process_of(witness: Witness) -> Process:
 
 
 if __name__ == "__main__":
-    sys.exit(main("batch", run_seed))
+    sys.exit(main("batch.scenario", run_seed))

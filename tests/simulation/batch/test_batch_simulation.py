@@ -128,7 +128,7 @@ RARE_SITUATIONS = ("a dependent follows a late success", "waiting is no misfire"
 
 def checked_counts(seed):
     report = run_seed(seed)
-    assert not report.violations, describe(seed, report, "batch")
+    assert not report.violations, describe(seed, report, "batch.scenario")
     return report.counts
 
 

@@ -97,8 +97,10 @@ class Scenario:
         return job
 
     def save(self, job):
-        self.cluster.job(
+        self.cluster.add_job(
             job.name,
+            # Each job is expected to run again, so an acknowledgment gives no work up.
+            "@manual" if job.is_watched else "0 0 1 1 *",
             notify=Notify(channels=job.channels, muted=job.mute == "definition"),
             paused=job.is_paused,
             pause_after_failures=job.pauses_after,

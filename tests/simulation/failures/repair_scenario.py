@@ -243,4 +243,4 @@ async def _simulate(seed: int) -> Report:
 
 
 if __name__ == "__main__":
-    sys.exit(main("repair", run_seed))
+    sys.exit(main("failures.repair_scenario", run_seed))

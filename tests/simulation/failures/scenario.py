@@ -179,4 +179,4 @@ async def _simulate(seed: int) -> tuple[FailureHistory, BatchWorld]:
 
 
 if __name__ == "__main__":
-    sys.exit(main("failure", run_seed))
+    sys.exit(main("failures.scenario", run_seed))

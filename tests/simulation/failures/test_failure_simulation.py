@@ -65,7 +65,7 @@ RARE_SITUATIONS = (
 
 def checked_counts(seed):
     report = run_seed(seed)
-    assert not report.violations, describe(seed, report, "failure")
+    assert not report.violations, describe(seed, report, "failures.scenario")
     return report.counts
 
 

@@ -31,7 +31,7 @@ def test_every_repair_works(seeds):
     counts = Counter()
     for seed in range(seeds):
         report = run_seed(seed)
-        assert not report.violations, describe(seed, report, "repair")
+        assert not report.violations, describe(seed, report, "failures.repair_scenario")
         counts += report.counts
     assert [name for name in SITUATIONS if not counts[name]] == []
 
@@ -59,7 +59,7 @@ def test_every_repair_works(seeds):
 )
 def test_a_rare_repair_works(seed):
     report = run_seed(seed)
-    assert not report.violations, describe(seed, report, "repair")
+    assert not report.violations, describe(seed, report, "failures.repair_scenario")
 
 
 @pytest.mark.parametrize(

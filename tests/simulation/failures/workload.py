@@ -4,12 +4,14 @@ import random
 from datetime import timedelta
 from typing import Any
 
+from croncord.errors import Conflict
 from croncord.features.backfills.operations import BackfillQuery
 from croncord.features.backfills.service import BackfillService
 from croncord.features.waiting.service import ReleaseService
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill, RunRef, RunView
 from croncord.service.runs.failure_actions import FailureActions
+from croncord.service.runs.group_history import STILL_ACTIVE
 from tests.simulation.batch.days import DAY_SECONDS
 from tests.simulation.batch.history import FAILURE, NOTHING, Pace, business_date
 from tests.simulation.batch.jobs import INBOX, api_fields
@@ -144,7 +146,11 @@ class FailureUsers(BatchUsers):
         change = ops.FailureRerun(body=ops.FailureRerunBody(job=job))
         report, _ = await self._read(lambda it: it.get(FailureActions).rerun(USER, change))
         for run_id in [it.rerun for it in report.results if "`croncord run rerun" in it.error]:
-            await self._retry(lambda it, run_id=run_id: it.reruns.rerun(USER, run_id))
+            try:
+                await self._retry(lambda it, run_id=run_id: it.reruns.rerun(USER, run_id))
+            except Conflict as error:  # a second member of a group waits for the next round
+                if error.message != STILL_ACTIVE:
+                    raise
         runs = self._history.runs
         for run_id in [it.run for it in report.results if "acknowledge its" in it.error]:
             # A user started the step although the one before had failed, so it never had input.

@@ -46,10 +46,10 @@ def run_seed(seed: int) -> Report:
     return report
 
 
-def describe(seed: int, report: Report, scenario: str = "workflow") -> str:
+def describe(seed: int, report: Report, scenario: str = "workflow.scenario") -> str:
     """Return the first violations of a seed, and the command that reproduces them."""
     lines = [f"{kind}: {text}" for kind, text in report.violations[:5]]
-    return "\n  ".join([f"python -m tests.simulation.{scenario}_scenario {seed}", *lines])
+    return "\n  ".join([f"python -m tests.simulation.{scenario} {seed}", *lines])
 
 
 async def _simulate(seed: int) -> tuple[History, int]:
@@ -138,7 +138,7 @@ def _execution(witness: Witness) -> Execution:
 
 
 def main(scenario: str, run: Callable[[int], Report]) -> int:
-    parser = argparse.ArgumentParser(description=f"Check seeds of the {scenario} simulation.")
+    parser = argparse.ArgumentParser(description=f"Check seeds of tests.simulation.{scenario}.")
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("count", type=int, nargs="?", default=1, help="the number of seeds")
     arguments = parser.parse_args()
@@ -157,4 +157,4 @@ def main(scenario: str, run: Callable[[int], Report]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main("workflow", run_seed))
+    sys.exit(main("workflow.scenario", run_seed))

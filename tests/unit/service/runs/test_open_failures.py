@@ -364,6 +364,20 @@ async def test_rerun_all_continues_a_group_once(backend):
     assert kinds(backend) == ["failure", "recovery"]
 
 
+async def test_a_backfill_recovers_although_its_last_item_had_not_failed(backend):
+    group = {"for_each": {"items": ["a", "b"]}, "rollout": {"batch": 1}}
+    await backend.job("load", schedule="0 3 * * *", paused=True, **group)
+    for first_item in ("failed", "succeeded"):
+        await backend.services.get(BackfillService).start(
+            ADMIN, "load", since=NOON - DAY, until=NOON
+        )
+        await backend.schedule()
+        await backend.end("load", first_item)
+        await backend.end("load")
+    assert await owed(backend) == []
+    assert kinds(backend) == ["failure", "recovery"]
+
+
 async def test_a_node_with_an_outdated_history_cannot_continue_a_group_again(backend, monkeypatch):
     await backend.job("load", for_each={"items": ["a", "b"]})
     await backend.start("load")
