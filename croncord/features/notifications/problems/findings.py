@@ -1,6 +1,6 @@
 """Adds to the open problems what notifications need: their channels, and their causes."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
@@ -154,23 +154,28 @@ class Findings:
             return replace(known, summary=end_summary(known.key, known.ended_at or now))
         if job is None:
             return replace(known, summary=DELETED)
-        succeeded_at = state.result_of(job.id).succeeded_at
         others = self._problems.of_job(state, job, now)
         if any(it.key == known.key for it in others):
             return None
-        is_given_up = kind == "failure" and was_given_up(state, job.id, known.since, now)
-        ended = GIVEN_UP_SUMMARY if is_given_up else KINDS[kind].ended
-        if others:
-            summary = f"{ended}; still open: it {others[0].summary}"
-        elif is_given_up:
-            summary = ended
-        elif kind != "auto_pause" and succeeded_at and succeeded_at >= known.since:
-            summary = "is stable again" if row.heard == "unstable" else "recovered"
-        elif kind == "late" and job.spec.paused:
-            summary = _end_of_paused_lateness(state, job)
-        else:
-            summary = KINDS[kind].ended
-        return replace(known, name=job.name, summary=summary)
+        return replace(known, name=job.name, summary=_end_of_job(state, job, row, others, now))
+
+
+def _end_of_job(
+    state: ClusterState, job: Job, row: Reported, others: Sequence[Problem], now: datetime
+) -> str:
+    """Say how a job's problem has ended. It has recovered only if it has no other."""
+    kind, since = row.problem.key.partition("/")[0], row.problem.since
+    remark = f"; still open: it {others[0].summary}" if others else ""
+    if kind == "failure" and was_given_up(state, job.id, since, now):
+        return GIVEN_UP_SUMMARY + remark
+    if others:
+        return KINDS[kind].ended + remark
+    succeeded_at = state.result_of(job.id).succeeded_at
+    if kind != "auto_pause" and succeeded_at and succeeded_at >= since:
+        return "is stable again" if row.heard == "unstable" else "recovered"
+    if kind == "late" and job.spec.paused:
+        return _end_of_paused_lateness(state, job)
+    return KINDS[kind].ended
 
 
 def _end_of_paused_lateness(state: ClusterState, job: Job) -> str:
