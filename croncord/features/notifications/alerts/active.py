@@ -184,13 +184,14 @@ def _of_failures(
 ) -> dict[Kind, bool]:
     """Return the alerts of the job's open failures, each with whether it starts without an event.
 
-    It does not for an acknowledged failure, or for a member of a rollout, which may tolerate it.
+    That of an acknowledged failure does not, because it would page for something that is known.
     """
     found: dict[Kind, bool] = {}
     for it in still_failing(state, job, now):
-        if not why_silent(state, job, it):
-            kind: Kind = "failure" if status(it.run).alert in ("failure", "lost") else "late"
-            found[kind] = found.get(kind, False) or not (it.acknowledgment or it.group)
+        kind: Kind = "failure" if status(it.run).alert in ("failure", "lost") else "late"
+        # A rollout alerts as a whole, and only with a warning if it tolerates the failure.
+        if not why_silent(state, job, it) and (not it.group or kind in raised):
+            found[kind] = found.get(kind, False) or it.acknowledgment is None
     if found and job.failures and "failure" in raised:  # the same work was missed afterward
         found.setdefault("failure", False)
     if "failure" in found and "late" not in raised:  # a later failure takes over

@@ -10,6 +10,7 @@ from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.features.notifications.alerts import active
 from croncord.service.problems.listing import ProblemList
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
+from tests.support.backend.planner import planner_backend
 from tests.support.state.alert_cluster import AlertCluster
 
 FAILED, LATE = "CronCordJobFailed", "CronCordJobLate"
@@ -159,3 +160,18 @@ def test_an_unchanged_job_is_not_examined_again(monkeypatch):
     assert cluster.names() == [FAILED]
     monkeypatch.delattr(active, "still_failing")
     assert cluster.names() == [FAILED]
+
+
+@pytest.mark.parametrize(("max_failures", "count"), [(0, 1), (1, 0)])
+async def test_a_rollout_fires_only_if_it_does_not_tolerate_its_failures(max_failures, count):
+    async with planner_backend() as backend:
+        rollout = {"max_failures": max_failures}
+        await backend.job("load", for_each={"items": ["a", "b"]}, rollout=rollout)
+        await backend.start("load")
+        for run in backend.running():
+            await backend.finish(
+                run.id, "failed" if run.item == "a" else "succeeded", node=run.node
+            )
+        state, source = backend.replica.state, active.ActiveAlerts(ProblemList())
+        assert len(state.failures) == 1
+        assert len([*source.of_job(state, state.job_named("load"), backend.clock.now())]) == count
