@@ -66,8 +66,8 @@ FORMS = {
     "POST /failures/unacknowledge": "/ | press 2 jobs acknowledged and still failing | press Unacknowledge: 2 jobs | see 2 acknowledgments removed.",
     "POST /problems/acknowledge": "/problems | press More…: east (failed) | fill Note for east (failed): ticket 7 | press Confirm | see ticket 7",
     "POST /problems/unacknowledge": "/jobs/east | press Unacknowledge: east (failed) | see Acknowledgment removed.",
-    "POST /problems/rerun": "/jobs/east | press Rerun: east | press Rerun | see 1 rerun created.",
     "POST /failures/rerun": "/ | press Rerun all: 2 jobs | press Rerun all | see 2 reruns created.",
+    "POST /problems/rerun": "/ | fail north | go /jobs/north | press Rerun: north | press Rerun | see 1 rerun created.",
     # Machines
     "POST /nodes/{name}/drain": "/nodes | press Drain: n2 | see Draining n2",
     "POST /nodes/{name}/undrain": "/nodes | press Resume: n2 | see Resumed n2",
