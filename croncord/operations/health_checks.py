@@ -479,4 +479,4 @@ def _jobs(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     names = [f"{job.job} ({text})" for job, text in zip(jobs, summaries, strict=True)]
     summary = named(names, sum(it.total for it in cluster.problems if it.kind == "failure"))
     summary += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
-    yield HealthCheck("jobs", "warning", summary, "croncord failure list")
+    yield HealthCheck("jobs", "warning", summary, "croncord problem list")

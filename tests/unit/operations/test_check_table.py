@@ -68,7 +68,7 @@ def test_the_listed_checks_are_those_of_the_kinds_of_problems():
 def test_the_manual_has_every_check_and_every_kind_with_its_delay():
     def rows(page):
         text = (ROOT / "docs" / page).read_text()
-        return dict(re.findall(r"^\| `([^`]+)` \|(.*)", text, re.MULTILINE))
+        return dict(re.findall(r"^\| `(\w[^`]*)` \|(.*)", text, re.MULTILINE))
 
     checks = rows("reference/doctor.md")
     assert checks.keys() == CHECKS.keys()

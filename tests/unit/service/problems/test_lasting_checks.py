@@ -9,7 +9,9 @@ from croncord.cli.doctor.command import _not_repeated
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.divergence import foreign_check
 from croncord.domain.health import DROPPING_LOGS, HealthCheck
+from croncord.domain.notifications.delay_alert import Delays
 from croncord.domain.notifications.model import Channel, NotifySettings
+from croncord.features.notifications.alerts.active import ActiveAlerts, labels_of
 from croncord.features.notifications.alerts.cluster_problems import store_changes
 from croncord.features.notifications.problems.messages import missing_ends
 from croncord.operations import ReadInput
@@ -278,6 +280,12 @@ async def test_a_job_without_a_node_is_a_problem_of_that_job(leader):
     sent = {(it.channel, it.notice.job) for it in leader.state.delivered.values()}
     assert sent == {("team", "ours"), ("ops", "theirs")}
     assert not [*missing_ends(leader.state, leader.clock.now())]
+    active = ActiveAlerts(leader.backend.services.state_client.problems)
+    [alert] = active.of_job(leader.state, leader.state.jobs[ours.job_id], NOON)
+    assert {("job_name", "ours"), ("problem", ours.key)} < labels_of(
+        leader.state, alert.notification
+    )
+    assert active.of_cluster(leader.state, NOON) == []
     await leader.do(DeleteJob, job_id=ours.job_id)
     assert await leader.watches() == ["no_node"]
     assert leader.received[2:] == [("team", ENDED)]
@@ -321,3 +329,14 @@ async def test_many_jobs_without_a_node_are_read_once_and_share_a_problem(leader
     assert [it.name for it in await leader.listed()] == ["a", "b", "the cluster"]
     assert await leader.listed(SHOP) == []
     assert len(scans) == 1
+
+
+async def test_no_check_passes_while_it_has_an_open_problem(leader):
+    leader.state.delays["cluster"] = Delays(minutes=(), alerted_at=NOON)
+    leader.state.nodes["n2"] = replace(leader.state.nodes["n2"], up=False)  # it reports again
+    assert await leader.watches() == ["nodes", "delay"]
+    health = leader.backend.services.cluster.health()
+    assert (health.verdict, health.title) == ("warning", "2 problems need attention")
+    assert [it for it, _ in await leader.doctor("nodes") + await leader.doctor("delay")] == [
+        "warning"
+    ] * 2
