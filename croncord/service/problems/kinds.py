@@ -28,7 +28,7 @@ from croncord.service.problems.problem import NOT_DUE, Problem
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import Adoption
-from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, is_from_before_upgrade
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
 from croncord.state.sources.table import SOURCES
@@ -242,7 +242,10 @@ def _lasting(alert: Notification) -> Problem:
     path = f"/jobs/{alert.job_id}" if alert.job_id else "/nodes"
     if problem.kind == LASTING["pause"].kind:
         path = "/cluster"
-    return msgspec.structs.replace(problem, cause="", path=path, job_id=alert.job_id)
+    silent = "it began before the upgrade" if is_from_before_upgrade(alert) else ""
+    return msgspec.structs.replace(
+        problem, cause="", path=path, job_id=alert.job_id, silent_because=silent
+    )
 
 
 def _redact_jobs(state: ClusterState, caller: Caller, problem: Problem) -> Problem | None:

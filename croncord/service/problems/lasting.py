@@ -19,7 +19,12 @@ from croncord.service.cluster.consistency import ConsistencyService
 from croncord.service.cluster.job_checks import jobs_without_node
 from croncord.service.problems.faults import Faults
 from croncord.service.problems.kinds import end_summary
-from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
+from croncord.state.notifications.cluster_problems import (
+    BEFORE_UPGRADE,
+    CHECKED_SINCE,
+    CLUSTER_ALERTS,
+    is_from_before_upgrade,
+)
 from croncord.state.state import ClusterState
 
 COMPARE_SECONDS: Final = 60.0
@@ -28,6 +33,8 @@ GAP_SECONDS: Final = 15.0
 """At most this much of the time between two looks counts as observed."""
 DETAIL_AGE: Final = timedelta(minutes=10)
 """A detail such as "96 % full" is not stored again sooner. That sends no message."""
+FIRST_LOOK_WITHIN: Final = timedelta(minutes=2)
+"""What the leader finds this soon after an upgrade was there before it."""
 
 Change = tuple[ClusterProblem, bool]
 """A problem, and whether it has ended."""
@@ -84,8 +91,12 @@ class LastingChecks:
         before, self._failing_for, due = self._failing_for, {}, []
         for key, problem in faults.found.items():
             if alert := CLUSTER_ALERTS.of(state).get(key):
-                if _is_outdated(alert, problem, now):
-                    due.append(problem)
+                current = _as_old(problem) if is_from_before_upgrade(alert) else problem
+                if _is_outdated(alert, current, now):
+                    due.append(current)
+                continue
+            if _predates_upgrade(state, problem, now):
+                due.append(_as_old(problem))
                 continue
             rule = _rule_of(key)
             passed = elapsed if rule.counts_gaps else observed
@@ -121,6 +132,18 @@ class LastingChecks:
         if stamp != self._without_node[0]:
             self._without_node = stamp, await jobs_without_node(state)
         return self._without_node[1]
+
+
+def _predates_upgrade(state: ClusterState, problem: ClusterProblem, now: datetime) -> bool:
+    """Whether it is about an old job, of which a cluster can have many whose node is long gone."""
+    since, job = CHECKED_SINCE.of(state).get(""), state.jobs.get(problem.job_id)
+    if since is None or job is None:
+        return False
+    return job.updated_at <= since and abs(now - since) <= FIRST_LOOK_WITHIN
+
+
+def _as_old(problem: ClusterProblem) -> ClusterProblem:
+    return replace(problem, stage=BEFORE_UPGRADE)
 
 
 def _is_outdated(alert: Notification, problem: ClusterProblem, now: datetime) -> bool:

@@ -12,6 +12,7 @@ from croncord.errors import Conflict
 from croncord.state.cluster.workers import note_secrets_of_active_runs
 from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.failures.recording import start_from_results
+from croncord.state.notifications.cluster_problems import CHECKED_SINCE
 from croncord.state.notifications.incidents import start_from_alerts
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -113,17 +114,22 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
                     f"feature level {self.level} is not supported by {join_names(node.name for node in below)}",
                     before=f"{join_names(node.name for node in below)} do not know that level",
                 )
-            if Rule.OPEN_FAILURES.applies_at(self.level) and not state.has(Rule.OPEN_FAILURES):
-                start_from_results(state, self.at)
-            if Rule.DATE_OF_FILE.applies_at(self.level) and not state.has(Rule.DATE_OF_FILE):
-                redate_file_waits(state)
-            if Rule.PROBLEM_REPORTS.applies_at(self.level) and not state.has(Rule.PROBLEM_REPORTS):
-                start_from_alerts(state, self.at)
-            had_late_secrets = state.has(Rule.LATE_WORKER_SECRETS)
-            state.level = self.level
-            if state.has(Rule.LATE_WORKER_SECRETS) and not had_late_secrets:
-                note_secrets_of_active_runs(state)
+            self._migrate(state)
         return Outcome(state.level)
+
+    def _migrate(self, state: ClusterState) -> None:
+        new_rules = {it for it in Rule if it.applies_at(self.level) and not state.has(it)}
+        if Rule.OPEN_FAILURES in new_rules:
+            start_from_results(state, self.at)
+        if Rule.DATE_OF_FILE in new_rules:
+            redate_file_waits(state)
+        if Rule.PROBLEM_REPORTS in new_rules:
+            start_from_alerts(state, self.at)
+        state.level = self.level
+        if Rule.LATE_WORKER_SECRETS in new_rules:
+            note_secrets_of_active_runs(state)
+        if Rule.LASTING_CHECKS in new_rules and state.jobs:
+            CHECKED_SINCE.of(state)[""] = self.at
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return AuditText("cluster.raise-level", "cluster", f"level {self.level}")

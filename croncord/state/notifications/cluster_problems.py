@@ -5,9 +5,11 @@ They are stored so that every channel gets each once, and so that they outlast t
 """
 
 from collections.abc import Iterable
+from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.model import Instant
 from croncord.domain.notifications.model import ClusterProblem, Notification
 from croncord.state.command import Event, LeaderCommand
 from croncord.state.notifications.outbox import is_muted, notify_cluster, notify_job
@@ -15,6 +17,14 @@ from croncord.state.state import ClusterState, FeatureTable, Outcome
 
 CLUSTER_ALERTS = FeatureTable("cluster_alerts", Notification)
 """By problem key."""
+CHECKED_SINCE = FeatureTable("checked_since", Instant)
+"""Under the empty key, when a cluster with jobs reached `Rule.LASTING_CHECKS`."""
+BEFORE_UPGRADE: Final = "before upgrade"
+"""The stage of a job's problem that was there by then. It is listed, but alerts nobody."""
+
+
+def is_from_before_upgrade(alert: Notification) -> bool:
+    return alert.cluster_problem is not None and alert.cluster_problem.stage == BEFORE_UPGRADE
 
 
 def problem_of_node(state: ClusterState, kind: str, node: str) -> ClusterProblem | None:
@@ -58,6 +68,8 @@ class SetClusterProblem(LeaderCommand[None], frozen=True, kw_only=True, tag="Set
 
 
 def _notify(state: ClusterState, notification: Notification, key: str) -> None:
+    if is_from_before_upgrade(notification):
+        return
     if not notification.job_id:
         notify_cluster(state, notification, key, notification.at)
     elif (job := state.job_or_deleted(notification.job_id)) and not is_muted(state, job):

@@ -17,7 +17,7 @@ from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import alert_notification, notified_job
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.failures.reading import still_failing
-from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, is_from_before_upgrade
 from croncord.state.notifications.incidents import standing_alerts
 from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import is_muted
@@ -139,7 +139,10 @@ def _standing_alerts_of(state: ClusterState, job: Job, now: datetime) -> Iterato
     adoption = ADOPTIONS.of(state).get(job.id)
     if adoption is not None and adoption.alert:
         yield alert_notification(state, adoption, now)
-    yield from filter(None, (CLUSTER_ALERTS.of(state).get(f"{it}/{job.id}") for it in _JOB_CHECKS))
+    for kind in _JOB_CHECKS:
+        alert = CLUSTER_ALERTS.of(state).get(f"{kind}/{job.id}")
+        if alert is not None and not is_from_before_upgrade(alert):
+            yield alert
 
 
 def _run_alerts(

@@ -66,7 +66,7 @@ AREAS = {
         jobs versions open_runs recent results lost unclosed run_summaries keys request_digests
         flows unmerged_ends held_steps run_groups group_handovers backlog missed_times
         backfill_results date_results result_dates used_files external_runs counted_triggers
-        delegations reclaimed late_reports failures acknowledgments
+        delegations reclaimed late_reports failures acknowledgments given_up
     """,
     # A command that can change runs can also change these.
     "alerts": """
@@ -84,7 +84,7 @@ AREAS = {
     "nodes": "nodes removed join_tokens workers worker_policies",
     "settings": """
         label_limits default_retention first_cluster_id zone_rules replaced_zone_rules
-        zone_recalculation
+        zone_recalculation checked_since
     """,
 }
 """The tables of the state, by area."""

@@ -24,6 +24,7 @@ from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.problems import faults, lasting
 from croncord.service.problems.lasting import GAP_SECONDS, LastingChecks
 from croncord.service.problems.service import ProblemService
+from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import DrainNode, RemoveNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob
@@ -299,6 +300,19 @@ async def test_a_muted_job_without_a_node_is_listed_and_alerts_after_the_mute(le
     await leader.do(MuteJob, job_id=job.id, muted=False)
     await leader.look()
     assert leader.received == [("ops", OPENED)]
+
+
+async def test_a_job_that_had_no_node_before_the_upgrade_is_listed_without_an_alert(leader):
+    leader.state.level = 6
+    old = await leader.backend.job("old", target={"nodes": ["gone"]})
+    await leader.do(RaiseLevel, term=leader.state.term, level=7)
+    await leader.clock.advance(1)
+    await leader.backend.job("new", target={"nodes": ["gone"]}, notify={"channels": ["team"]})
+    assert await leader.skips(hours=1) == ["no_node"] * 2
+    assert (await leader.listed())[1].notification == "Not notified: it began before the upgrade"
+    await leader.do(DeleteJob, job_id=old.id)
+    await leader.look()
+    assert leader.received == [("team", OPENED)]
 
 
 async def test_a_missed_run_already_says_that_its_job_has_no_node(leader):
