@@ -99,7 +99,8 @@ class Overview:
             "fullest": fullest_disk(cluster.nodes),
             "quorum": Quorum(len(voters) or 1, sum(node.state != "down" for node in voters)),
             "jobs_total": jobs.total,
-            "coverage": coverage,
+            # The note would name jobs that the filter leaves out.
+            "coverage": coverage._replace(without_channel=[]) if tags else coverage,
             "first_steps": None if tags else steps,
             **await self._attention(caller, tags),
             **await self._runs(
