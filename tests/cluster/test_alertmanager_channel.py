@@ -1,20 +1,12 @@
 """An `alertmanager` channel of a real node, with the real Prometheus Alertmanager."""
 
-import base64
-import contextlib
-import json
-import subprocess
-from http.client import HTTPConnection
-
 import pytest
 
 from tests.support.nodes.fleet import Fleet, free_ports, wait_for
-from tests.support.prerequisites import require
+from tests.support.servers.alertmanager import PASSWORD_IN_URL, alertmanager
 
 pytestmark = pytest.mark.cluster
 
-PASSWORD, PASSWORD_IN_URL = "p@ss/word", "p%40ss%2Fword"
-BCRYPT = "$2b$04$an78FmdLV4/zcIIuIkcp9ej.Nw9HWajHtLgjExW7wP2hXGchkDyuS"
 RESENDS_OFTEN = """
 import runpy
 from croncord.features.notifications.channels import alertmanager
@@ -22,38 +14,6 @@ from croncord.features.notifications.channels import alertmanager
 alertmanager.RESEND_SECONDS = 0.2
 runpy.run_module("croncord", run_name="__main__")
 """
-
-
-@contextlib.contextmanager
-def alertmanager(directory, port):
-    """Run Alertmanager with basic authentication; yields a function that returns its firing alerts."""
-    config = {"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}
-    (directory / "config.yml").write_text(json.dumps(config))
-    (directory / "web.yml").write_text(json.dumps({"basic_auth_users": {"ada": BCRYPT}}))
-    command = [
-        require("prometheus-alertmanager"),
-        f"--config.file={directory}/config.yml",
-        f"--web.config.file={directory}/web.yml",
-        f"--storage.path={directory}/alertmanager",
-        f"--web.listen-address=127.0.0.1:{port}",
-        "--cluster.listen-address=",
-    ]
-    credentials = base64.b64encode(f"ada:{PASSWORD}".encode()).decode()
-
-    def firing():
-        connection = HTTPConnection("127.0.0.1", port)
-        headers = {"Authorization": f"Basic {credentials}"}
-        with contextlib.closing(connection), contextlib.suppress(ConnectionError):
-            connection.request("GET", "/api/v2/alerts", headers=headers)
-            return {it["labels"]["alertname"]: it for it in json.load(connection.getresponse())}
-        return None
-
-    with subprocess.Popen(command) as process:
-        try:
-            wait_for(lambda: firing() is not None, what="Alertmanager")
-            yield firing
-        finally:
-            process.kill()
 
 
 def run(node, script):
