@@ -17,7 +17,8 @@ class BulkChanges(Value, frozen=True, kw_only=True):
     """Changes to each job. A field that is omitted or null changes nothing.
 
     An empty `owner` removes the owner, and a `timeout_seconds` of 0 removes the timeout.
-    `image` changes only container jobs.
+    `image` changes only container jobs. `add_channels` and `remove_channels` start from the channels
+    in effect, which can be routed or default ones. A job is rejected if it would fall back to those.
     """
 
     owner: Annotated[str, msgspec.Meta(max_length=128)] | None = None

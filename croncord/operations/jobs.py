@@ -453,8 +453,22 @@ class JobWarningList(View, frozen=True, kw_only=True):
     """The file and the node of the cron job or timer that it runs instead; empty for none."""
     conflict: str = ""
     """How that entry conflicts with the job; empty if it does not."""
-    default_events: list[str] | None = None
-    """The events of a job whose `notify.on` is empty. Absent in release 0.6.0 and earlier."""
+
+
+class NotifyDefaultsQuery(ReadInput, frozen=True, kw_only=True):
+    job: str = ""
+    """A name or ID. Default: all jobs."""
+
+
+class NotifyDefaults(View, frozen=True, kw_only=True):
+    """What an empty `notify.on` or `notify.channels` stands for.
+
+    `channels` has the routed or default channels by job ID. For a job that you cannot edit, they are
+    listed only while they are in effect.
+    """
+
+    events: list[str]
+    channels: dict[str, list[str]]
 
 
 class UnconfirmedJob(View, frozen=True, kw_only=True):
@@ -708,6 +722,12 @@ LIST_JOB_WARNINGS = Operation(
     JobQuery,
     JobWarningList,
     "List the warnings that currently apply to a job, such as a missing upstream job",
+)
+GET_NOTIFY_DEFAULTS = Operation(
+    "GET /api/v1/jobs:notify-defaults",
+    NotifyDefaultsQuery,
+    NotifyDefaults,
+    "Get the events and channels that jobs use if they have none of their own",
 )
 EXPLAIN_JOB = Operation(
     "GET /api/v1/jobs/{job}/why",

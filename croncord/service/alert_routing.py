@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.notifications.alert_gaps import missing_events, no_default_channel_text
-from croncord.domain.notifications.routing import channels_of, kinds_of
+from croncord.domain.notifications.routing import channels_of, inherited_channels, kinds_of
 from croncord.operations.job_plans import NO_ALERT
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visibility_key
@@ -37,6 +37,14 @@ class Recipients(NamedTuple):
 
 def recipients(state: ClusterState, job: Job) -> Recipients:
     return Recipients(channels_of(job, state.notify_rule), kinds_of(job, state.notify_rule))
+
+
+def inherited_as_seen(state: ClusterState, caller: Caller, job: Job) -> tuple[str, ...]:
+    """Return a job's routed or default channels. Only its editors see them while they are unused."""
+    is_unused = job.spec.notify.channels or job.spec.notify.muted
+    if is_unused and not caller.may_job("edit", job.spec.tags):
+        return ()
+    return inherited_channels(job.name, job.spec.tags, state.notify_rule)
 
 
 def event_warnings(state: ClusterState, spec: JobSpec, old: Job | None) -> Iterator[str]:

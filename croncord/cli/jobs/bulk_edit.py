@@ -11,11 +11,11 @@ from croncord.cli.calling import note_unconfirmed
 from croncord.cli.jobs.batch_save import NOT_APPLIED
 from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
 from croncord.cli.jobs.changes import (
+    Inherited,
     apply_list_changes,
     describe_changes,
-    get_default_events,
+    inherited_lists,
     list_changes,
-    needs_default_events,
 )
 from croncord.cli.jobs.checks import Verdict, check_changes
 from croncord.cli.jobs.options import fields_of, replace_code, uses_container
@@ -48,12 +48,10 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
             "--command would be a container's program in some of these jobs, and a shell script in others",
             hint="Edit the jobs with a container and those without one separately.",
         )
-    defaults = []
-    if needs_default_events(args, [it.job for it in items]):
-        defaults = await get_default_events(client, items[0].job["id"])
+    inherited = await inherited_lists(client, args, [it.job for it in items])
     edit = _Edit(client, fields, args.override)
     for item in items:
-        edit.add(item, args, defaults)
+        edit.add(item, args, inherited[item.job["id"]])
     at_once = edit.save_all if await edit.check() else None
     status = await run_bulk(args, items, edit.save_one, confirm="on a terminal", at_once=at_once)
     await note_unconfirmed(client, jobs={it.name for it in items})
@@ -69,10 +67,10 @@ class _Edit:
         self._specs: list[JobSpec] = []
         self._patches: dict[str, Json] = {}
 
-    def add(self, item: Item, args: argparse.Namespace, defaults: Sequence[str]) -> None:
+    def add(self, item: Item, args: argparse.Namespace, inherited: Inherited) -> None:
         patch = copy.deepcopy(self._common)
         try:
-            apply_list_changes(patch, item.job, list_changes(args), defaults)
+            apply_list_changes(patch, item.job, list_changes(args), inherited)
             replace_code(patch, item.job, args.command)
             before = read_job_without_patterns(item.job)
             after = read_job_without_patterns(merge_patch(item.job, patch))
@@ -82,7 +80,7 @@ class _Edit:
         if after == before:
             item.result = "unchanged"
             return
-        item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after), defaults))
+        item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after), inherited))
         self._items.append(item)
         self._specs.append(after)
         self._patches[item.name] = patch

@@ -1,7 +1,8 @@
 """List options of `job edit` (`--add-*`, `--remove-*`), and the summary of an edit."""
 
 import argparse
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Any, Final
 
 from croncord.cli import format as fmt
@@ -11,19 +12,29 @@ from croncord.cli.parser import entries
 from croncord.client.http import Transport
 from croncord.domain.jobs.field_table import ARGUMENT_LISTS, FIELDS, JobField, Kind, value_of
 from croncord.domain.jobs.field_text import command_text, wait_condition_text
-from croncord.domain.notifications.model import DEFAULT_KINDS
+from croncord.domain.notifications.inherited import CHANNELS, EVENTS, INHERITED, changed_list
+from croncord.domain.notifications.model import DEFAULT_KINDS, NotifySettings, Route
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Operation, ReadInput, View
 from croncord.operations import jobs as ops
 
 Job = Mapping[str, Any]
+Inherited = Mapping[str, Sequence[str]]
+"""What a job's empty lists stand for, by field, as far as that is known."""
 
 _LISTS: Final = tuple(it for it in FIELDS if it.option and it.typed.kind is Kind.LIST)
-_EVENTS: Final = "notify.on"
+_HELP: Final = MappingProxyType(
+    {
+        EVENTS: ("an event", "those that the job sends now"),
+        CHANNELS: ("a channel", "those that the job notifies now"),
+    }
+)
 
 
 class _Settings(View, frozen=True, kw_only=True):
     on: list[str]
+    channels: tuple[str, ...]
+    routes: tuple[Route, ...] = ()
 
 
 _GET_SETTINGS: Final = Operation("GET /api/v1/notifications/settings", ReadInput, _Settings, "")
@@ -34,9 +45,7 @@ def add_list_options(parser: argparse.ArgumentParser) -> None:
     """Add `--add-tag`, `--remove-tag` and the same pair for each other list of names."""
     group = parser.add_argument_group("options that change single entries of a list (repeatable)")
     for field in _LISTS:
-        entry, target = "an entry", f"`{field.name}`"
-        if field.name == _EVENTS:
-            entry, target = "an event", "those that the job sends now"
+        entry, target = _HELP.get(field.name, ("an entry", f"`{field.name}`"))
         for verb, preposition in (("add", "to"), ("remove", "from")):
             group.add_argument(
                 f"--{verb}-{field.option.removeprefix('--')}",
@@ -64,77 +73,101 @@ def list_changes(args: argparse.Namespace) -> dict[JobField, tuple[list[str], li
     return changes
 
 
-def needs_default_events(args: argparse.Namespace, jobs: Sequence[Job]) -> bool:
-    """Whether the options change the events of a job that follows the default events."""
-    is_changed = getattr(args, _EVENTS) or any(it.name == _EVENTS for it in list_changes(args))
-    return bool(is_changed) and not all(value_of(job, _EVENTS) for job in jobs)
-
-
-async def get_default_events(client: Transport, job_id: str) -> list[str]:
-    """Return the default events. `job_id` is that of any job that the caller can see."""
+async def inherited_lists(
+    client: Transport, args: argparse.Namespace, jobs: Sequence[Job]
+) -> dict[str, Inherited]:
+    """Return what each job inherits, by its ID. Asks the node only if the options change that."""
+    changed = {it.name for it in list_changes(args)} & INHERITED.keys()
+    if not (changed or any(getattr(args, name) for name in INHERITED)):
+        return {it["id"]: {} for it in jobs}
+    query = ops.NotifyDefaultsQuery(job=jobs[0]["id"] if len(jobs) == 1 else "")
     try:
-        reply = await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))
+        found = (await client.call(ops.GET_NOTIFY_DEFAULTS, query)).value
     except NotFound:
-        return await _from_earlier_release(client)
-    events = reply.value.default_events
-    return await _from_earlier_release(client) if events is None else events
+        found = await _from_earlier_release(client, jobs, changed)
+    return {
+        it["id"]: {EVENTS: found.events, CHANNELS: found.channels.get(it["id"], ())} for it in jobs
+    }
 
 
-async def _from_earlier_release(client: Transport) -> list[str]:
+async def _from_earlier_release(
+    client: Transport, jobs: Sequence[Job], changed: Collection[str]
+) -> ops.NotifyDefaults:
+    from croncord.domain.notifications import routing  # noqa: PLC0415  # slow to import
+
     try:
-        return (await client.call(_GET_SETTINGS, ReadInput())).value.on
+        view = (await client.call(_GET_SETTINGS, ReadInput())).value
     except Forbidden:
+        _note_assumptions(jobs, changed)
+        return ops.NotifyDefaults(events=list(DEFAULT_KINDS), channels={})
+    settings = NotifySettings(channels=view.channels, routes=view.routes)
+    channels = {
+        it["id"]: list(routing.inherited_channels(it["name"], it["tags"], settings)) for it in jobs
+    }
+    return ops.NotifyDefaults(events=view.on, channels=channels)
+
+
+def _note_assumptions(jobs: Sequence[Job], changed: Collection[str]) -> None:
+    hidden = "note: the node runs an older release, which shows {} only to admins."
+    if EVENTS in changed and not all(value_of(it, EVENTS) for it in jobs):
+        assumed = ", ".join(DEFAULT_KINDS)
+        note(f"{hidden.format(INHERITED[EVENTS])} This command assumes that they are {assumed}.")
+    if CHANNELS in changed:
         note(
-            "note: the node runs an older release, which shows the cluster's default events only "
-            f"to admins. This command assumes that they are {', '.join(DEFAULT_KINDS)}."
+            f"{hidden.format(INHERITED[CHANNELS])} A job's first channel of its own replaces them, "
+            "and removing its last one brings them back."
         )
-        return list(DEFAULT_KINDS)
 
 
 def apply_list_changes(
     fields: dict[str, Any],
     job: Job,
     changes: Mapping[JobField, tuple[list[str], list[str]]],
-    default_events: Sequence[str],
+    inherited: Inherited,
 ) -> list[str]:
     """Put the job's changed lists into `fields`. Returns a note for each entry that was not there.
 
-    Raises Invalid if no event would remain.
+    Raises Invalid if no event or channel would remain.
     """
     notes = []
     for field, (added, removed) in changes.items():
-        stored = value_of(job, field.name)
-        old = (stored or list(default_events)) if field.name == _EVENTS else stored
-        notes += [f"{it!r} is not in `{field.name}`." for it in removed if it not in old]
-        new = [it for it in dict.fromkeys([*old, *added]) if it not in removed]
-        if field.name == _EVENTS and old and not new:  # an empty list means the default events
-            message = "cannot remove the last event; to send nothing, use --notify-muted"
-            raise Invalid([FieldError(_EVENTS, message)])
-        set_field(fields, field.name, stored if new == old else new)
+        own, others = value_of(job, field.name), inherited.get(field.name, ())
+        notes += [
+            f"{it!r} is not in `{field.name}`." for it in removed if it not in (own or others)
+        ]
+        # The tags come before the channels in `changes`.
+        is_rerouted = any(fields.get(it, job[it]) != job[it] for it in ("name", "tags"))
+        try:
+            new = changed_list(field.name, own, others, (added, removed), is_rerouted=is_rerouted)
+        except Invalid as error:
+            hint = (
+                f"--notify-muted sends nothing, and {field.option} '' uses {INHERITED[field.name]}."
+            )
+            raise Invalid(error.errors, hint=hint) from error
+        set_field(fields, field.name, new)
     return notes
 
 
-def describe_changes(before: Job, after: Job, default_events: Sequence[str] = ()) -> Iterator[str]:
+def describe_changes(before: Job, after: Job, inherited: Inherited | None = None) -> Iterator[str]:
     """Yield one line for each field that differs."""
     for field in FIELDS:
-        old, new = value_of(before, field.name), value_of(after, field.name)
+        name = field.name
+        old, new = value_of(before, name), value_of(after, name)
         if old == new:
             continue
-        if field.name == _EVENTS and not (old and new):
-            yield f"{field.name}: {_switched_events(old, new, default_events)}"
-        elif field.name == "notify.channels" and not old:
-            yield f"{field.name}: {fmt.cell(new)}, instead of the routed or default channels"
+        if name in INHERITED and not (old and new):
+            yield f"{name}: {_switch(name, old, new, (inherited or {}).get(name, ()))}"
         else:
-            yield f"{field.name}: {_change(field.name, old, new)}"
+            yield f"{name}: {_change(name, old, new)}"
 
 
-def _switched_events(old: list[str], new: list[str], defaults: Sequence[str]) -> str:
-    """Describe how a job starts or stops following the default events, which may be unknown."""
+def _switch(name: str, old: list[str], new: list[str], inherited: Sequence[str]) -> str:
+    """Describe how a job starts or stops inheriting a list, whose entries may be unknown."""
     if not new:
-        return f"the cluster's default events, instead of {fmt.cell(old)}"
-    if not defaults or set(new) == set(defaults):
-        return f"{fmt.cell(new)}, instead of the cluster's default events"
-    return f"{_changed_entries(defaults, new)}; no longer follows the cluster's default events"
+        return f"{INHERITED[name]}, instead of {fmt.cell(old)}"
+    if not inherited or set(new) == set(inherited):
+        return f"{fmt.cell(new)}, instead of {INHERITED[name]}"
+    return f"{_changed_entries(inherited, new)}; no longer follows {INHERITED[name]}"
 
 
 def _change(name: str, old: Any, new: Any) -> str:

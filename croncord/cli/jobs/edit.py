@@ -16,9 +16,8 @@ from croncord.cli.jobs.changes import (
     add_list_options,
     apply_list_changes,
     describe_changes,
-    get_default_events,
+    inherited_lists,
     list_changes,
-    needs_default_events,
 )
 from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.managed import add_override_option
@@ -175,10 +174,8 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
         hint = "To make the job call a URL, use --command 'curl -fsS URL'."
         await require_node_url(client, args, hint)
     job = await get_job(client, args.jobs[0])
-    defaults = []
-    if needs_default_events(args, [job.json]):
-        defaults = await get_default_events(client, job.value.id)
-    for remark in apply_list_changes(fields, job.json, changes, defaults):
+    inherited = (await inherited_lists(client, args, [job.json]))[job.value.id]
+    for remark in apply_list_changes(fields, job.json, changes, inherited):
         note(remark)
     replace_code(fields, job.json, args.command)
     changed: Reply[ops.JobAnswer] | None
@@ -197,9 +194,8 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
         client, changed, "Updated" if is_saved else "No changes to", as_json=args.json
     )
     if is_saved and not args.json:
-        for line in list(describe_changes(job.json, changed.json, defaults)) or [
-            "no field changed"
-        ]:
+        lines = list(describe_changes(job.json, changed.json, inherited))
+        for line in lines or ["no field changed"]:
             echo(f"  {line}")
     if args.command is not None and "\n" in job.value.script.strip() and "script" in fields:
         undo = f"croncord job restore {shlex.quote(changed.value.name)} {job.value.version}"

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Pure rules for job notifications and delivery retries."""
 
+from collections.abc import Collection
 from datetime import datetime, timedelta
 
 import msgspec
@@ -77,14 +78,23 @@ def style_of(channel: Channel) -> Style:
 
 def channels_of(job: Job, settings: NotifySettings) -> tuple[str, ...]:
     """Return the names of a job's notification channels, without duplicates."""
-    routed = [name for route in settings.routes if _fits(job, route) for name in route.channels]
-    return tuple(dict.fromkeys(job.spec.notify.channels or routed or settings.channels))
+    if own := job.spec.notify.channels:
+        return tuple(dict.fromkeys(own))
+    return inherited_channels(job.name, job.spec.tags, settings)
 
 
-def _fits(job: Job, route: Route) -> bool:
-    if route.tag and route.tag not in job.spec.tags:
+def inherited_channels(
+    name: str, tags: Collection[str], settings: NotifySettings
+) -> tuple[str, ...]:
+    """Return the channels of a job that has none of its own, without duplicates."""
+    routed = [it for route in settings.routes if _fits(name, tags, route) for it in route.channels]
+    return tuple(dict.fromkeys(routed or settings.channels))
+
+
+def _fits(name: str, tags: Collection[str], route: Route) -> bool:
+    if route.tag and route.tag not in tags:
         return False
-    return job.name.startswith(route.prefix)
+    return name.startswith(route.prefix)
 
 
 def judge(row: Run, before: AlertState, job: Job, settings: NotifySettings) -> AlertDecision:

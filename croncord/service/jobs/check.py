@@ -25,7 +25,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.adoption_status import adoption_as_seen
-from croncord.service.alert_routing import event_warnings
+from croncord.service.alert_routing import event_warnings, inherited_as_seen
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import deletion_blockers, redact_job
@@ -41,7 +41,7 @@ from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.script_check import script_facts, variable_warnings
 from croncord.service.jobs.warnings import JobWarnings
-from croncord.service.lookup import find_job, new_value_errors, normalize_names
+from croncord.service.lookup import find_job, new_value_errors, normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
 from croncord.service.script_checker import Script, ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient, StillDelegated
@@ -80,12 +80,16 @@ class JobCheck:
             f"{adoption.entry.file} on {adoption.node}" if adoption and adoption.is_owned else ""
         )
         conflict = adoption.alert if adoption and adoption.has_conflict else ""
-        return ops.JobWarningList(
-            warnings=found,
-            adopted_from=origin,
-            conflict=conflict,
-            default_events=list(state.notify_rule.on),
-        )
+        return ops.JobWarningList(warnings=found, adopted_from=origin, conflict=conflict)
+
+    @implements(ops.GET_NOTIFY_DEFAULTS)
+    async def notify_defaults(
+        self, caller: Caller, query: ops.NotifyDefaultsQuery
+    ) -> ops.NotifyDefaults:
+        state = await self._state_client.read(stale=bool(query.stale))
+        jobs = [find_job(state, caller, query.job)] if query.job else seen_jobs(state, caller)
+        channels = {it.id: [*inherited_as_seen(state, caller, it)] async for it in paced(jobs)}
+        return ops.NotifyDefaults(events=list(state.notify_rule.on), channels=channels)
 
     async def warnings_of(self, caller: Caller, jobs: Sequence[Job]) -> list[list[str]]:
         """Return the warnings of each saved job. The caller must be allowed to see the jobs."""

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
-from croncord.domain.model import JobSpec
+from croncord.domain.model import Job, JobSpec
 from croncord.errors import (
     CronCordError,
     FieldError,
@@ -26,6 +26,7 @@ from croncord.operations.job_plans import (
 )
 from croncord.operations.jobs import FieldChange
 from croncord.service import Services
+from croncord.service.alert_routing import inherited_as_seen
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.idempotency import handling_repetition
@@ -175,8 +176,7 @@ async def _add_steps(body: ops.BulkEditBody, steps: list[Step], comparison: Comp
             steps[-1].reject(error)
             continue
         if job.id not in known:
-            fields = edited_fields(comparison.visible_spec(job), body, target)
-            known[job.id] = await comparison.add_edit(job, fields), target
+            known[job.id] = await _step(comparison, job, body, target), target
         step, first = known[job.id]
         steps.append(step)
         if step.errors:
@@ -185,6 +185,19 @@ async def _add_steps(body: ops.BulkEditBody, steps: list[Step], comparison: Comp
             step.reject(Invalid([FieldError("patch", "differs between two entries for this job")]))
         elif step.change == "update" and target.version not in (None, job.version):
             step.reject(VersionChanged("the job was edited after the preview"))
+
+
+async def _step(
+    comparison: Comparison, job: Job, body: ops.BulkEditBody, target: ops.BulkTarget
+) -> Step:
+    inherited = inherited_as_seen(comparison.state, comparison.caller, job)
+    try:
+        fields = edited_fields(comparison.visible_spec(job), inherited, body, target)
+    except Invalid as error:
+        step = Step(job.name, "unchanged", job)
+        step.reject(error)
+        return step
+    return await comparison.add_edit(job, fields)
 
 
 def _spec(step: Step) -> JobSpec:

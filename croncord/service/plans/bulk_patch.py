@@ -1,6 +1,6 @@
 """The definition that a bulk edit gives to each of its jobs."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -9,6 +9,7 @@ from croncord.domain.jobs.container_rules import image_error
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.validation import READ_ONLY
 from croncord.domain.model import JobSpec
+from croncord.domain.notifications.inherited import CHANNELS, changed_list
 from croncord.errors import FieldError, Invalid, ScheduleError, TooLarge
 from croncord.operations import Json
 from croncord.operations import bulk_edit as ops
@@ -52,27 +53,34 @@ def change_errors(changes: ops.BulkChanges) -> Iterator[FieldError]:
             yield FieldError(field, f"{name!r} is both added and removed; choose one")
 
 
-def edited_fields(spec: JobSpec, body: ops.BulkEditBody, target: ops.BulkTarget) -> Json:
-    """Return the job's new definition. It has `paused` only if a patch has."""
+def edited_fields(
+    spec: JobSpec, inherited_channels: Sequence[str], body: ops.BulkEditBody, target: ops.BulkTarget
+) -> Json:
+    """Return the job's new definition. It has `paused` only if a patch has. Raises Invalid."""
     fields = spec_json(spec)
     del fields["paused"]
-    for patch in (_as_patch(body.changes, spec), body.patch or {}, target.patch or {}):
+    changed = _as_patch(body.changes, spec, inherited_channels)
+    for patch in (changed, body.patch or {}, target.patch or {}):
         fields = merge_patch(fields, expand_short_forms(patch))
         if "paused" in patch:
             fields.setdefault("paused", False)  # null resets it
     return fields
 
 
-def _as_patch(changes: ops.BulkChanges, spec: JobSpec) -> Json:
+def _as_patch(changes: ops.BulkChanges, spec: JobSpec, inherited_channels: Sequence[str]) -> Json:
     patch: Json = {
         "tags": _entries(spec.tags, changes.add_tags, changes.remove_tags),
         "calendars": _entries(spec.calendars, changes.add_calendars, changes.remove_calendars),
-        "notify": {
-            "channels": _entries(
-                spec.notify.channels, changes.add_channels, changes.remove_channels
-            )
-        },
     }
+    if changes.add_channels or changes.remove_channels:
+        channels = changed_list(
+            CHANNELS,
+            spec.notify.channels,
+            inherited_channels,
+            (changes.add_channels, changes.remove_channels),
+            is_rerouted=patch["tags"] != list(spec.tags),
+        )
+        patch["notify"] = {"channels": channels}
     if changes.owner is not None:
         patch["owner"] = changes.owner
     if changes.timezone is not None:

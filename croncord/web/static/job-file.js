@@ -57,7 +57,7 @@ function jobOf(form, fields) {
     if (form.querySelector(`[name="${name}"]:disabled`)) continue;
     const raw = data.getAll(name).join(", ").replaceAll("\r\n", "\n");
     const text = ["script", "environment"].includes(name) ? raw : raw.trim();
-    if (name === "notify.on" && sorted(text) === sorted(data.get("default_events"))) continue;
+    if (data.has(`inherited.${name}`) && sorted(text) === sorted(data.get(`inherited.${name}`))) continue;
     if (text === standard || !(text || nullable || kind === "tick")) continue;
     const [key, group] = name.split(".").reverse();
     const holder = group ? (job[group] ??= {}) : job;

@@ -13,6 +13,7 @@ from croncord.operations import bulk_edit as ops
 from croncord.operations.jobs import JobAnswer, TagsQuery
 from croncord.schedule import zone_names
 from croncord.service import Caller
+from croncord.service.alert_routing import inherited_as_seen
 from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.service.jobs.tags import TagService
 from croncord.service.plans.bulk_edit import BulkEditService
@@ -115,14 +116,20 @@ class BulkEditPages:
     ) -> dict[str, Sequence[str]]:
         query = TagsQuery(sort="relevance", limit=_SUGGESTIONS_MAX, stale="allow")
         tags = await self._services.get(TagService).list(caller, query)
+        state = self._services.state_client.state
+        stored = filter(None, (state.jobs.get(it.id) for it in jobs))
         return {
             "timezone": zone_names(),
             "add_tags": _entries(it.name for it in tags.items),
             "add_calendars": _entries(it.spec.name for it in self._services.jobs.calendars(caller)),
-            "add_channels": _entries(self._services.state_client.state.channels),
+            "add_channels": _entries(state.channels),
             "remove_tags": _entries(it for job in jobs for it in job.tags),
             "remove_calendars": _entries(it for job in jobs for it in job.calendars),
-            "remove_channels": _entries(it for job in jobs for it in job.notify.channels),
+            "remove_channels": _entries(
+                it
+                for job in stored
+                for it in job.spec.notify.channels or inherited_as_seen(state, caller, job)
+            ),
         }
 
 
@@ -184,7 +191,7 @@ def _grouped(jobs: Iterable[ops.EditedJob]) -> list[tuple[Outcome, list[str]]]:
 
 def _text(field: str, value: Any) -> str:
     if value in (None, "", []):
-        return "default channels" if field == "notify.channels" else "none"
+        return "routed or default channels" if field == "notify.channels" else "none"
     if isinstance(value, list):
         return ", ".join(quoted(it, ",") for it in value)
     return duration(value) if field == "timeout_seconds" else str(value)

@@ -41,7 +41,6 @@ from croncord.web.forms import Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs import form_sections, parameter_rows, url_template, wait_rows
 from croncord.web.pages.jobs.diff import compare
-from croncord.web.pages.jobs.event_boxes import EVENT_OF_FIELD, settle_events
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
     NEW_SCRIPT,
@@ -57,6 +56,7 @@ from croncord.web.pages.jobs.form import (
     typed_from_post,
 )
 from croncord.web.pages.jobs.merge import FieldConflict, edited_job, merge_edits, merge_pause
+from croncord.web.pages.jobs.notify_boxes import EVENT_OF_FIELD, inherited_by_form, settle_boxes
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.submission import once_per_submission, submission_key
 from croncord.web.query import job_path, local_path, spread
@@ -328,8 +328,12 @@ class JobEditor:
         job = find_job(state, auth.caller(request), ref, missing_ok=True) if ref else None
         if job and (version := typed.get("version")[:18]).isdecimal():
             job = state.job_version(job.id, int(version)) or job
-        settle_events(typed, job.spec if job else None, state.notify_rule.on)
+        settle_boxes(typed, job.spec if job else None, self._inherited(request, typed))
         return typed
+
+    def _inherited(self, request: web.Request, typed: Typed) -> dict[str, Sequence[str]]:
+        settings = self._frame.services.replica.state.notify_rule
+        return inherited_by_form(typed, auth.caller(request), settings)
 
     async def _definition(
         self, caller: Caller, job: JobAnswer, version: str
@@ -430,7 +434,7 @@ class JobEditor:
             "job_file_fields": JOB_FILE_FIELDS,
             "channels": self._channels(auth.caller(request)),
             "kinds": JOB_KINDS,
-            "default_events": self._frame.services.replica.state.notify_rule.on,
+            "inherited": self._inherited(request, typed),
             "event_of_field": dict(EVENT_OF_FIELD),
             "zones": zone_names(),
             "presets": PRESETS,

@@ -62,7 +62,8 @@ _HIDDEN = (
     "preset",  # the schedule that a new form suggested
     "next",  # the page to show after a new job is saved
     "draft",  # the key of a prefilled form's draft in the browser
-    "default_events",  # those of the cluster when the form was shown
+    "inherited.notify.on",  # the cluster's default events when the form was shown
+    "inherited.notify.channels",  # the job's routed or default channels at that time
     "turned_on",  # the events that the form has turned on for a threshold or heartbeat
 )
 _CALL = (*url_template.TITLES, url_template.WRITTEN)

@@ -1,18 +1,23 @@
 """Asking for an alert turns none off, and alerts that are off or reach no channel are reported."""
 
+import dataclasses
 import json
 import re
 
 import pytest
-from msgspec.structs import replace
 
+from croncord.domain.auth.credentials import Grant
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.alert_gaps import missing_events
 from croncord.domain.notifications.model import DEFAULT_KINDS, Notify
 from croncord.features.notifications.operations import ChannelDefinition
+from croncord.operations import bulk_edit
 from croncord.operations import jobs as ops
 from croncord.service import alert_routing
-from croncord.service.jobs import check
+from croncord.service.auth.rbac import Caller
+from croncord.service.plans.bulk_edit import BulkEditService
+from croncord.web.pages.jobs.form import Typed
+from croncord.web.pages.jobs.notify_boxes import inherited_by_form
 from tests.support.backend.services import ADMIN
 
 MAIL = {"kind": "email", "to": ["ops@example.com"]}
@@ -40,13 +45,9 @@ def limited_token(croncord):
 
 @pytest.fixture
 def earlier_release(monkeypatch):
-    """The node does not say what its default events are."""
-    current = ops.JobWarningList
-
-    def without_default_events(**fields):
-        return replace(current(**fields), default_events=None)
-
-    monkeypatch.setattr(check.ops, "JobWarningList", without_default_events)
+    """The node does not say what jobs inherit."""
+    unknown = dataclasses.replace(ops.GET_NOTIFY_DEFAULTS, route="GET /api/v1/jobs:unknown")
+    monkeypatch.setattr(ops, "GET_NOTIFY_DEFAULTS", unknown)
 
 
 @pytest.mark.parametrize(
@@ -220,16 +221,18 @@ async def test_the_overview_is_not_set_up_without_a_default_channel(page_client,
 
 
 class Form:
-    """The job form's events, as a browser without JavaScript submits them."""
+    """The job form's events and channels, as a browser without JavaScript submits them."""
 
     def __init__(self, page_client, page):
         self._client = page_client
         self.ticked = re.findall(r'name="notify.on" value="(\w+)" checked', page)
+        self.channels = re.findall(r'name="notify.channels" value="(\w+)" checked', page)
         hidden = re.findall(r'type="hidden" name="([\w.]+)" value="([^"]*)"', page)
         self.fields = {"name": "backup", "script": "true\n", "schedule": "@daily"} | dict(hidden)
 
     async def submit(self, path, fields=None):
         boxes = [("notify.on", it) for it in self.ticked]
+        boxes += [("notify.channels", it) for it in self.channels]
         return await self._client.post(path, [*(self.fields | (fields or {})).items(), *boxes])
 
 
@@ -328,3 +331,137 @@ async def test_a_form_without_events_is_saved_only_if_it_is_muted(form, page_cli
     assert "select at least one event" in page
     await new.submit("/jobs/new", {"notify.muted": "true"})
     assert backend.replica.state.job_named("backup").spec.notify == Notify(muted=True)
+
+
+async def route(backend):
+    """`ops` is the default channel, and `dba` that of the tag `db`."""
+    service = backend.notification_service
+    for name in ("ops", "dba", "pager"):
+        await service.put_channel(ADMIN, ChannelDefinition(channel=name, body=MAIL))
+    routes = [{"tag": "db", "channels": ["dba"]}]
+    await service.put_settings(ADMIN, {"channels": ["ops"], "routes": routes})
+    await backend.job(name="plain", script="true\n", schedule="@daily")
+    await backend.job(name="dump", tags=["db"], user="db")
+    await backend.job(name="own", notify={"channels": ["dba"]})
+
+
+def channels(backend, *names):
+    return [backend.replica.state.job_named(it).spec.notify.channels for it in names]
+
+
+def limited(role, tag):
+    return Caller("limited", "viewer", "", grants=(Grant(role=role, tags=(tag,)),))
+
+
+def test_adding_a_channel_keeps_the_routed_or_default_ones(croncord, node):
+    node.do(route(node.backend))
+    assert "No changes" in croncord("job", "edit", "plain", "--add-notify-channel", "ops")[1]
+    add = ("--add-notify-channel", "pager")
+    status, out, _ = croncord("job", "edit", "dump", *add, "--token", limited_token(croncord))
+    assert status == 0
+    assert "added pager; no longer follows the routed or default channels" in out
+    assert croncord("job", "edit", "plain", "own", *add, "--yes")[0] == 0
+    found = channels(node.backend, "dump", "plain", "own")
+    assert found == [("dba", "pager"), ("ops", "pager"), ("dba", "pager")]
+
+
+def test_an_explicit_list_replaces_the_channels(croncord, node):
+    node.do(route(node.backend))
+    out = croncord("job", "edit", "dump", "--notify-channel", "pager")[1]
+    assert "added pager; removed dba" in out
+    assert croncord("job", "edit", "own", "--notify-channel", "")[0] == 0
+    assert channels(node.backend, "dump", "own") == [("pager",), ()]
+
+
+def test_a_new_tag_does_not_route_an_added_channel_away(croncord, node):
+    node.do(route(node.backend))
+    croncord("job", "edit", "plain", "--add-tag", "db", "--add-notify-channel", "ops")
+    assert channels(node.backend, "plain") == [("ops",)]
+
+
+@pytest.mark.parametrize("job", ["dump", "own"])
+def test_the_last_channel_cannot_be_removed(croncord, node, job):
+    node.do(route(node.backend))
+    status, _, err = croncord("job", "edit", job, "--remove-notify-channel", "dba")
+    assert (status, node.backend.replica.state.job_named(job).version) == (2, 1)
+    assert "--notify-channel ''" in err
+
+
+@pytest.mark.usefixtures("earlier_release")
+def test_an_earlier_release_shows_its_routing_only_to_admins(croncord, node):
+    node.do(route(node.backend))
+    add = ("job", "edit", "dump", "--add-notify-channel", "pager")
+    assert "replaces them" in croncord(*add, "--dry-run", "--token", limited_token(croncord))[2]
+    assert croncord(*add)[0] == 0
+    assert channels(node.backend, "dump") == [("dba", "pager")]
+
+
+async def test_the_bulk_api_starts_from_the_channels_of_each_job(backend):
+    await route(backend)
+    names = ("plain", "dump", "own")
+
+    async def edit(**changes):
+        jobs = tuple(bulk_edit.BulkTarget(job=it) for it in names)
+        body = bulk_edit.BulkEditBody(jobs=jobs, changes=bulk_edit.BulkChanges(**changes))
+        report = await backend.services.get(BulkEditService).edit(
+            ADMIN, bulk_edit.BulkEdit(body=body)
+        )
+        return [it.result for it in report.items]
+
+    assert await edit(remove_channels=("dba",)) == ["unchanged", "rejected", "rejected"]
+    await edit(add_tags=("nightly",))
+    assert channels(backend, *names) == [(), (), ("dba",)]
+    await edit(add_channels=("pager",))
+    assert channels(backend, *names) == [("ops", "pager"), ("dba", "pager"), ("dba", "pager")]
+
+
+async def test_a_limited_account_learns_only_the_routing_of_its_jobs(backend):
+    await route(backend)
+    await backend.job(name="unused", tags=["db"], notify={"channels": ["pager"]})
+    state = backend.replica.state
+
+    async def seen(role):
+        query = ops.NotifyDefaultsQuery()
+        found = await backend.services.jobs.checks.notify_defaults(limited(role, "db"), query)
+        return {state.jobs[key].name: it for key, it in found.channels.items()}
+
+    assert await seen("operator") == {"dump": ["dba"], "unused": ["dba"]}
+    assert await seen("viewer") == {"dump": ["dba"], "unused": []}
+    shown = inherited_by_form(Typed({"tags": "db"}), limited("operator", "web"), state.notify_rule)
+    assert shown["notify.channels"] == ("ops",)
+
+
+async def test_an_unchanged_selection_keeps_following_the_routing(form, backend):
+    await route(backend)
+    edit = await form("/jobs/plain/edit")
+    assert edit.channels == ["ops"]
+    assert (await edit.submit("/jobs/plain/edit", {"name": "plain", "tags": "db"})).status == 303
+    assert channels(backend, "plain") == [()]
+    assert (await form("/jobs/plain/edit")).channels == ["dba"]
+
+
+async def test_ticking_a_channel_keeps_the_others_also_through_a_review(form, page_client, backend):
+    await route(backend)
+    for ticked, stored in ((["ops", "pager"], ("ops", "pager")), (["ops"], ())):
+        edit = await form("/jobs/plain/edit")
+        edit.channels = ticked
+        review = await edit.submit("/jobs/plain/edit/review", {"name": "plain"})
+        await Form(page_client, await review.text()).submit("/jobs/plain/edit", {"script": "date"})
+        assert channels(backend, "plain") == [stored]
+
+
+async def test_ticking_a_channel_keeps_the_route_of_a_typed_tag(form, backend):
+    await route(backend)
+    new = await form("/jobs/new")
+    new.channels.append("pager")
+    await new.submit("/jobs/new", {"tags": "db"})
+    assert channels(backend, "backup") == [("ops", "pager", "dba")]
+
+
+async def test_a_form_without_channels_does_not_fall_back_to_the_defaults(form, backend):
+    await route(backend)
+    edit = await form("/jobs/own/edit")
+    edit.channels = []
+    answer = await edit.submit("/jobs/own/edit", {"name": "own"})
+    assert "select at least one channel" in await answer.text()
+    assert channels(backend, "own") == [("dba",)]

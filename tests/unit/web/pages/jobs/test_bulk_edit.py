@@ -114,7 +114,7 @@ async def test_only_the_given_fields_change(page_client, backend):
         add_channels="ops",
     )
     assert 'Tags: prod, old → prod, <b>, "x,y"' in rows(page)["a"]
-    assert "default channels → ops" in rows(page)["a"]
+    assert "routed or default channels → ops" in rows(page)["a"]
     await press(page_client, page, "apply")
     new = replace(old, tags=("prod", "<b>", "x,y"), timezone="Asia/Tokyo")
     assert spec(backend, "a") == replace(
