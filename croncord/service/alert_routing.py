@@ -16,6 +16,7 @@ from croncord.service.cache import size_of
 from croncord.service.lookup import seen_jobs
 from croncord.service.state_client import StateClient
 from croncord.state.notifications.outbox import MUTES
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
 _SITUATIONS: Final = MappingProxyType(
@@ -47,17 +48,20 @@ def inherited_as_seen(state: ClusterState, caller: Caller, job: Job) -> tuple[st
     return inherited_channels(job.name, job.spec.tags, state.notify_rule)
 
 
-def event_warnings(state: ClusterState, spec: JobSpec, old: Job | None) -> Iterator[str]:
+def event_warnings(
+    state: ClusterState, caller: Caller, spec: JobSpec, old: Job | None
+) -> Iterator[str]:
     """Yield a warning for each alert that saving `spec` over `old` would leave turned off."""
     mute = MUTES.of(state).get(old.id) if old else None
     if mute is not None and mute.until is None:
         return
     cause = "notify.on leaves out" if spec.notify.on else "the cluster's default events leave out"
+    is_managed = caller.source_name or (old and old.id in MANAGED_JOBS.of(state))
     for event in missing_events(spec, state.notify_rule.on):
-        yield (
-            f"{NO_ALERT} {_SITUATIONS[event]}, because {cause} `{event}`. Add it there, "
-            f"or run `croncord job edit {shlex.quote(spec.name)} --add-notify-on {event}`."
-        )
+        advice = f", or run `croncord job edit {shlex.quote(spec.name)} --add-notify-on {event}`"
+        if is_managed:  # `job edit` would be refused
+            advice = ", in the repository" if spec.notify.on else ""
+        yield f"{NO_ALERT} {_SITUATIONS[event]}, because {cause} `{event}`. Add it there{advice}."
 
 
 class Coverage(NamedTuple):

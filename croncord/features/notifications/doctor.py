@@ -46,8 +46,8 @@ def _event_warnings(channels: ops.ChannelList) -> Iterator[HealthCheck]:
         yield _warning(
             f"the `{event}` alert is turned off for {count(jobs.total, 'job')}: "
             f"{named(jobs.names, jobs.total)}",
-            f"Turn it on with `croncord job edit NAME --add-notify-on {event}`, or in the "
-            "cluster's default events if the job has no events of its own.",
+            f"Turn it on with `croncord job edit NAME --add-notify-on {event}`, in the job's file, "
+            "or in the cluster's default events if the job has no events of its own.",
         )
 
 

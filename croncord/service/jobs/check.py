@@ -105,7 +105,7 @@ class JobCheck:
         if saved is None:
             return []
         found = await ScriptWarnings(self._scripts, caller.name).of(saved.spec)
-        found += event_warnings(state, saved.spec, saved)
+        found += event_warnings(state, caller, saved.spec, saved)
         return [*found, *turned_off_warnings(state, caller, saved.spec, saved, now)]
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:

@@ -138,7 +138,7 @@ class JobWarnings:
         yield from fan_out_warnings(spec)
         if is_valid:
             yield from heartbeat_warnings(self._state, spec, old)
-            yield from event_warnings(self._state, spec, old)
+            yield from event_warnings(self._state, self._caller, spec, old)
         yield from command_warnings(spec.container)
         yield from user_warnings(spec)
         if old and is_valid:

@@ -18,6 +18,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.plans.bulk_edit import BulkEditService
 from croncord.web.pages.jobs.form import Typed
 from croncord.web.pages.jobs.notify_boxes import inherited_by_form
+from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN
 
 MAIL = {"kind": "email", "to": ["ops@example.com"]}
@@ -162,6 +163,15 @@ async def test_the_response_to_a_save_has_the_warning(backend):
     job = await backend.job(notify={"on": ["success"]})
     [warning] = await backend.services.jobs.checks.saved_warnings(ADMIN, job)
     assert warning.startswith("No alert is sent when a run fails, because notify.on leaves out")
+
+
+async def test_the_warning_for_a_job_from_git_points_to_the_repository(backend):
+    source = await GitSource(backend).create()
+    source.push(report='notify.on = ["success"]')
+    [warning] = (await source.poll()).warnings
+    assert warning.text.endswith("leaves out `failure`. Add it there, in the repository.")
+    shown = await backend.services.jobs.checks.warnings(ADMIN, ops.JobQuery(job="report"))
+    assert shown.warnings == [warning.text]
 
 
 def test_doctor_names_the_jobs_whose_alerts_are_off_unless_they_are_muted(croncord, node):
