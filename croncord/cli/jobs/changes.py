@@ -127,7 +127,7 @@ def apply_list_changes(
 ) -> list[str]:
     """Put the job's changed lists into `fields`. Returns a note for each entry that was not there.
 
-    Raises Invalid if no event or channel would remain.
+    Raises Invalid if the job would inherit a removed event or channel again.
     """
     notes = []
     for field, (added, removed) in changes.items():

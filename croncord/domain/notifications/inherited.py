@@ -25,8 +25,8 @@ def changed_list(
 ) -> list[str]:
     """Return a job's list after adding and removing entries, starting from those in effect.
 
-    `is_rerouted` says that the job also gets another name or other tags. Raises Invalid if no entry
-    would remain, because the job would then inherit entries that nobody asked for.
+    `is_rerouted` says that the job also gets another name or other tags. If no entry remains, the
+    job inherits again. Raises Invalid if it would thus get back one that is to be removed.
     """
     added, removed = change
     old = list(own or inherited)
@@ -35,9 +35,9 @@ def changed_list(
         for it in [*old, *dict.fromkeys(it for it in added if it not in old)]
         if it not in removed
     ]
-    if inherited and not new:
+    if not new and any(it in inherited for it in removed):
         message = (
-            f"cannot remove the last {ENTRY[field]}, because the job would then use "
+            f"cannot remove the last {ENTRY[field]}, because the job would get it back with "
             f"{INHERITED[field]}; add another one, or mute the job to send nothing"
         )
         raise Invalid([FieldError(field, message)])

@@ -389,12 +389,18 @@ def test_a_new_tag_does_not_route_an_added_channel_away(croncord, node):
     assert channels(node.backend, "plain") == [("ops",)]
 
 
-@pytest.mark.parametrize("job", ["dump", "own"])
-def test_the_last_channel_cannot_be_removed(croncord, node, job):
+def test_the_last_channel_cannot_be_removed_if_a_route_brings_it_back(croncord, node):
     node.do(route(node.backend))
-    status, _, err = croncord("job", "edit", job, "--remove-notify-channel", "dba")
-    assert (status, node.backend.replica.state.job_named(job).version) == (2, 1)
+    status, _, err = croncord("job", "edit", "dump", "--remove-notify-channel", "dba")
+    assert (status, node.backend.replica.state.job_named("dump").version) == (2, 1)
     assert "--notify-channel ''" in err
+
+
+def test_a_job_follows_the_defaults_again_without_its_own_channel(croncord, node):
+    node.do(route(node.backend))
+    status, out, _ = croncord("job", "edit", "own", "--remove-notify-channel", "dba")
+    assert (status, channels(node.backend, "own")) == (0, [()])
+    assert "the routed or default channels, instead of dba" in out
 
 
 @pytest.mark.usefixtures("earlier_release")
@@ -418,11 +424,11 @@ async def test_the_bulk_api_starts_from_the_channels_of_each_job(backend):
         )
         return [it.result for it in report.items]
 
-    assert await edit(remove_channels=("dba",)) == ["unchanged", "rejected", "rejected"]
+    assert await edit(remove_channels=("dba",)) == ["unchanged", "rejected", "updated"]
     await edit(add_tags=("nightly",))
-    assert channels(backend, *names) == [(), (), ("dba",)]
+    assert channels(backend, *names) == [(), (), ()]
     await edit(add_channels=("pager",))
-    assert channels(backend, *names) == [("ops", "pager"), ("dba", "pager"), ("dba", "pager")]
+    assert channels(backend, *names) == [("ops", "pager"), ("dba", "pager"), ("ops", "pager")]
 
 
 async def test_a_limited_account_learns_only_the_routing_of_its_jobs(backend):
