@@ -106,6 +106,8 @@ class RemovedNode(Value, frozen=True, kw_only=True):
     had_cluster_secret: Annotated[bool, since(4)] = False
     """For a worker with a key: whether it previously had the cluster secret."""
     join_token: Annotated[str, since(4)] = ""
+    labels: Annotated[dict[str, str] | None, since(7)] = None
+    """Those of an ephemeral worker that has deregistered; None if they were not recorded."""
 
 
 FREEZE_SECONDS_MAX: Final = 30

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.health import NAMES_SHOWN, HealthCheck, named
-from croncord.domain.model import Job
+from croncord.domain.model import Job, Target
 from croncord.domain.runs.lifecycle import Reason
 from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
@@ -81,16 +81,31 @@ async def jobs_without_node(state: ClusterState) -> dict[str, str]:
     A job that waits for a node to join is left out, and so is one that ephemeral workers may serve.
     """
     admission, found = Admission.from_reports(state), {}
-    ephemeral = {it.name for it in state.removed.values() if it.has_deregistered}
+    ephemeral = _ScaledIn(state)
     async for job in paced(list(state.jobs.values())):
         target = job.spec.target
-        is_scaled_in = not ephemeral.isdisjoint(target.nodes) if target.nodes else bool(ephemeral)
-        if job.spec.paused or job.spec.heartbeat or target.on_join or is_scaled_in:
+        if job.spec.paused or job.spec.heartbeat or target.on_join:
             continue
         obstacle = _obstacle(job, Requirements.of(state, job), admission)
-        if obstacle and obstacle.reason is Reason.NO_TARGET:
+        if obstacle and obstacle.reason is Reason.NO_TARGET and not ephemeral.may_serve(target):
             found[job.id] = obstacle.text
     return found
+
+
+class _ScaledIn:
+    """The ephemeral workers that have left, and whose like may join at any time."""
+
+    def __init__(self, state: ClusterState) -> None:
+        left = [it for it in state.removed.values() if it.has_deregistered]
+        self._names = {it.name for it in left}
+        self._labels = {frozenset(it.labels.items()) for it in left if it.labels is not None}
+        self._has_unknown_labels = any(it.labels is None for it in left)
+
+    def may_serve(self, target: Target) -> bool:
+        if target.nodes:
+            return not self._names.isdisjoint(target.nodes)
+        wanted = {(key.strip(), value.strip()) for key, value in target.labels.items()}
+        return self._has_unknown_labels or any(wanted <= it for it in self._labels)
 
 
 def _obstacle(job: Job, needs: Requirements, admission: Admission) -> Obstacle | None:

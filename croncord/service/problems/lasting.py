@@ -136,10 +136,14 @@ class LastingChecks:
 
 def _predates_upgrade(state: ClusterState, problem: ClusterProblem, now: datetime) -> bool:
     """Whether it is about an old job, of which a cluster can have many whose node is long gone."""
-    since, job = CHECKED_SINCE.of(state).get(""), state.jobs.get(problem.job_id)
-    if since is None or job is None:
+    since, rule = CHECKED_SINCE.of(state).get(""), _rule_of(problem.key)
+    if since is None or rule.scope != "job":
         return False
-    return job.updated_at <= since and abs(now - since) <= FIRST_LOOK_WITHIN
+    if problem.job_id and state.jobs[problem.job_id].updated_at > since:
+        return False
+    # A job moves up from the problem that the jobs beyond the limit share.
+    shared = CLUSTER_ALERTS.of(state).get(rule.kind)
+    return abs(now - since) <= FIRST_LOOK_WITHIN or bool(shared and is_from_before_upgrade(shared))
 
 
 def _as_old(problem: ClusterProblem) -> ClusterProblem:

@@ -298,6 +298,8 @@ def ban_disk(
     entry = node.disk or min(record.revocations, default="")
     if not entry:
         return
+    if has_deregistered and state.has(Rule.LASTING_CHECKS):
+        record = msgspec.structs.replace(record, labels=node.labels)
     state.removed[entry] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
     while len(state.removed) > REMOVED_KEPT:
         # Evict workers with keys first: they stay locked out without an entry, unlike members.

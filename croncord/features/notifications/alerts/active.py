@@ -91,7 +91,8 @@ def labels_of(state: ClusterState, notification: Notification) -> Labels:
 
 
 def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notification]:
-    return (it for it in standing_alerts(state, now) if not it.job_id)
+    alerts = standing_alerts(state, now)
+    return (it for it in alerts if not it.job_id and not is_from_before_upgrade(it))
 
 
 class ActiveAlerts:

@@ -315,6 +315,17 @@ async def test_a_job_that_had_no_node_before_the_upgrade_is_listed_without_an_al
     assert leader.received == [("team", OPENED)]
 
 
+async def test_old_jobs_beyond_the_limit_send_no_alert_either(leader, monkeypatch):
+    monkeypatch.setattr(faults, "JOBS_MAX", 1)
+    leader.state.level = 6
+    first, *_ = [await leader.backend.job(it, target={"nodes": ["gone"]}) for it in "abc"]
+    await leader.do(RaiseLevel, term=leader.state.term, level=7)
+    assert await leader.skips(hours=1) == ["no_node"] * 2
+    await leader.do(DeleteJob, job_id=first.id)
+    assert await leader.skips(hours=1) == ["no_node"] * 2
+    assert leader.received == []
+
+
 async def test_a_missed_run_already_says_that_its_job_has_no_node(leader):
     await leader.backend.job("dump", target={"nodes": ["gone"]})
     run = await leader.backend.run("dump")
@@ -331,6 +342,8 @@ async def test_a_job_for_workers_that_have_scaled_in_is_no_problem(leader):
     leader.stop()
     await leader.do(RemoveNode, name="n2", deregisters=True)
     assert await leader.skips(days=1) == []
+    await leader.backend.job("dump", target={"labels": {"role": "db"}})
+    assert await leader.skips(days=1) == ["no_node"]
 
 
 async def test_many_jobs_without_a_node_are_read_once_and_share_a_problem(leader, monkeypatch):
