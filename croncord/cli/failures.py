@@ -17,13 +17,9 @@ from croncord.domain.reasons import reason_words
 from croncord.errors import ConfigError, NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops
-from croncord.operations.problems import acknowledgment_terms, failures_effect, given_up_work
+from croncord.operations.problems import BEFORE_UPGRADE, acknowledgment_terms, report_effect
 
 _Change = Operation[Any, ops.FailureReport]
-OLD_NODE_GIVES_UP = (
-    "note: this node's release gives up every acknowledged failure. It leaves the list at the "
-    "job's next success, or 24 hours after the job last failed."
-)
 _NONE = "No failures match. Acknowledged failures are listed only with --acknowledged."
 
 
@@ -186,10 +182,9 @@ def _print_effect(reply: Reply[ops.FailureReport]) -> None:
     if not done:
         return
     if "is_given_up" not in reply.json["results"][0]:
-        note(OLD_NODE_GIVES_UP)
+        echo(BEFORE_UPGRADE)
         return
-    given_up = given_up_work(done)
-    echo(fmt.printable(failures_effect(given_up, len(done) - len(given_up))))
+    echo(fmt.printable(report_effect(done)))
     if jobs := {it.job for it in done if it.is_given_up}:
         echo(fmt.printable(undo_advice(jobs.pop() if len(jobs) == 1 else "JOB")))
 

@@ -12,7 +12,6 @@ import msgspec
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.failures import (
-    OLD_NODE_GIVES_UP,
     find_failures,
     finish_report,
     rerun_selection,
@@ -153,7 +152,7 @@ def _print_acknowledged(target: str, done: ops.ChangedProblems) -> None:
     effect = done.effect(lambda at: fmt.absolute(at, now))
     echo(fmt.printable(f"Acknowledged {done.names or target}. {effect}".strip()))
     if not done.problems and any(it.startswith("failure/") for it in done.keys):
-        note(OLD_NODE_GIVES_UP)
+        echo(ops.BEFORE_UPGRADE)
     for it in done.problems:
         if it.given_up:
             echo(fmt.printable(undo_advice(it.name)))

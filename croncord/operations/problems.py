@@ -13,6 +13,12 @@ from croncord.operations.failures import FailureReport, FailureRerunBody, Failur
 _WORK_CHARACTERS: Final = 60
 
 
+BEFORE_UPGRADE: Final = (
+    "Until all nodes run 0.7.0, an acknowledged failure leaves the list at the job's next success, "
+    "or 24 hours after the job last failed."
+)
+
+
 class ProblemsQuery(ReadInput, frozen=True, kw_only=True):
     kind: tuple[str, ...] = ()
     """Problems of any of these kinds, such as `late`."""
@@ -87,7 +93,7 @@ class ProblemAcknowledgmentBody(ProblemSelection, frozen=True, kw_only=True):
     """A selection of problems, and the terms of their acknowledgment. Set `key` or `job`.
 
     Without an end time and `any_error`, failed work that nothing will repeat is given up. A further
-    request replaces the terms, and keeps the note unless it has one.
+    request replaces the terms, unless it has only a note. It keeps the note unless it has one.
     """
 
     note: Note = ""
@@ -104,6 +110,10 @@ class ProblemAcknowledgmentBody(ProblemSelection, frozen=True, kw_only=True):
     @property
     def only_silences(self) -> bool:
         return self.quiet.has_end or self.any_error
+
+    @property
+    def is_only_note(self) -> bool:
+        return bool(self.note) and not self.only_silences
 
 
 class AcknowledgeProblems(Input, frozen=True, kw_only=True):
@@ -125,6 +135,8 @@ class ChangedProblem(View, frozen=True, kw_only=True):
     """How many failures the request has acknowledged."""
     given_up: list[str] = msgspec.field(default_factory=list)
     """Those of them whose work is given up, each as a text."""
+    awaits_upgrade: bool = False
+    """Below feature level 7, any acknowledged failure leaves the list."""
 
 
 class ChangedProblems(View, frozen=True, kw_only=True):
@@ -144,9 +156,21 @@ class ChangedProblems(View, frozen=True, kw_only=True):
         it = max(self.problems, key=lambda it: it.failures)
         if not it.failures and not it.until:
             return "It stays listed until it ends."
+        if it.awaits_upgrade:
+            return BEFORE_UPGRADE
         until = time_text(it.until) if it.until else ""
         kept = it.failures - len(it.given_up)
         return failures_effect(it.given_up, kept, until=until, any_error=it.any_error)
+
+
+def report_effect(
+    done: Sequence[FailureResult], *, until: str = "", any_error: bool = False
+) -> str:
+    """Say what has become of these acknowledged failures."""
+    if any(it.awaits_upgrade for it in done):
+        return BEFORE_UPGRADE
+    given_up = given_up_work(done)
+    return failures_effect(given_up, len(done) - len(given_up), until=until, any_error=any_error)
 
 
 def failures_effect(

@@ -2,6 +2,7 @@
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
+from croncord.state.jobs import PauseJob
 from croncord.state.notifications.reports import AcknowledgeProblem
 from croncord.state.quiet.commands import EndQuiet
 from tests.recording.scene import Scene, at, scene
@@ -51,4 +52,18 @@ def an_acknowledgment_for_any_error_covers_other_work_until_its_end() -> Scene:
     fail(cluster, job, "b", environment={"PART": "1"})
     cluster.wait(60)
     cluster.do(EndQuiet, failures=tuple(cluster.state.failures), problems=(f"late/{job.id}",))
+    return cluster
+
+
+@scene
+def a_note_keeps_the_terms_and_a_resumed_job_keeps_its_failure() -> Scene:
+    cluster = listened("program")
+    job = cluster.job("load", expect_within_seconds=7 * DAY)
+    run = fail(cluster, job, "a")
+    cluster.do(AcknowledgeFailure, job_id=job.id, run_id=run.id, until=at(60))
+    cluster.do(AcknowledgeFailure, job_id=job.id, run_id=run.id, note="known")
+    cluster.do(PauseJob, job_id=job.id, paused=True)
+    cluster.do(AcknowledgeFailure, job_id=job.id, run_id=run.id)
+    cluster.do(PauseJob, job_id=job.id, paused=False)
+    fail(cluster, job, "b")
     return cluster

@@ -91,6 +91,8 @@ class Acknowledgment(Value, frozen=True, kw_only=True):
     until: Annotated[Instant | None, since(7)] = None
     any_error: Annotated[bool, since(7)] = False
     """It also covers the job's further failures, whatever their cause."""
+    is_routine: Annotated[bool, since(7)] = False
+    """Whether a schedule was going to do the same work, apart from its date."""
 
     @property
     def only_silences(self) -> bool:

@@ -102,7 +102,7 @@ class ProblemService:
             return view
         now = self._state_client.now()
         failures = still_failing(state, job, now)
-        kept = [it for it in failures if not is_given_up(state, it, now)]
+        kept = [it for it in failures if not is_given_up(state, it)]
         return replace(
             view,
             is_given_up=bool(failures) and not kept,
@@ -136,11 +136,14 @@ class ProblemService:
         _require_complete(report, it.name)
         if not report.results:
             return None
+        known = it.acknowledgment
+        kept = known if body.is_only_note and isinstance(known, Acknowledgment) else None
         return ops.ChangedProblem(
             key=it.key,
             name=it.name,
-            until=iso_or_none(until),
-            any_error=body.any_error,
+            until=iso_or_none(kept.until if kept else until),
+            any_error=kept.any_error if kept else body.any_error,
+            awaits_upgrade=any(result.awaits_upgrade for result in report.results),
             failures=len(report.results),
             given_up=ops.given_up_work(report.results),
         )
@@ -154,6 +157,8 @@ class ProblemService:
     ) -> ops.ChangedProblem | None:
         known = it.acknowledgment
         note = body.note or (known.note if known else "")
+        if known and body.is_only_note:
+            until = known.until
         if known and (known.until, known.note) == (until, note):
             return None
         await self._propose(caller, it, note=note, until=until)

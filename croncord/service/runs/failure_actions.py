@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
@@ -22,7 +23,7 @@ from croncord.service.runs.reruns import has_lost_its_node
 from croncord.service.state_client import has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
-from croncord.state.failures.giving_up import is_given_up, would_give_up
+from croncord.state.failures.giving_up import is_given_up, is_routine
 from croncord.state.failures.reading import is_failing, is_still_open
 
 _Filter = Callable[[CurrentFailure], bool]
@@ -54,11 +55,15 @@ class FailureActions:
                 return True
             if not is_failing(state, entry, now):
                 return False
+            if note and until is None and not any_error:  # the terms stay
+                return note != known.note
             if (known.until, known.any_error) != (until, any_error) or note not in ("", known.note):
                 return True
-            # The work has failed again since, or its job was paused.
-            gives_up = not known.only_silences and would_give_up(state, entry, now)
-            return gives_up and (entry.has_recurred or not is_given_up(state, entry, now))
+            if known.only_silences or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+                return False
+            # The job was paused or edited since, or work that nothing repeats has failed again.
+            has_changed = known.is_routine != is_routine(state, entry, now)
+            return has_changed or (entry.has_recurred and is_given_up(state, entry))
 
         action = partial(self._acknowledge, undo=False, note=note, until=until, any_error=any_error)
         # A new end time changes all of them again, so a repeated request would never get further.
@@ -157,9 +162,13 @@ class FailureActions:
                 any_error=any_error,
             )
         )
-        state, now = self._state_client.state, self._state_client.now()
-        gives_up = not (undo or until or any_error) and would_give_up(state, failure.entry, now)
-        return _result(failure, is_given_up=gives_up)
+        state = self._state_client.state
+        stored = state.failures.of_run(failure.run.id)
+        return _result(
+            failure,
+            is_given_up=stored is not None and is_given_up(state, stored),
+            awaits_upgrade=not (undo or state.has(Rule.ACKNOWLEDGED_WORK_STAYS)),
+        )
 
     async def _rerun_once(
         self,

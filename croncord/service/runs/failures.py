@@ -177,7 +177,7 @@ class FailureService:
     def _view(self, caller: Caller, failure: CurrentFailure) -> ops.FailureView:
         job, entry, cause, _ = failure
         run, acknowledgment = entry.run, entry.acknowledgment
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
         return ops.FailureView(
             run=run.id,
             job=job.name,
@@ -200,7 +200,7 @@ class FailureService:
             note=acknowledgment.note if acknowledgment else "",
             acknowledged_until=iso_or_none(acknowledgment.until if acknowledgment else None),
             any_error=acknowledgment is not None and acknowledgment.any_error,
-            is_given_up=is_given_up(state, entry, now),
+            is_given_up=is_given_up(state, entry),
             cannot_rerun=self.cannot_rerun(entry),
         )
 

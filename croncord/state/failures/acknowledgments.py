@@ -13,6 +13,7 @@ from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.failures.giving_up import is_routine
 from croncord.state.failures.reading import is_failing
 from croncord.state.failures.recording import store
 from croncord.state.notifications.alerts import reopen_alert
@@ -49,7 +50,7 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
         return Outcome()
 
     def _acknowledgment(self, state: ClusterState, failure: OpenFailure) -> Acknowledgment:
-        """Return the one to store: it replaces the terms, and the note if it has one."""
+        """Return the one to store. A further one replaces the terms, unless it only adds a note."""
         new = Acknowledgment(
             state=failure.run.state,
             by=self.by,
@@ -59,9 +60,12 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
             any_error=self.any_error,
         )
         known = failure.acknowledgment
-        if known is None or self.note:
-            return new
-        return replace(new, note=known.note) if state.has(Rule.ACKNOWLEDGED_WORK_STAYS) else known
+        if not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+            return new if self.note else known or new
+        if known is not None and self.note and not new.only_silences:
+            return replace(known, by=self.by, note=self.note)
+        note = self.note or (known.note if known else "")
+        return replace(new, note=note, is_routine=is_routine(state, failure, self.at))
 
     def _undo(self, state: ClusterState, failure: OpenFailure) -> None:
         job = state.jobs[failure.job_id]

@@ -1,14 +1,17 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Whether an acknowledgment only silences a failure, or also gives up its work.
 
-Work that a schedule will repeat is never given up. The answer is derived from the current
-definitions, so it follows a schedule that is added, removed or ends.
+Work that a schedule will repeat is never given up. That is decided when the user acknowledges,
+and the reply says so, so a later edit or pause gives up nothing.
 """
 
 from collections.abc import Iterator
 from datetime import datetime
 from itertools import combinations
 
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.failures import ANY, OpenFailure, values_digest
 from croncord.domain.model import Instant, Job, JobSpec
@@ -20,36 +23,47 @@ GIVEN_UP = FeatureTable("given_up", Instant)
 """By job ID, when a success removed failures without doing their work. Until the next failure."""
 
 
-def is_given_up(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+def is_given_up(state: ClusterState, failure: OpenFailure) -> bool:
+    """Below `Rule.ACKNOWLEDGED_WORK_STAYS` it is undecided, and no alert ends because of it."""
     known = failure.acknowledgment
-    if known is None or known.only_silences:
+    if known is None or known.only_silences or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
         return False
-    return not _is_repeated(state, failure, known.at, now)
+    return not known.is_routine or _is_for_one_date(failure)
 
 
 def would_give_up(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
     """Whether an acknowledgment without an end time, and for this error only, gives it up."""
-    return not _is_repeated(state, failure, now, now)
+    return _is_for_one_date(failure) or not is_routine(state, failure, now)
 
 
-def was_given_up(state: ClusterState, job_id: str, since: datetime, now: datetime) -> bool:
+def _is_for_one_date(failure: OpenFailure) -> bool:
+    """Whether the next scheduled run, which has another date, leaves it undone."""
+    return failure.work.date is not None
+
+
+def was_given_up(state: ClusterState, job_id: str, since: datetime) -> bool:
     """Whether that is how a job's failure has ended, which began at `since`."""
     removed_at = GIVEN_UP.of(state).get(job_id)
     if removed_at is not None and removed_at >= since:
         return True
     return any(
-        it.acknowledgment and it.acknowledgment.at >= since and is_given_up(state, it, now)
+        it.acknowledgment and it.acknowledgment.at >= since and is_given_up(state, it)
         for it in state.failures.of_job(job_id)
     )
 
 
-def _is_repeated(state: ClusterState, failure: OpenFailure, asked: datetime, now: datetime) -> bool:
-    # The next scheduled run is for another date.
-    return failure.work.date is None and is_routine(state, failure, asked, now)
+def with_routine_noted(state: ClusterState, failure: OpenFailure, now: datetime) -> OpenFailure:
+    """Record on its acknowledgment, if it has one, that a schedule will do the same work."""
+    known = failure.acknowledgment
+    if known is None or known.is_routine or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+        return failure
+    return replace(
+        failure, acknowledgment=replace(known, is_routine=is_routine(state, failure, now))
+    )
 
 
-def is_routine(state: ClusterState, failure: OpenFailure, asked: datetime, now: datetime) -> bool:
-    """Whether a schedule will do the same work, apart from its date. `asked`: when a user decided."""
+def is_routine(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+    """Whether a schedule will do the same work, apart from its date."""
     job, work = state.jobs.get(failure.job_id), failure.work
     if job is None or failure.is_overflow:
         return False
@@ -63,18 +77,16 @@ def is_routine(state: ClusterState, failure: OpenFailure, asked: datetime, now: 
     accepts_any = work.values == ANY or job.spec.recovery == "any_success"
     return any(
         accepts_any or values_digest(values, job.spec) == work.values
-        for values in _scheduled_values(state, job, asked, now)
+        for values in _scheduled_values(state, job, now)
     )
 
 
-def _scheduled_values(
-    state: ClusterState, job: Job, asked: datetime, now: datetime
-) -> Iterator[dict[str, str]]:
+def _scheduled_values(state: ClusterState, job: Job, now: datetime) -> Iterator[dict[str, str]]:
     """Yield the parameter values that the schedules of a job and of its upstream jobs start with."""
     seen, pending = {job.id}, [job]
     while pending:
         step = pending.pop()
-        if _is_retired(state, step, asked):
+        if _is_retired(state, step):
             continue
         if _has_schedule(step, now):
             yield from _values_by_schedule(step.spec)
@@ -86,11 +98,9 @@ def _scheduled_values(
                 pending.append(upstream)
 
 
-def _is_retired(state: ClusterState, job: Job, asked: datetime) -> bool:
-    """Whether a user had paused it without an end. A later pause must not give up any work."""
-    if not job.spec.paused or job.is_auto_paused or pause_details(state, job.id).until:
-        return False
-    return job.paused_at is None or job.paused_at <= asked
+def _is_retired(state: ClusterState, job: Job) -> bool:
+    """Whether a user has paused it without an end."""
+    return job.spec.paused and not job.is_auto_paused and not pause_details(state, job.id).until
 
 
 def _has_schedule(job: Job, now: datetime) -> bool:

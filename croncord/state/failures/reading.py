@@ -18,7 +18,6 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, backfill_key
 from croncord.domain.runs.status import status
-from croncord.state.failures.giving_up import is_given_up, is_routine
 from croncord.state.state import ClusterState
 
 GIVEN_UP_WINDOW: Final = timedelta(hours=24)
@@ -54,18 +53,18 @@ def still_failing(state: ClusterState, job: Job, now: datetime) -> list[OpenFail
 
 def is_failing(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
     known = failure.acknowledgment
-    if known is None or not is_given_up(state, failure, now):
+    # Routine work counts even if its date is given up: that does not show that the job works.
+    if known is None or known.only_silences or known.is_routine:
         return True
-    if has_succeeded_after(state, failure):
+    if now - failure.failed_at > GIVEN_UP_WINDOW:
         return False
-    # Giving up Monday's date does not show that the daily job works again.
-    return now - failure.failed_at <= GIVEN_UP_WINDOW or is_routine(state, failure, known.at, now)
+    return not has_succeeded_since(state, failure.job_id, failure.failed_at)
 
 
-def has_succeeded_after(state: ClusterState, failure: OpenFailure) -> bool:
-    """Whether its job has, with whatever work."""
-    succeeded_at = state.result_of(failure.job_id).succeeded_at
-    return succeeded_at is not None and succeeded_at >= failure.failed_at
+def has_succeeded_since(state: ClusterState, job_id: str, since: datetime) -> bool:
+    """Whether the job has, with whatever work."""
+    succeeded_at = state.result_of(job_id).succeeded_at
+    return succeeded_at is not None and succeeded_at >= since
 
 
 def jobs_with_failures(state: ClusterState) -> Iterable[str]:

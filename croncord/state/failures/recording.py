@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import (
+    ANY,
     CLUSTER_MAX,
     JOB_MAX,
     OVERFLOW,
@@ -28,11 +29,11 @@ from croncord.domain.runs.record import Run, slots_overlap
 from croncord.domain.runs.status import status
 from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
-from croncord.state.failures.giving_up import GIVEN_UP, is_given_up
+from croncord.state.failures.giving_up import GIVEN_UP, is_given_up, with_routine_noted
 from croncord.state.failures.reading import (
     backfill_of,
     failures_of,
-    has_succeeded_after,
+    has_succeeded_since,
     is_failing,
     jobs_with_failures,
     new_failure,
@@ -161,7 +162,8 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
         _remove(state, known)
         new = with_failure(known, new, at)
     GIVEN_UP.of(state).pop(new.job_id, None)
-    store(state, _with_acknowledgment_of_job(state, new))
+    # Work that was given up can become routine again, as when its job is resumed.
+    store(state, with_routine_noted(state, _with_acknowledgment_of_job(state, new), at))
 
 
 def _unless_ended(
@@ -176,10 +178,10 @@ def _unless_ended(
 
 def _with_acknowledgment_of_job(state: ClusterState, new: OpenFailure) -> OpenFailure:
     """Extend an acknowledgment for any error to other work, until the job has succeeded."""
-    newest = state.failures.newest_for_any_error(new.job_id)
-    if new.acknowledgment or newest is None or has_succeeded_after(state, newest):
+    known = state.failures.newest_for_any_error(new.job_id)
+    if new.acknowledgment or known is None or has_succeeded_since(state, new.job_id, known.at):
         return new
-    return replace(new, acknowledgment=newest.acknowledgment, has_recurred=True)
+    return replace(new, acknowledgment=known, has_recurred=True)
 
 
 def _is_full(state: ClusterState, new: OpenFailure) -> bool:
@@ -208,7 +210,7 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
     for failure in repaired:
         _remove(state, failure)
     _count_success(state, run, repaired, is_uncounted=is_first_result and own is None)
-    given_up = _given_up_to_close(state, job, run, at)
+    given_up = _given_up_to_close(state, job, run, as_failure.work)
     for failure in given_up:
         _remove(state, failure)
     if repaired:
@@ -258,9 +260,9 @@ def _without_still_owed(
 
 
 def _given_up_to_close(
-    state: ClusterState, job: Job, success: Run, at: datetime
+    state: ClusterState, job: Job, success: Run, done: Work
 ) -> list[OpenFailure]:
-    """Return the given-up failures that a success on their node closes, whatever their work.
+    """Return the given-up failures that a success on their node closes without doing their work.
 
     They stayed only so that the acknowledgment could be undone.
     """
@@ -269,8 +271,16 @@ def _given_up_to_close(
     nodes = cleared_scopes(job.spec, success.target) | _absent_nodes(state, job)
     failures = (it for node in nodes for it in state.failures.acknowledged(job.id, node))
     if state.has(Rule.ACKNOWLEDGED_WORK_STAYS):  # before, each acknowledgment gave its work up
-        failures = (it for it in failures if is_given_up(state, it, at))
+        failures = (
+            it for it in failures if is_given_up(state, it) and not _awaits_like_work(it, done)
+        )
     return [it for it in failures if not _is_untested(state, success, it)]
+
+
+def _awaits_like_work(failure: OpenFailure, done: Work) -> bool:
+    """Whether it needs a success with its values, as Sunday's full dump does on a later Sunday."""
+    is_routine = failure.acknowledgment is not None and failure.acknowledgment.is_routine
+    return is_routine and done.values not in (failure.work.values, ANY)
 
 
 def _absent_nodes(state: ClusterState, job: Job) -> set[str]:
@@ -441,12 +451,12 @@ def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
     if is_member or (run.group and run.rerun_of):  # a continued group starts the steps itself
         return
     for step in HELD_STEPS.of(state).pop(run.group or run.id, ()):
-        if step.job_id in state.jobs and not _has_succeeded_since(state, step):
+        if step.job_id in state.jobs and not _is_step_done(state, step):
             _open(state, step, at)
             notify_owed_step(state, step, at)
 
 
-def _has_succeeded_since(state: ClusterState, step: OpenFailure) -> bool:
+def _is_step_done(state: ClusterState, step: OpenFailure) -> bool:
     last = state.result_of(step.job_id).conclusive.get(step.work.node)
     if last is None or status(last).job != "success":
         return False
@@ -475,6 +485,13 @@ def start_from_results(state: ClusterState, at: datetime) -> None:
         for failure in failures_of(state, state.jobs[job_id]):
             _open(state, failure, at)
     state.acknowledgments.clear()
+
+
+def note_routine_work(state: ClusterState, at: datetime) -> None:
+    """Decide for the existing acknowledgments, when the cluster reaches the rule that needs it."""
+    for job_id in sorted(state.failures.acknowledged_counts):
+        for failure in state.failures.of_job(job_id):
+            store(state, with_routine_noted(state, failure, at))
 
 
 def store(state: ClusterState, failure: OpenFailure) -> None:

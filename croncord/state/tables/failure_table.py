@@ -9,6 +9,7 @@ from typing import Final
 from sortedcontainers import SortedList
 
 from croncord.domain.jobs.failures import OpenFailure
+from croncord.domain.jobs.result import Acknowledgment
 from croncord.state.tables.packed_table import PackedTable
 
 _LAST_CHARACTER: Final = "\U0010ffff"
@@ -53,7 +54,7 @@ class FailureTable(PackedTable[OpenFailure]):
             if known.until is not None:
                 self._by_end.add((known.until, key))
             if known.any_error:
-                self._for_any_error.add((value.job_id, value.failed_at, key))
+                self._for_any_error.add((value.job_id, known.at, key))
         if not (value.is_overflow or value.is_waived):
             self._owed.add((value.run.flow, value.run.id))
 
@@ -79,10 +80,10 @@ class FailureTable(PackedTable[OpenFailure]):
         """Return the keys of the acknowledgments that end first, with their end times."""
         return [(key, until) for until, key in self._by_end.islice(stop=limit)]
 
-    def newest_for_any_error(self, job_id: str) -> OpenFailure | None:
-        """Return the job's newest entry that is acknowledged for any error."""
+    def newest_for_any_error(self, job_id: str) -> Acknowledgment | None:
+        """Return the job's newest acknowledgment for any error."""
         found = self._for_any_error.irange((job_id,), (job_id + _LAST_CHARACTER,), reverse=True)
-        return next((self[key] for owner, _, key in found if owner == job_id), None)
+        return next((self[key].acknowledgment for owner, _, key in found if owner == job_id), None)
 
     def of_run(self, run_id: str) -> OpenFailure | None:
         return self.get(self._by_run.get(run_id, ""))
@@ -127,7 +128,7 @@ class FailureTable(PackedTable[OpenFailure]):
             if known.until is not None:
                 self._by_end.remove((known.until, key))
             if known.any_error:
-                self._for_any_error.remove((old.job_id, old.failed_at, key))
+                self._for_any_error.remove((old.job_id, known.at, key))
 
 
 def _decrement(counts: Counter[str], job_id: str) -> None:

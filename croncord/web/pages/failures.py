@@ -10,7 +10,7 @@ from aiohttp import web
 from croncord.domain.fields import read_fields
 from croncord.operations import QuietBody
 from croncord.operations import failures as ops
-from croncord.operations.problems import ProblemsQuery, failures_effect, given_up_work, rerun_job
+from croncord.operations.problems import ProblemsQuery, report_effect, rerun_job
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.pauses import end_time
@@ -126,12 +126,9 @@ class FailurePages:
         else:
             report = await self._actions.acknowledge(caller, change)
         done = [it for it in report.results if not it.error]
-        given_up = given_up_work(done)
         end = stamp(until, self._frame.choices(request).zone) if until else ""
-        effect = failures_effect(
-            given_up, len(done) - len(given_up), until=end, any_error=any_error
-        )
-        if given_up:
+        effect = report_effect(done, until=end, any_error=any_error)
+        if any(it.is_given_up for it in done):
             effect += f" {UNDO_GIVING_UP}"
         title = f"{_done(report, 'failure')} acknowledged"
         return await self._report(

@@ -157,16 +157,14 @@ class Findings:
         others = self._problems.of_job(state, job, now)
         if any(it.key == known.key for it in others):
             return None
-        return replace(known, name=job.name, summary=_end_of_job(state, job, row, others, now))
+        return replace(known, name=job.name, summary=_end_of_job(state, job, row, others))
 
 
-def _end_of_job(
-    state: ClusterState, job: Job, row: Reported, others: Sequence[Problem], now: datetime
-) -> str:
+def _end_of_job(state: ClusterState, job: Job, row: Reported, others: Sequence[Problem]) -> str:
     """Say how a job's problem has ended. It has recovered only if it has no other."""
     kind, since = row.problem.key.partition("/")[0], row.problem.since
     remark = f"; still open: it {others[0].summary}" if others else ""
-    if kind == "failure" and was_given_up(state, job.id, since, now):
+    if kind == "failure" and was_given_up(state, job.id, since):
         return GIVEN_UP_SUMMARY + remark
     if others:
         return KINDS[kind].ended + remark

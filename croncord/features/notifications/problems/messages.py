@@ -113,7 +113,7 @@ def _recovery(state: ClusterState, alert: Notification, now: datetime) -> Notifi
     job = state.jobs.get(alert.job_id)
     if job is None:
         return replace(end, reason="deleted")
-    if was_given_up(state, job.id, problem_start(alert), now):
+    if was_given_up(state, job.id, problem_start(alert)):
         return replace(end, is_given_up=True)
     for run in reversed(state.recent.get(job.id, ())):
         if status(run).job == "success" and (run.finished_at or now) >= alert.at:

@@ -134,6 +134,8 @@ class Report:
             return None
         if found is not None and not found.is_over:
             return row if is_wanted else news.while_quiet(row)
+        if _may_return_with_upgrade(state, row):
+            return news.while_quiet(row)
         ending = self._findings.ending(state, row, now)
         if ending is None:
             return row
@@ -159,6 +161,12 @@ class Report:
             )
             async for it in paced(rows)
         }
+
+
+def _may_return_with_upgrade(state: ClusterState, row: Reported) -> bool:
+    """Whether it is an acknowledged failure that has left the list without being given up."""
+    is_acknowledged = row.problem.key.removeprefix("failure/") in state.failures.acknowledged_counts
+    return is_acknowledged and not state.has(Rule.ACKNOWLEDGED_WORK_STAYS)
 
 
 class ProblemReporter:

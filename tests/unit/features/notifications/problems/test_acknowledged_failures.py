@@ -10,6 +10,7 @@ from croncord.domain.notifications.text import payload
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.scheduler.pause_ends import due_ends
 from croncord.service.problems.listing import ProblemList
+from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.failures.giving_up import would_give_up
 from croncord.state.jobs import PauseJob
@@ -55,8 +56,8 @@ def reach_end_times(cluster):
         cluster.do(command)
 
 
-def add_dump(cluster, name="job"):
-    spec = cluster.add_job(name, DAILY).spec
+def add_dump(cluster, name="job", **fields):
+    spec = cluster.add_job(name, DAILY, **fields).spec
     spec = replace(spec, schedule=(DAILY, WEEKLY), parameters=(MODE_BY_DAY,))
     return cluster.do(cluster.put_job(spec, f"id-{name}")).value
 
@@ -163,6 +164,18 @@ async def test_a_given_up_date_stays_listed_until_its_job_works_again(cluster):
     assert await cluster.report() == [GIVEN_UP]
 
 
+async def test_a_given_up_date_of_the_full_dump_outlasts_the_incremental_ones(cluster):
+    job = add_dump(cluster, recovery="same_date")
+    scheduled = {"trigger": Trigger.SCHEDULE, "business_date": NOON.date()}
+    await acknowledged_failure(cluster, job, environment=FULL, **scheduled)
+    cluster.now += timedelta(days=2)
+    cluster.succeeds(job, business_date=cluster.now.date())
+    assert await cluster.report() == []
+    assert listed(cluster, job) == [("failure", True)]
+    cluster.succeeds(job, environment=FULL, business_date=cluster.now.date())
+    assert await cluster.report() == [GIVEN_UP]
+
+
 def a_step(cluster, on="success"):
     add_dump(cluster, "first")
     cluster.job("second", after=after("first"))
@@ -200,7 +213,53 @@ async def test_a_later_pause_gives_nothing_up_until_the_user_acknowledges_again(
     acknowledge(cluster, run)
     assert await cluster.report() == [GIVEN_UP]
     pause(cluster, job, paused=False)
+    cluster.fails(job)
+    assert listed(cluster, job) == [("failure", False)]
+    assert len(await cluster.report()) == 1
+
+
+async def test_a_resumed_job_that_fails_again_within_a_day_stays_listed(cluster):
+    job = cluster.add_job("job", WEEKLY)
+    run = cluster.fails(job)
+    pause(cluster, job)
+    acknowledge(cluster, run)
+    pause(cluster, job, paused=False)
+    cluster.fails(job)
+    cluster.now += timedelta(days=3)
     assert listed(cluster, job) == [("failure", True)]
+
+
+async def test_neither_an_edit_nor_a_note_gives_up_what_was_only_silenced(cluster):
+    job = cluster.add_job("job", WEEKLY)
+    run = await acknowledged_failure(cluster, job)
+    cluster.job()
+    acknowledge(cluster, run, note="no schedule for now")
+    assert await cluster.passes(3 * DAY, step=DAY) == []
+    assert listed(cluster, job) == [("failure", True)]
+
+
+def test_a_note_keeps_the_end_time(cluster):
+    run, until = cluster.fails(cluster.job()), cluster.now + timedelta(days=3)
+    acknowledge(cluster, run, until=until)
+    acknowledge(cluster, run, note="ticket 5")
+    known = cluster.state.failures.of_run(run.id).acknowledgment
+    assert (known.until, known.note) == (until, "ticket 5")
+
+
+async def test_nothing_ends_below_the_rule_and_the_upgrade_decides(cluster):
+    cluster.state.level = 6
+    weekly, manual = cluster.add_job("weekly", WEEKLY), cluster.job()
+    for job in (weekly, manual):
+        await acknowledged_failure(cluster, job)
+    assert await cluster.passes(3 * DAY, step=DAY) == []
+    assert listed(cluster, weekly) == listed(cluster, manual) == []
+    assert "recovery" not in cluster.events("pager")
+    for name, node in [*cluster.state.nodes.items()]:
+        cluster.state.nodes[name] = replace(node, version="0.7.0", level=7)
+    assert cluster.do(RaiseLevel(at=cluster.now, term=cluster.term, level=7)).refusal is None
+    await cluster.report()
+    assert (listed(cluster, weekly), listed(cluster, manual)) == ([("failure", True)], [])
+    assert cluster.heard("pager")[2:] == [GIVEN_UP]
 
 
 @pytest.mark.parametrize("is_automatic", [False, True])
@@ -258,6 +317,7 @@ async def test_an_acknowledgment_for_any_error_covers_the_job_until_it_succeeds(
     assert await cluster.passes(3 * DAY, step=DAY) == []
     assert listed(cluster, job) == [("failure", True)]
     cluster.succeeds(job)
+    cluster.fails(job, "ERROR: the disk is full", environment=FULL)
     assert listed(cluster, job) == [("failure", True)]
     cluster.fails(job, "ERROR: out of memory")
     assert listed(cluster, job) == [("failure", False)]
