@@ -179,7 +179,9 @@ def failures_effect(
     """Say what has become of acknowledged failures, of which `kept` are not given up."""
     if given_up:
         rest = " The rest stays listed until it succeeds." if kept else ""
-        return f"Gave up {named(given_up)}, because nothing will repeat that work.{rest}"
+        return (
+            f"Gave up the failed work of {named(given_up)}, because nothing will repeat it.{rest}"
+        )
     if until:
         errors = " for any error" if any_error else ""
         return f"It stays listed, and is acknowledged{errors} until {until}."
@@ -195,7 +197,7 @@ def given_up_work(results: Iterable[FailureResult]) -> list[str]:
 def _work_text(it: FailureResult) -> str:
     name = f"{it.job} on {it.node}" if it.node else it.job
     cut = "…" if len(it.work) > _WORK_CHARACTERS else ""
-    return f"{name} ({it.work[:_WORK_CHARACTERS]}{cut})" if it.work else f"the failed run of {name}"
+    return f"{name} ({it.work[:_WORK_CHARACTERS]}{cut})" if it.work else name
 
 
 def acknowledgment_terms(it: OpenProblem | FailureView, time_text: Callable[[str], str]) -> str:

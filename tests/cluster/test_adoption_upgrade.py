@@ -55,7 +55,8 @@ def test_only_a_real_change_is_reported_and_all_jobs_are_updated(tmp_path):
         command = "job edit --autonomous shop-changed shop-same"
         assert f"`croncord {command}`" in cli("doctor")
         cli(*command.split())
-        assert (node.get(PROBLEMS)["items"], "shop-" in cli("doctor")) == ([], False)
+        checks = [it for it in json.loads(cli("doctor", "--json")) if it["check"] != "alerts"]
+        assert (node.get(PROBLEMS)["items"], "shop-" in str(checks)) == ([], False)
 
 
 def test_a_service_is_still_translated_as_in_that_release(tmp_path):

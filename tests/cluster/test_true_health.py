@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
 MONDAY = "2031-03-03 12:00"
 WEEKLY, DAILY = "0 3 * * 0", "0 3 * * *"
-GIVEN_UP = "is no longer listed as failing: its failed work was given up"
+GIVEN_UP = "had failed, and that work was given up"
 
 
 @pytest.fixture
@@ -75,7 +75,9 @@ def test_work_that_nothing_repeats_is_given_up_on_all_channels(fleet):
     add_dump(fleet)
     fleet.run("dump", MODE="schema")
     heard(fleet, 1)
-    assert "Gave up dump (MODE=schema)" in fleet.croncord("problem", "ack", "dump")
+    assert "Gave up the failed work of dump (MODE=schema)" in fleet.croncord(
+        "problem", "ack", "dump"
+    )
     fleet.expect("failure")
     fleet.scheduled_run("dump", "2031-03-04 03:00")
     fleet.expect()

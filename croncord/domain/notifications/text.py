@@ -40,7 +40,7 @@ _PAGE_OF_KIND = {
     "calendar": "/calendars",
 }
 """Where a message leads if all its problems have this kind."""
-GIVEN_UP_SUMMARY = "is no longer listed as failing: its failed work was given up"
+GIVEN_UP_SUMMARY = "had failed, and that work was given up"
 _ENDED = {
     "deleted": "was deleted",
     "resumed": "was resumed",

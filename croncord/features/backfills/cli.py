@@ -115,7 +115,7 @@ def _print_backfills(job: str, found: list[ops.BackfillView]) -> None:
     print_table(columns, found, "There are no backfills.")
     if any(it.failed for it in found):
         note(
-            f"List the open failures with `croncord failure show --job {fmt.cell(shlex.quote(job))}`, and add --acknowledged for the others. Omit --job to include downstream steps. `croncord problem rerun JOB` repeats those of a job."
+            f"List the open failures with `croncord failure show --job {fmt.cell(shlex.quote(job))}`, and add --acknowledged for the others. Omit --job to include downstream steps. `croncord problem rerun JOB` repeats those of a job. If you have given them up, backfill those times again."
         )
     if any(it.state == "incomplete" for it in found):
         note(

@@ -98,7 +98,10 @@ def test_acknowledging_again_replaces_the_terms_and_keeps_the_note(croncord, bac
 def test_giving_up_is_announced_and_its_work_is_not_rerun_with_other_work(croncord, node, backup):
     other = fail(node, "backup", environment={"DB": "crm"})
     out = croncord("problem", "ack", "backup")[1]
-    assert "Gave up backup (DB=crm), because nothing will repeat that work. The rest stays" in out
+    assert (
+        "Gave up the failed work of backup (DB=crm), because nothing will repeat it. The rest stays"
+        in out
+    )
     assert "`croncord problem unack backup`" in out
     assert "already" in croncord("failure", "rerun", "--job", "backup")[2]
     assert rerun_ids(croncord, "problem", "rerun", "backup") == [backup.id]
@@ -112,7 +115,7 @@ def test_given_up_work_can_be_taken_up_after_it_has_left_the_list(
     node.do(node.backend.job("import"))
     fail(node, "import")
     monkeypatch.setattr(reading, "GIVEN_UP_WINDOW", timedelta(seconds=-1))
-    assert "Gave up the failed run of import" in croncord("failure", "ack", "--job", "import")[1]
+    assert "Gave up the failed work of import" in croncord("failure", "ack", "--job", "import")[1]
     assert croncord("problem", "list")[1] == "No open problems.\n"
     assert "but 1 given-up failure" in croncord("problem", "ack", "import")[2]
     assert croncord("problem", verb, "import")[0] == 0

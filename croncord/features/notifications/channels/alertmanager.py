@@ -142,6 +142,13 @@ class _Destination:
         return alert if alert is not None and alert.resolved_at is None else None
 
 
+def _alone(notification: Notification) -> Notification:
+    """Remove the other problems that share a chat's message."""
+    if not notification.problems:
+        return notification
+    return replace(notification, problems=(), problem_counts={})
+
+
 def _only_adds_failure(notification: Notification, alert: _Alert) -> bool:
     """Whether the alert stays as it is, so that a burst need not read the job's failures each time."""
     if notification.kind not in ("failure", "lost", "missed") or notification.is_paused:
@@ -256,7 +263,7 @@ class Alertmanagers:
             self._no_quorum = None
         history = [*state.delivered.values(), *state.deliveries.values()]
         history.sort(key=lambda it: it.notice.at)
-        recent = {labels_of(state, it.notice): it.notice async for it in paced(history)}
+        recent = {labels_of(state, it.notice): _alone(it.notice) async for it in paced(history)}
         known = chain.from_iterable(it.alerts for it in self._destinations.values())
         job_ids = self._alerts.refresh(state, self._clock.now())
         async for subject in paced({_CLUSTER, _QUORUM, *job_ids, *known}):

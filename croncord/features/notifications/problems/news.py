@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from croncord.domain.notifications.model import ChangeStatus, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
+from croncord.domain.notifications.text import GIVEN_UP_SUMMARY
 from croncord.features.notifications.problems.findings import DELETED, NODES, Finding
 from croncord.service.problems.kinds import KINDS
 from croncord.state.notifications.reports import Reported
@@ -99,7 +100,7 @@ def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
     is_held = row.heard == "open" and row.problem.ended_at and row.problem.status != "ended"
     if (row.heard == "ended" or is_held) and not is_unannounced(row):
         is_external = was_external or found.group in (NODES, OUTAGE)
-        return "new" if is_external or row.problem.summary == DELETED else "unstable"
+        return "new" if is_external or _was_ended_by_user(row) else "unstable"
     if row.heard == "unstable":
         return None
     # The job itself fails after an outage, or another deadline has passed.
@@ -108,6 +109,11 @@ def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
         (was_external and found.group != row.group) or kind == "deadline" or KINDS[kind].has_stages
     )
     return "new" if row.is_quiet or (is_new_cause and is_other) else None
+
+
+def _was_ended_by_user(row: Reported) -> bool:
+    """Whether it never recovered, so that its return is no relapse."""
+    return row.problem.summary.startswith((DELETED, GIVEN_UP_SUMMARY))
 
 
 def _has_changed(row: Reported, found: Finding) -> bool:

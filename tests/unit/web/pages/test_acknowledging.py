@@ -48,7 +48,7 @@ async def test_giving_up_is_announced_before_and_afterward(backend, page_client)
     for path in ("/", "/problems", "/jobs/load"):
         assert "Acknowledge and give up" in await page_client.text(path)
     message = await submit(page_client, *await form(page_client, "acknowledge"))
-    assert "Gave up load (WHO=…), because nothing will repeat that work." in message
+    assert "Gave up the failed work of load (WHO=…), because nothing will repeat it." in message
     assert ", given up" in await page_client.text("/problems")
 
 

@@ -4,6 +4,7 @@ import json
 from datetime import datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
@@ -13,6 +14,7 @@ from croncord.domain.notifications.model import (
     Notification,
     Notify,
     NotifySettings,
+    ProblemChange,
 )
 from croncord.features.notifications.alerts import active
 from croncord.features.notifications.channels.alertmanager import (
@@ -261,6 +263,17 @@ async def test_a_notification_about_an_earlier_problem_describes_no_new_one(clus
     await harness.job("job")
     await cluster.resend()
     assert cluster.annotations()["summary"] == "job failed"
+
+
+async def test_a_combined_message_to_a_chat_adds_no_other_jobs(cluster, harness):
+    await harness.fails()
+    state = harness.state
+    (alert, *_) = state.deliveries.values()
+    change = ProblemChange(status="new", key="failure/x", name="x", summary="failed", since=NOON)
+    combined = replace(alert.notice, problems=(change, change), problem_counts={"new": 2})
+    state.deliveries["chat"] = replace(alert, id="chat", channel="chat", notice=combined)
+    await cluster.resend()
+    assert "other problems" not in cluster.annotations()["summary"]
 
 
 async def test_an_acknowledged_alert_keeps_firing_and_says_so(failing):

@@ -21,7 +21,7 @@ from tests.support.state.alert_cluster import after
 
 DAY = 24 * 60
 WEEKLY, DAILY = "0 3 * * 0", "0 3 * * *"
-GIVEN_UP = "job is no longer listed as failing: its failed work was given up"
+GIVEN_UP = "job had failed, and that work was given up"
 FULL = {"MODE": "full"}
 MODE = Parameter(name="MODE", default="incremental")
 MODE_BY_DAY = Parameter(name="MODE", default="incremental", by_schedule={WEEKLY: "full"})
@@ -147,9 +147,9 @@ async def test_the_same_error_after_the_end_needs_attention_again(cluster):
 async def test_an_undo_after_the_end_opens_the_incident_again(cluster):
     job = cluster.job()
     run = await acknowledged_failure(cluster, job)
-    await cluster.passes(3 * DAY, step=DAY)
+    assert await cluster.passes(25 * 60, step=25 * 60) == [(25 * 60, GIVEN_UP)]
     acknowledge(cluster, run, undo=True)
-    assert len(await cluster.report()) == 1
+    assert await cluster.report() == ["job failed (exit code 1)"]
     cluster.succeeds(job)
     await cluster.report()
     assert cluster.events("pager") == ["failure", "recovery"] * 2
