@@ -218,7 +218,8 @@ def _incident_of(problem: Problem) -> str:
 def _is_about(alert: Notification, problem: Problem) -> bool:
     """Whether it reports this occurrence of the problem. All problems of a job share an incident."""
     is_same = alert.is_paused if problem.kind == "auto_pause" else problem_key(alert) == problem.key
-    return is_same and not _is_before(alert.at, problem)
+    # A new ping schedule moves the start of lateness, but its alert lasts until a success.
+    return is_same and (problem.kind == "late" or not _is_before(alert.at, problem))
 
 
 def _is_before(at: datetime, problem: Problem) -> bool:

@@ -1,8 +1,11 @@
 """A listed problem says whether anyone was notified, and why not."""
 
+from datetime import timedelta
+
 import pytest
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import Notify
 from croncord.service import Caller
 from croncord.service.problems.listing import ProblemList
@@ -10,6 +13,7 @@ from croncord.service.problems.notified import NotificationStatus
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.notifications.deliveries import SendTest
 from croncord.state.notifications.outbox import FINISHED_KEPT
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.quiet.commands import MuteJob
 from tests.support.backend.services import ADMIN
 from tests.support.state.problem_cluster import ProblemCluster
@@ -33,6 +37,20 @@ def roll_history(cluster):
     for number in range(FINISHED_KEPT):
         cluster.do(SendTest(at=cluster.now, delivery_id=str(number), channel="team"))
     cluster.deliver()
+
+
+async def test_a_new_ping_schedule_does_not_hide_that_the_pager_has_the_alert(cluster):
+    def save(schedule):
+        spec = JobSpec(name="nas", script="", schedule=(schedule,), heartbeat=True)
+        return cluster.do(cluster.put_job(spec, "id-nas")).value
+
+    job = save("0 16 * * *")
+    cluster.now += timedelta(hours=5, minutes=30)
+    cluster.do(RaiseAlarms(at=cluster.now, term=cluster.term, late=(job.id,)))
+    await cluster.report()
+    save("0 18 * * *")
+    cluster.now += timedelta(hours=3)
+    assert status(cluster, job, kind="late") == (True, "Notified chat, ops and pager")
 
 
 async def test_a_channel_counts_once_it_has_accepted_the_message(cluster):
