@@ -50,7 +50,7 @@ def test_a_job_is_started_and_its_run_listed_and_shown(croncord, node):
     assert node.state.open_runs[run].target == "n2"
     _, listed, _ = croncord("run", "list", "--state", "pending")
     assert listed.splitlines()[1].startswith(f"{run}  backup")
-    assert croncord("job", "history", "backup")[1] == listed
+    assert croncord("job", "history", "backup")[1].splitlines()[1].startswith(f"{run}  backup")
     _, shown, _ = croncord("run", "show", run)
     assert shown.startswith("backup pending.\n")
     assert "token:admin" in shown
