@@ -111,7 +111,7 @@ async def member(directory):
     sessions = started[0]._workers
     try:
         await eventually(lambda: sessions.replica.state.level == LEVEL and sessions.members())
-        yield sessions
+        yield sessions, started[0]._dispatcher
     finally:
         started[0].over.set_result(0)
         await serving
@@ -134,13 +134,16 @@ async def lines_of(work):
 
 
 async def lines_per_run(directory, size):
-    async with member(directory) as sessions:
+    async with member(directory) as (sessions, dispatcher):
         workers = [Worker(sessions, f"w{number}") for number in range(size)]
         await asyncio.gather(*(it.join() for it in workers))
         serving = asyncio.gather(
             *(it.connection.run() for it in workers),
             *(it.connection.send_file_watches() for it in workers),
         )
+        # Each plan checks the new nodes, until the leader finds that they have reported.
+        await asyncio.gather(*(it.report() for it in workers))
+        await eventually(lambda: not dispatcher._maybe_silent())
         counts = []
         for worker in workers[:RUNS]:
             for each in workers:
