@@ -12,7 +12,7 @@ from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
 from croncord.state.failures.giving_up import GIVEN_UP
-from croncord.state.notifications.alerts import reopen_incidents, restore_alert_state
+from croncord.state.notifications.job_changes import reopen_incidents, restore_alert_state
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.runs.after_end import start_delay

@@ -31,7 +31,8 @@ from croncord.state.delegations.qualifying import refuse_dependency, turn_off_up
 from croncord.state.deleted_jobs import bring_back, forget_job, job_event, keep_deleted
 from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.interning import with_shared_text
-from croncord.state.notifications.alerts import reset_alerts, unknown_channel
+from croncord.state.notifications.alerts import unknown_channel
+from croncord.state.notifications.job_changes import reset_alerts
 from croncord.state.notifications.mutes import end_mute_by_edit
 from croncord.state.quiet.table import (
     audit_detail,

@@ -32,12 +32,13 @@ from croncord.state.failures.recording import close_for_former_nodes, record_gro
 from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.results import Ending, close_member
-from croncord.state.notifications.alerts import notify_run_finished, reset_alerts_after_restore
+from croncord.state.notifications.alerts import notify_run_finished
 from croncord.state.notifications.incidents import (
     FIRST_CLUSTER_ID,
     incident_cluster_id,
     note_received,
 )
+from croncord.state.notifications.job_changes import reset_alerts_after_restore
 from croncord.state.notifications.outbox import NEW_ALERTS
 from croncord.state.quiet.table import CLUSTER, clear_pause_details
 from croncord.state.runs.after_end import restart_after_restore

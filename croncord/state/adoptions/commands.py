@@ -17,7 +17,7 @@ from croncord.state.business_days import calendar_revision
 from croncord.state.command import AuditText, Command, Part
 from croncord.state.deleted_jobs import job_event
 from croncord.state.jobs import PauseJob
-from croncord.state.notifications.alerts import end_lateness
+from croncord.state.notifications.job_changes import end_lateness
 from croncord.state.plans.batch import JobBatch, apply_batch
 from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
 from croncord.state.state import ClusterState, Outcome, StepReport, refuse

@@ -16,7 +16,7 @@ from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures.giving_up import is_routine
 from croncord.state.failures.reading import is_failing
 from croncord.state.failures.recording import store
-from croncord.state.notifications.alerts import reopen_alert
+from croncord.state.notifications.job_changes import reopen_alert
 from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.quiet.table import audit_detail
 from croncord.state.state import ClusterState, Outcome, refuse

@@ -12,8 +12,8 @@ from croncord.domain.notifications.model import AlertState, Notification
 from croncord.domain.notifications.routing import kinds_of, late_since
 from croncord.state.adoptions.alerts import alert_notification
 from croncord.state.adoptions.table import ADOPTIONS
-from croncord.state.notifications.alerts import open_failure_notification
 from croncord.state.notifications.incidents import has_received
+from croncord.state.notifications.job_changes import open_failure_notification
 from croncord.state.notifications.open_alerts import has_open_alert, overdue_run
 from croncord.state.notifications.outbox import MUTES, event_channels, is_muted, post_still_open
 from croncord.state.notifications.timed_alerts import overdue_notification

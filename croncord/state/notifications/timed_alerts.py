@@ -27,12 +27,12 @@ from croncord.state.command import LeaderCommand, Part
 from croncord.state.delegations.alerts import release
 from croncord.state.notifications.alerts import (
     DETAIL_CHARACTERS,
-    late_notification,
     run_notification,
     store_alert_state,
 )
 from croncord.state.notifications.delay_alert import end_delay_alert
 from croncord.state.notifications.deliveries import ERROR_CHARACTERS
+from croncord.state.notifications.job_changes import late_notification
 from croncord.state.notifications.outbox import notify_job
 from croncord.state.state import ClusterState, Outcome
 

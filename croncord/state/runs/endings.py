@@ -19,8 +19,9 @@ from croncord.state.failures.auto_pause import count_result
 from croncord.state.failures.recording import record_group, record_run
 from croncord.state.groups.group import restart_canaries
 from croncord.state.groups.results import Ending, close_member
-from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished, pause_timer
+from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
+from croncord.state.notifications.job_changes import pause_timer
 from croncord.state.notifications.output import notify_output
 from croncord.state.quiet.table import clear_pause_details
 from croncord.state.runs.after_end import start_delay, update_next_due

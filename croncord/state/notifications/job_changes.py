@@ -1,0 +1,163 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Continues a job's alerts when it is saved, paused or restored, or when a user undoes their end."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+import msgspec
+
+from croncord.domain.deleted_job import DeletedJob, RunSummary
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import OpenFailure
+from croncord.domain.model import Job
+from croncord.domain.notifications.alert_rules import (
+    is_outdated,
+    with_alert,
+)
+from croncord.domain.notifications.lateness import (
+    has_new_ping_schedule,
+    has_untimed_pause,
+    timer_after_job_change,
+    with_pause,
+    with_restart,
+    with_success,
+)
+from croncord.domain.notifications.model import AlertState, Notification
+from croncord.domain.notifications.routing import (
+    alert_kind,
+    alert_state_after_job_change,
+    kinds_of,
+    late_since,
+    without_unused_alerts,
+)
+from croncord.state.adoptions.table import is_left_to_host
+from croncord.state.delegations.alerts import LATE_REPORTS
+from croncord.state.notifications.alerts import result_notification, store_alert_state
+from croncord.state.notifications.open_alerts import has_open_alert
+from croncord.state.notifications.outbox import (
+    event_channels,
+    finish,
+    is_muted,
+    post_still_open,
+)
+from croncord.state.state import ClusterState
+
+_NO_ALERTS = AlertState()
+
+
+def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -> None:
+    """Update missed-run monitoring after a job was saved, paused or resumed."""
+    before = state.watches.get(job.id, _NO_ALERTS)
+    if state.has(Rule.LATENESS_LASTS):
+        after = timer_after_job_change(job, old, without_unused_alerts(job, before), at)
+    else:
+        is_resumed = old is not None and old.spec.paused and not job.spec.paused
+        restarts = is_resumed or has_new_ping_schedule(job, old)
+        after = alert_state_after_job_change(job, before, at, resumed=restarts)
+    store_alert_state(state, job.id, before, after)
+
+
+def pause_timer(state: ClusterState, job: Job, at: datetime) -> None:
+    """Stop the timer of a job that was paused automatically."""
+    if state.has(Rule.LATENESS_LASTS) and (before := state.watches.get(job.id)):
+        store_alert_state(state, job.id, before, with_pause(before, at))
+
+
+def end_lateness(state: ClusterState, job_id: str, at: datetime) -> None:
+    """End the `late` alert of a job that is left to cron or systemd, whose runs nobody reports."""
+    if state.has(Rule.LATENESS_LASTS) and (before := state.watches.get(job_id)):
+        store_alert_state(state, job_id, before, with_restart(before, at))
+
+
+def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
+    """Drop queued notifications and restart the alert timers after a restore from backup."""
+    for delivery in [*state.deliveries.values()]:
+        finish(state, delivery, at, dropped="the cluster was restored from a backup")
+    LATE_REPORTS.of(state).clear()
+    for job_id, alert_state in [*state.watches.items()]:
+        if not state.has(Rule.LATENESS_LASTS):
+            _restart_below_level_7(state, job_id, alert_state, at)
+            continue
+        # The successes since the backup may be unknown, so only known lateness is certain.
+        restored = alert_state if alert_state.is_late else with_restart(alert_state, at)
+        store_alert_state(state, job_id, alert_state, _without_runs(restored))
+
+
+def _without_runs(alert_state: AlertState) -> AlertState:
+    return msgspec.structs.replace(alert_state, long_runs=(), deadlines={}, unmet=())
+
+
+def restore_alert_state(
+    state: ClusterState, job: Job, deleted: DeletedJob, summary: RunSummary, at: datetime
+) -> None:
+    """Continue the alert state of a deleted job. The time of its absence counts as a pause."""
+    if summary.watch is None:
+        return
+    if not state.has(Rule.LATENESS_LASTS):
+        _restart_below_level_7(state, job.id, summary.watch, at)
+        return
+    alert_state = _without_runs(summary.watch)
+    is_released = job.spec.paused and is_left_to_host(state, job.id)
+    if is_released or has_untimed_pause(deleted.job, alert_state):
+        alert_state = with_restart(alert_state, at)
+    for run in summary.ended_since:
+        if run.did_work and not run.group and not is_outdated(run, summary.recent):
+            alert_state = with_success(alert_state, job, run)
+    alert_state = timer_after_job_change(job, deleted.job, with_pause(alert_state, deleted.at), at)
+    store_alert_state(state, job.id, _NO_ALERTS, alert_state)
+
+
+def _restart_below_level_7(
+    state: ClusterState, job_id: str, alert_state: AlertState, at: datetime
+) -> None:
+    """Store an earlier alert state of a job, with timers that start now."""
+    since = at if alert_state.since is not None else None
+    fresh = msgspec.structs.replace(_without_runs(alert_state), since=since)
+    if state.has(Rule.PROBLEM_REPORTS):  # so that it alerts when the new timer expires
+        fresh = msgspec.structs.replace(fresh, is_late=False)
+    store_alert_state(state, job_id, state.watches.get(job_id, _NO_ALERTS), fresh)
+
+
+def reopen_alert(state: ClusterState, job: Job, failure: OpenFailure, at: datetime) -> None:
+    """Alert again on work that was given up, after a user has undone that."""
+    before, wanted = state.watches.get(job.id, _NO_ALERTS), kinds_of(job, state.notify_rule)
+    after = with_alert(before, "", alert_kind(failure.run) or "missed", due=None, wanted=wanted)
+    store_alert_state(state, job.id, before, after)
+    reopen_incidents(state, job, at)
+
+
+def reopen_incidents(state: ClusterState, job: Job, at: datetime) -> None:
+    """Repeat the alert of a restored job that still fails or is late: its deletion ended that."""
+    if not state.has(Rule.PROBLEM_REPORTS) or is_muted(state, job):
+        return
+    wanted = kinds_of(job, state.notify_rule)
+    alert = next((it for it in _alerts_to_reopen(state, job, at) if it.kind in wanted), None)
+    if alert and has_open_alert(state, job, at):
+        for channel in event_channels(state, job):
+            post_still_open(state, channel, alert, at)
+
+
+def _alerts_to_reopen(state: ClusterState, job: Job, at: datetime) -> Iterator[Notification]:
+    alert_state = state.watches.get(job.id, _NO_ALERTS)
+    is_late = state.has(Rule.LATENESS_LASTS) and late_since(job, alert_state, at)
+    failure = open_failure_notification(state, job, at)
+    # If only lateness has alerted, `notify.after_failures` holds the failure back.
+    if failure and (alert_state.trouble or not is_late):
+        yield failure
+    if is_late:
+        yield late_notification(state, job, at)
+
+
+def late_notification(state: ClusterState, job: Job, at: datetime) -> Notification:
+    since = state.watches.get(job.id, _NO_ALERTS).since
+    return Notification(
+        kind="late", at=at, job_id=job.id, job=job.name, failures=job.failures, since=since
+    )
+
+
+def open_failure_notification(state: ClusterState, job: Job, at: datetime) -> Notification | None:
+    """Describe the newest of the job's recent runs that is an open failure."""
+    for run in reversed(state.recent.get(job.id, ())):
+        if (kind := alert_kind(run)) and state.failures.of_run(run.id):
+            return result_notification(state, job, run, at, kind)
+    return None
