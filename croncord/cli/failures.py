@@ -17,7 +17,7 @@ from croncord.domain.reasons import reason_words
 from croncord.errors import ConfigError, NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops
-from croncord.operations.problems import BEFORE_UPGRADE, acknowledgment_terms, report_effect
+from croncord.operations.problems import EFFECT_UNTIL_UPGRADE, acknowledgment_terms, report_effect
 
 _Change = Operation[Any, ops.FailureReport]
 _NONE = "No failures match. Acknowledged failures are listed only with --acknowledged."
@@ -182,7 +182,7 @@ def _print_effect(reply: Reply[ops.FailureReport]) -> None:
     if not done:
         return
     if "is_given_up" not in reply.json["results"][0]:
-        echo(BEFORE_UPGRADE)
+        echo(EFFECT_UNTIL_UPGRADE)
         return
     echo(fmt.printable(report_effect(done)))
     if jobs := {it.job for it in done if it.is_given_up}:

@@ -13,7 +13,7 @@ from croncord.operations.failures import FailureReport, FailureRerunBody, Failur
 _WORK_CHARACTERS: Final = 60
 
 
-BEFORE_UPGRADE: Final = (
+EFFECT_UNTIL_UPGRADE: Final = (
     "Until all nodes run 0.7.0, an acknowledged failure leaves the list at the job's next success, "
     "or 24 hours after the job last failed."
 )
@@ -157,7 +157,7 @@ class ChangedProblems(View, frozen=True, kw_only=True):
         if not it.failures and not it.until:
             return "It stays listed until it ends."
         if it.awaits_upgrade:
-            return BEFORE_UPGRADE
+            return EFFECT_UNTIL_UPGRADE
         until = time_text(it.until) if it.until else ""
         kept = it.failures - len(it.given_up)
         return failures_effect(it.given_up, kept, until=until, any_error=it.any_error)
@@ -168,7 +168,7 @@ def report_effect(
 ) -> str:
     """Say what has become of these acknowledged failures."""
     if any(it.awaits_upgrade for it in done):
-        return BEFORE_UPGRADE
+        return EFFECT_UNTIL_UPGRADE
     given_up = given_up_work(done)
     return failures_effect(given_up, len(done) - len(given_up), until=until, any_error=any_error)
 
@@ -222,20 +222,31 @@ async def rerun_job(
     `listed` has the job's problems. It needs only operations that release 0.6.0 has.
     """
     reports = [await rerun(FailureRerunBody(job=job))]
-    stored = await acknowledged()
+    had_unacknowledged, stored = bool(reports[0].results), await acknowledged()
     wanted = [it for it in stored if not it.is_given_up]
-    if not (wanted or reports[0].results):
-        since = next((it.since for it in listed if it.kind == "failure"), None) or ""
-        wanted = [it for it in stored if (it.first_failed_at or "") >= since]
+    if not (wanted or had_unacknowledged):
+        wanted = _given_up_to_rerun(stored, listed)
     left_out = len(stored) - len(wanted)
-    if reports[0].results:  # they may have continued a run group with acknowledged members
+    if had_unacknowledged:  # their reruns may have continued a run group with acknowledged members
         wanted = [it for it in wanted if not it.rerun]
     if wanted and len(wanted) == len(stored):
         reports.append(await rerun(FailureRerunBody(job=job, acknowledged=True)))
     else:
         reports += [await _rerun_one(it, rerun) for it in reversed(wanted)]
+    return _combined(reports), left_out
+
+
+def _given_up_to_rerun(
+    stored: Sequence[FailureView], listed: Iterable[OpenProblem]
+) -> list[FailureView]:
+    """Return those that belong to the job's listed failure or, if it has none, all of them."""
+    since = next((it.since for it in listed if it.kind == "failure"), None) or ""
+    return [it for it in stored if (it.first_failed_at or "") >= since]
+
+
+def _combined(reports: Sequence[FailureReport]) -> FailureReport:
     results = [result for it in reports for result in it.results]
-    return FailureReport(results=results, remaining=sum(it.remaining for it in reports)), left_out
+    return FailureReport(results=results, remaining=sum(it.remaining for it in reports))
 
 
 async def _rerun_one(

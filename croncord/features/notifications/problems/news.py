@@ -99,8 +99,7 @@ def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
         return "new"
     is_held = row.heard == "open" and row.problem.ended_at and row.problem.status != "ended"
     if (row.heard == "ended" or is_held) and not is_unannounced(row):
-        is_external = was_external or found.group in (NODES, OUTAGE)
-        return "new" if is_external or _was_ended_by_user(row) else "unstable"
+        return "unstable" if _is_relapse(row, found) else "new"
     if row.heard == "unstable":
         return None
     # The job itself fails after an outage, or another deadline has passed.
@@ -111,9 +110,12 @@ def _starts_anew(row: Reported, found: Finding) -> ChangeStatus | None:
     return "new" if row.is_quiet or (is_new_cause and is_other) else None
 
 
-def _was_ended_by_user(row: Reported) -> bool:
-    """Whether it never recovered, so that its return is no relapse."""
-    return row.problem.summary.startswith((DELETED, GIVEN_UP_SUMMARY))
+def _is_relapse(row: Reported, found: Finding) -> bool:
+    """Whether a problem that returns shows that its subject is unstable."""
+    if row.group in (NODES, OUTAGE) or found.group in (NODES, OUTAGE):
+        return False
+    # It never recovered if a user has ended it.
+    return not row.problem.summary.startswith((DELETED, GIVEN_UP_SUMMARY))
 
 
 def _has_changed(row: Reported, found: Finding) -> bool:

@@ -4,7 +4,7 @@ import pytest
 
 from croncord.errors import Invalid
 from croncord.operations import failures as ops
-from croncord.operations.problems import BEFORE_UPGRADE, report_effect
+from croncord.operations.problems import EFFECT_UNTIL_UPGRADE, report_effect
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.failures import recording
 from tests.support.backend.planner import planner_backend
@@ -93,7 +93,7 @@ async def test_during_an_upgrade_the_reply_promises_nothing_new(backend):
     await fail(backend)
     backend.state.level = 6
     report = await backend.services.get(FailureActions).acknowledge(ADMIN, change())
-    assert report_effect(report.results) == BEFORE_UPGRADE
+    assert report_effect(report.results) == EFFECT_UNTIL_UPGRADE
 
 
 async def test_only_an_acknowledgment_takes_a_note(backend):
