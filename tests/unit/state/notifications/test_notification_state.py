@@ -9,7 +9,7 @@ from croncord.domain.notifications.model import Channel, Notify, NotifySettings
 from croncord.domain.notifications.routing import TRIES_MIN
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.jobs import DeleteJob, PauseJob
-from croncord.state.notifications import alerts, outbox
+from croncord.state.notifications import job_changes, outbox
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 from croncord.state.notifications.timed_alerts import RaiseAlarms
@@ -301,7 +301,7 @@ def test_a_restored_cluster_sends_no_old_notifications_and_restarts_its_missed_r
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual", expect_within_seconds=60)
     ends(cluster, job, "failed")
-    alerts.reset_alerts_after_restore(cluster.state, at(7200))
+    job_changes.reset_alerts_after_restore(cluster.state, at(7200))
     cluster.state.check()
     assert waiting(cluster) == []
     (dropped,) = cluster.state.delivered.values()
