@@ -1,12 +1,12 @@
 """Display formatting of numbers, times and states. The current time is always an argument.
 
-Times include their time zone abbreviation. The only default zone is UTC.
+Full times include their time zone abbreviation. The only default zone is UTC.
 """
 
 import re
 import signal
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 from itertools import accumulate
 from types import MappingProxyType
@@ -26,6 +26,8 @@ from croncord.text.format import count as count  # noqa: PLC0414 - templates use
 from croncord.text.timestamps import iso_utc
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
+_NEAR_DAYS = MappingProxyType({-1: "Yesterday", 0: "Today", 1: "Tomorrow"})
+_DAYS_WITHOUT_YEAR = 180
 _URL = re.compile(r"\bhttps?://[\w\[][^\s<>\"`]*", re.IGNORECASE)
 _LINK = Markup('<a href="{0}" rel="noopener noreferrer">{0}</a>')
 
@@ -147,6 +149,22 @@ def stamp(when: str | datetime | None, zone: str = "UTC", *, seconds: bool = Fal
     local = at.astimezone(zone_info(zone or "UTC"))
     clock = f"{local:%H:%M:%S}" if seconds else f"{local:%H:%M}"
     return f"{local:%a} {local.day} {local:%b} {clock} {letters(local)}"
+
+
+@_cached
+def day_and_time(when: str | datetime, zone: str, today: date, *, seconds: bool = False) -> str:
+    """Format a time as people say it: `Today 04:05`, `Sat 2 Jan 04:05`, `2 Jan 2026 04:05`."""
+    at = instant(when)
+    if at is None:
+        return "–"
+    local = at.astimezone(zone_info(zone))
+    clock = f"{local:%H:%M:%S}" if seconds else f"{local:%H:%M}"
+    days = (local.date() - today).days
+    if days in _NEAR_DAYS:
+        return f"{_NEAR_DAYS[days]} {clock}"
+    if abs(days) < _DAYS_WITHOUT_YEAR:
+        return f"{local:%a} {local.day} {local:%b} {clock}"
+    return f"{local.day} {local:%b %Y} {clock}"
 
 
 @_cached

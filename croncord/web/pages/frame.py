@@ -45,6 +45,7 @@ from croncord.web.app_keys import is_refresh
 from croncord.web.manual.library import Manual
 from croncord.web.pages.assets import Assets
 from croncord.web.pages.kept import MACROS, KeptTemplates, with_macros
+from croncord.web.pages.navigation import MENU
 from croncord.web.pages.settings_nav import CORE_SETTINGS, SettingsLink
 from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
@@ -265,10 +266,12 @@ class Frame:
         )
 
     def _constants(self, request: web.Request) -> dict[str, Any]:
-        """Return the part of the context that depends only on the path prefix and the time zone."""
+        """Return the part of the context that depends only on path prefix, time zone and date."""
+        zone = self.choices(request).zone
         return {
             "root": visit_of(request).root,
-            "zone": self.choices(request).zone,
+            "zone": zone,
+            "today": self.services.clock.now().astimezone(zone_info(zone)).date(),
             "asset": self.assets.url,
             "address": address,
             "job_path": job_path,
@@ -310,6 +313,7 @@ class Frame:
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "new_problems": count(problems, acknowledged=False),
             "acknowledged_problems": count(problems, acknowledged=True),
+            "main_menu": MENU,
             "settings_links": self.settings_links,
             "choices": self.choices(request),
             "here": request.path_qs,

@@ -45,7 +45,7 @@ class KeptTemplates:
         self._cache = cache
         self._environment = environment
         self._constants = constants
-        self._variant = (constants["root"], constants["zone"])
+        self._variant = (constants["root"], constants["zone"], constants["today"])
         self._now = now
         self._compile = compile_template
         self._times: list[tuple[_When, str]] = []

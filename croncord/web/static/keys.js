@@ -6,7 +6,8 @@ import { openPalette } from "./palette.js";
 const PREFIX_MS = 1200; // how long `g` waits for its second key
 
 function targets() {
-  return [...document.querySelectorAll("[data-key]")].filter((it) => it.checkVisibility?.() ?? true);
+  const isAvailable = (it) => it.matches("a[hidden], .menu *") || (it.checkVisibility?.() ?? true);
+  return [...document.querySelectorAll("[data-key]")].filter(isAvailable);
 }
 
 function row(step) {

@@ -66,7 +66,9 @@ function swap(region, html) {
   const focused = focusables(region).indexOf(document.activeElement);
   const open = [...region.querySelectorAll("details")].map((it) => it.open);
   const checked = [...region.querySelectorAll(":checked")].map((it) => `${it.name}=${it.value}`);
+  const menu = region.querySelector(".menu:popover-open")?.id;
   region.innerHTML = html;
+  if (menu) region.querySelector(`[popovertarget="${menu}"]`)?.click();
   fillTokens();
   tick();
   for (const box of checked.length ? region.querySelectorAll("[type=checkbox]") : []) {

@@ -1,4 +1,4 @@
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
@@ -128,3 +128,17 @@ def test_counts_and_sentences_read_well():
     assert fmt.sentence("no job is named 'x'") == "No job is named 'x'."
     assert fmt.sentence("Done!") == "Done!"
     assert fmt.sentence("") == ""
+
+
+@pytest.mark.parametrize(
+    ("when", "expected"),
+    [
+        ("2027-01-04T23:30:00Z", "Today 00:30"),
+        ("2027-01-04T22:59:00Z", "Yesterday 23:59"),
+        ("2027-01-06T01:30:00Z", "Tomorrow 02:30"),
+        ("2027-01-02T03:05:00Z", "Sat 2 Jan 04:05"),
+        ("2026-01-05T03:05:00Z", "5 Jan 2026 04:05"),
+    ],
+)
+def test_day_and_time_counts_days_in_the_readers_zone(when, expected):
+    assert fmt.day_and_time(when, "Europe/Berlin", date(2027, 1, 5)) == expected
