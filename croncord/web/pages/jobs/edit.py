@@ -122,10 +122,15 @@ class JobEditor:
         ]
 
     async def new(self, request: web.Request) -> web.Response:
-        """Show the form for a new job, a duplicate (`?from=`) or a workflow step (`?after=`)."""
+        """Show the form for a new job.
+
+        `?from=` duplicates a job, `?after=` adds a workflow step, and `?heartbeat=true` monitors a
+        job that runs elsewhere.
+        """
         caller, query, jobs = auth.caller(request), request.query, self._frame.services.jobs
         caller.require_some_job("edit")
         fields = {**_NEW, "timezone": self._frame.choices(request).zone}
+        fields["heartbeat"] = query.get("heartbeat") == "true"
         if "from" in query:
             fields = to_builtins(await jobs.get(caller, query["from"]))
         upstream = [await jobs.get(caller, it) for it in dict.fromkeys(query.getall("after", ()))]
