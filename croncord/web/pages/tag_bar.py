@@ -1,7 +1,7 @@
-"""The tag bar, which narrows a page with repeated `?tag=`, and the page that lists all tags.
+"""The Tags menu, which narrows a page with repeated `?tag=`, and the page that lists all tags.
 
 A page puts `await tag_bar(frame, request)` into its context as `tag_bar`, and includes
-`tag_bar.html` outside its live regions.
+`tag_bar.html` in its row of filters, outside its live regions.
 """
 
 from collections.abc import Sequence
@@ -13,6 +13,7 @@ from aiohttp import web
 from multidict import MultiDict
 
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
+from croncord.domain.runs.status_style import look
 from croncord.operations.jobs import TagsQuery, TagView
 from croncord.service.filters import values_of
 from croncord.service.jobs.tags import TagService
@@ -22,6 +23,7 @@ from croncord.web.pages.paging import POSITION, SIZE, shown
 from croncord.web.query import Pairs, address, local_path
 
 TAGS_SHOWN: Final = 32
+_LABEL_CHARACTERS: Final = 16
 
 
 class TagLink(NamedTuple):
@@ -39,6 +41,19 @@ class TagLink(NamedTuple):
     def state(self) -> str:
         return "not_run" if self.tag.shown.state == "waiting" else self.tag.shown.state
 
+    @property
+    def tone(self) -> str:
+        return look(self.state).tone if self.is_failing else "mute"
+
+    @property
+    def count(self) -> str:
+        """The number of jobs, with those that need attention: `1 of 4 failed`."""
+        tag = self.tag.shown
+        if not self.is_failing:
+            return f"{tag.jobs:,}"
+        word = look(tag.state).word.lower() if tag is self.tag else "with a problem"
+        return f"{tag.jobs_in_state:,} of {tag.jobs:,} {word}"
+
 
 class TagBar(NamedTuple):
     """The context of `tag_bar.html`."""
@@ -48,7 +63,17 @@ class TagBar(NamedTuple):
     """The number of tags that do not fit."""
     more_url: str
     clear_url: str
-    """Empty if no tag is selected."""
+    selected: Sequence[str]
+
+    @property
+    def label(self) -> str:
+        """The text of the menu's button, which shows the selection."""
+        if not self.selected:
+            return "Tags"
+        first, *others = self.selected
+        if len(first) > _LABEL_CHARACTERS:
+            first = first[: _LABEL_CHARACTERS - 1] + "…"
+        return f"Tags: {first} +{len(others)}" if others else f"Tag: {first}"
 
 
 class _TaggedUrl:
@@ -70,7 +95,7 @@ class _TaggedUrl:
 
 
 async def tag_bar(frame: Frame, request: web.Request, query: Pairs | None = None) -> TagBar:
-    """Return the bar for the current page. Its links keep `query`, by default that of the request."""
+    """Return the menu for the current page. Its links keep `query`, by default that of the request."""
     url = _TaggedUrl(request.path, request.query.items() if query is None else query)
     found = await frame.services.get(TagService).list(
         auth.caller(request),
@@ -85,7 +110,8 @@ async def tag_bar(frame: Frame, request: web.Request, query: Pairs | None = None
         ),
         more=found.total - len(found.items),
         more_url=address("/tags", {}, next=url.with_tags(url.tags)),
-        clear_url=url.with_tags(()) if url.tags else "",
+        clear_url=url.with_tags(()),
+        selected=url.tags,
     )
 
 

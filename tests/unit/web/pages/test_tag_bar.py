@@ -1,4 +1,4 @@
-"""Tags with counts and worst states: the service, the tag bar, and the page of all tags."""
+"""Tags with counts and worst states: the service, the Tags menu, and the page of all tags."""
 
 import html
 import re
@@ -33,7 +33,7 @@ async def tags(backend, caller=ADMIN):
 async def bar(page_client, path):
     page = await page_client.text(path)
     check_html(page)
-    nav = re.search(r'aria-label="Tags".*?</nav>', page)[0]
+    nav = re.search(r'id="tag-menu".*?</div>', page)[0]
     links = re.findall(r'<a href="([^"]+)"[^>]*>(.*?)</a>', nav)
     return [(re.sub("<.*?>", "", text), html.unescape(url)) for url, text in links]
 
@@ -41,7 +41,7 @@ async def bar(page_client, path):
 async def test_tag_of_a_job_with_a_problem_shows_a_warning(page_client, backend):
     await backend.job("backup", tags=["db"], pause_after_failures=1)
     await backend.ran("backup", state="failed")
-    assert "db 1/1 warning" in dict(await bar(page_client, "/"))
+    assert "db 1 of 1 with a problem" in dict(await bar(page_client, "/jobs"))
 
 
 async def test_tag_is_green_only_if_all_its_jobs_succeeded(page_client, backend):
@@ -72,26 +72,39 @@ async def test_hidden_jobs_affect_neither_names_nor_counts_nor_states(page_clien
 @pytest.mark.parametrize("query", ["tag=prod", "q=tag:prod", "tag=prod&at=60"])
 async def test_links_add_and_remove_tags_and_keep_other_parameters(page_client, query):
     assert await bar(page_client, f"/jobs?sort=next_run&{query}") == [
-        ("prod 1/2 failed", "/jobs?sort=next_run"),
-        ("web 1/1 failed", "/jobs?sort=next_run&tag=prod&tag=web"),
-        ("billing 1", "/jobs?sort=next_run&tag=prod&tag=billing"),
         ("Clear tags", "/jobs?sort=next_run"),
+        ("prod 1 of 2 failed", "/jobs?sort=next_run"),
+        ("web 1 of 1 failed", "/jobs?sort=next_run&tag=prod&tag=web"),
+        ("billing 1", "/jobs?sort=next_run&tag=prod&tag=billing"),
     ]
 
 
 async def test_selection_without_jobs_can_be_undone(page_client):
     assert await bar(page_client, "/jobs?tag=web&tag=<b>") == [
+        ("Clear tags", "/jobs"),
         ("&lt;b&gt; 0", "/jobs?tag=web"),
         ("web 0", "/jobs?tag=%3Cb%3E"),
-        ("Clear tags", "/jobs"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("query", "label"),
+    [
+        ("", "Tags"),
+        ("tag=prod", "Tag: prod"),
+        ("tag=prod&tag=web", "Tags: prod +1"),
+        (f"tag={'x' * 100}", f"Tag: {'x' * 15}…"),
+    ],
+)
+async def test_button_shows_the_selection(page_client, query, label):
+    assert f'popovertarget="tag-menu">{label}<' in await page_client.text(f"/jobs?{query}")
 
 
 async def test_with_1000_tags_the_bar_keeps_failures_and_links_to_the_rest(page_client, backend):
     for job in range(20):
         await backend.job(f"j{job}", tags=[f"a{job}-{it}" for it in range(50)])
     links = await bar(page_client, "/jobs?sort=next_run")
-    assert [text for text, _ in links[:2]] == ["prod 1/2 failed", "web 1/1 failed"]
+    assert [text for text, _ in links[:2]] == ["prod 1 of 2 failed", "web 1 of 1 failed"]
     assert [text for text, _ in links[-2:]] == ["billing 2", "971 more tags…"]
     assert "1–60 of 1,003 tags" in await page_client.text(links[-1][1])
     found = await page_client.text(f"{links[-1][1]}&q=A19-49")
