@@ -15,16 +15,17 @@ from croncord.features.deleted_jobs.restoring import Restorer
 from croncord.features.deleted_jobs.service import DeletedJobService, deleted_view
 from croncord.operations import STOP_THE_HOST
 from croncord.service import Caller
-from croncord.service.autonomous.nodes import with_unconfirmed
+from croncord.service.autonomous.nodes import contact_warnings, with_unconfirmed
+from croncord.service.lookup import find_job
 from croncord.text.format import count
 from croncord.web import auth
 from croncord.web.forms import Form, form_of
-from croncord.web.pages.frame import Frame, Part, see_other
+from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.bulk import JOBS_MAX, NAMED
-from croncord.web.pages.jobs.detail import DELETION_NOTE, DELETION_WARNING
+from croncord.web.pages.jobs.detail import DELETION_WARNING
 from croncord.web.pages.jobs.selection import Selection
 from croncord.web.pages.paging import SIZE, shown, sliced
-from croncord.web.query import job_path
+from croncord.web.query import job_path, local_path
 
 _PATH: Final = "/deleted-jobs"
 _DELETIONS_SHOWN: Final = 20
@@ -46,8 +47,28 @@ class DeletionPages:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.post("/jobs/bulk/delete", self.delete_selected),
+            web.get("/jobs/{job}/delete", self.confirm),
             web.post("/jobs/{job}/delete", self.delete),
         ]
+
+    async def confirm(self, request: web.Request) -> web.Response:
+        """Ask before deleting a job. `?next=` is the list to return to."""
+        caller, services = auth.caller(request), self._frame.services
+        job = await services.jobs.get(caller, request.match_info["job"])
+        caller.require_job("edit", job.tags)
+        state, origin = services.replica.state, request.query.get("next", "")
+        dependents, has_hidden = services.jobs.checks.blocking_dependents(caller, job.id)
+        context = {
+            "job": job,
+            "dependents": dependents,
+            "has_hidden_dependents": has_hidden,
+            "contact_warnings": [*contact_warnings(state, find_job(state, caller, job.id))],
+            "warning": await self._frame.slot(request, DELETION_WARNING, [job]),
+            "undo": undo_text(state, 1, 1),
+            "back": local_path(origin, job_path(job.name, job.id)),
+            "afterward": local_path(origin, "/jobs"),
+        }
+        return await self._frame.page(request, "job_delete.html", context)
 
     async def delete(self, request: web.Request) -> web.Response:
         post = await form_of(request)
@@ -55,7 +76,8 @@ class DeletionPages:
         result = await self._deleter.delete(_editor(request, post), body)
         job = result.items[0]
         note = " ".join([f"Job {job.name} deleted.", *job.warnings, result.undo])
-        return see_other("/jobs", note, undo=result.deletion or "")
+        afterward = local_path(str(post.get("next", "")), "/jobs")
+        return see_other(afterward, note, undo=result.deletion or "")
 
     async def delete_selected(self, request: web.Request) -> web.Response:
         """Ask for confirmation, or delete the jobs if the form has their number."""
@@ -101,10 +123,6 @@ class DeletionPages:
 
 def _editor(request: web.Request, post: Form) -> Caller:
     return auth.caller(request).overriding(str(post.get("override", "")))
-
-
-async def deletion_note(frame: Frame, _request: web.Request, _job_id: str) -> Part:
-    return "deletion_note.html", {"text": undo_text(frame.services.replica.state, 1, 1)}
 
 
 class Deletion(NamedTuple):
@@ -228,5 +246,4 @@ def _by_name(jobs: Sequence[DeletedJob]) -> list[DeletedJob]:
 
 
 PAGES = (DeletionPages, DeletedJobPages)
-SLOTS = {DELETION_NOTE: deletion_note}
 LINKS = (("Deleted jobs", _PATH, "viewer", "undo restore undelete trash recycle bin"),)

@@ -60,10 +60,8 @@ JOB_CARDS = Slot[JobAnswer]()
 """Cards between the job's definition and its versions."""
 JOB_LINKS = Slot[JobAnswer]()
 """Entries of the card "More", for features that need no card of their own."""
-DELETION_NOTE = Slot[str]()
-"""In the dialog that deletes the job with this ID."""
 DELETION_WARNING = Slot[Sequence[JobAnswer]]()
-"""In the dialog or on the page that deletes these jobs."""
+"""On the page that deletes these jobs."""
 RESUME_WARNING = Slot[Sequence[JobAnswer]]()
 """On the page that resumes these jobs. A single job needs that page only if the slot is filled."""
 
@@ -119,8 +117,6 @@ class JobPage:
             if job.target.every_node
             else None,
             "links": await self._frame.slot(request, JOB_LINKS, job),
-            "deletion_note": await self._frame.slot(request, DELETION_NOTE, job.id),
-            "deletion_warning": await self._frame.slot(request, DELETION_WARNING, [job]),
             "notes": await self._frame.slot(request, JOB_NOTES, job),
             "definition": msgspec.to_builtins(job),
             "handover": handover_text(state, find_job(state, caller, job.id)),
