@@ -38,7 +38,7 @@ NOTICES = MappingProxyType(
         "recovery": "Recoveries",
         "missed": "Missed runs",
         "lost": "Lost runs",
-        "late": "No success within the expected time",
+        "late": "Late",
         "too_long": "Long runs",
         "warning": "Warnings",
         "success": "Every successful run",
@@ -165,6 +165,12 @@ def day_and_time(when: str | datetime, zone: str, today: date, *, seconds: bool 
     if abs(days) < _DAYS_WITHOUT_YEAR:
         return f"{local:%a} {local.day} {local:%b} {clock}"
     return f"{local.day} {local:%b %Y} {clock}"
+
+
+def day_in_sentence(when: str | datetime, zone: str, today: date) -> str:
+    """Format a time like `day_and_time`, for the middle of a sentence: `today 04:05`."""
+    text = day_and_time(when, zone, today)
+    return text.lower() if text.startswith(tuple(_NEAR_DAYS.values())) else text
 
 
 @_cached
