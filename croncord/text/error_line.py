@@ -46,6 +46,8 @@ _RUN_SCRIPT: Final = re.compile(
 _SHELL_PREFIX: Final = re.compile(r"^(?:/\S+/)?script: (?=line \d+: )")
 _IMAGE_PULLED: Final = "pulled the image "
 """The container driver prints this after the progress of a pull."""
+_COMMAND_LINE: Final = re.compile(r"\s*::(?:progress|metric|notice|warning|output|item)(?:\s|$)")
+"""A line for CronCord, not for people; see `croncord.domain.runs.annotations`."""
 _NPM_PREFIX: Final = re.compile(r"^npm (?:error|ERR!) ?")
 """npm labels every line of its report, also the advice."""
 _CARET: Final = re.compile(r"\s*~*\^[~^]*$")
@@ -120,7 +122,7 @@ _CLOSING_WORD: Final = re.compile(
 
 
 def choose_error(lines: Sequence[LogLine]) -> str:
-    """Return the error as one line of plain text; empty if the lines are blank."""
+    """Return the error as one line of plain text; empty if the script printed no message."""
     exceptions = set(_traceback_ends(lines))
     best, best_score = "", -math.inf
     messages = Counter[bool]()
@@ -132,7 +134,8 @@ def choose_error(lines: Sequence[LogLine]) -> str:
         if _Rank.ERROR - distance <= best_score or not (text := plain_line(raw)):
             continue
         below, following[is_stderr] = following[is_stderr], text
-        best = best or text
+        if not best and not _COMMAND_LINE.match(text):
+            best = text
         if _CARET.match(below):  # the line above a caret is source code
             continue
         rank = _rank(text, is_stderr=is_stderr, is_exception=index in exceptions)
@@ -154,9 +157,9 @@ def is_source_of(line: str, error: str) -> bool:
 
 
 def last_line(text: str) -> str:
-    """Return the last line that is not blank, as plain text."""
+    """Return the last line that is neither blank nor a `::` command, as plain text."""
     lines = map(plain_line, reversed(text.split("\n")))
-    return next(filter(None, lines), "").lstrip()
+    return next((it for it in lines if it and not _COMMAND_LINE.match(it)), "").lstrip()
 
 
 def plain_line(line: str) -> str:
