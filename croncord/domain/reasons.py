@@ -4,7 +4,7 @@ The replicated state must not import this module: its stored text can never be r
 """
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from croncord.domain.runs.lifecycle import Reason, RunState
 
@@ -114,6 +114,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         explanation="the scheduler processed the run too late",
         label="too late to start",
         rule="misfire",
+        words="too late to start",
         advice=(
             "Check the leader's CPU and disk, and the job's misfire policy. This reason is "
             "unrelated to the [event](events.md) `late`."
@@ -337,7 +338,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
     ),
     Reason.ROLLOUT_STOPPED: ReasonInfo(
         states=(RunState.SKIPPED, RunState.MISSED),
-        explanation="the rollout stopped; `croncord run continue` resumes it",
+        explanation="the rollout stopped; `croncord run continue` reruns the rest",
         label="the rollout stopped",
         rule="rollout",
         dropped_because="the rollout stopped",
@@ -377,6 +378,37 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         guide="jobs/autonomous#while-a-node-is-unreachable",
     ),
 }
+
+
+class Ending(Protocol):
+    """How a run ended: a run record, a view of it, or a notification about it."""
+
+    @property
+    def state(self) -> str: ...
+    @property
+    def reason(self) -> str | None: ...
+    @property
+    def node(self) -> str | None: ...
+    @property
+    def detail(self) -> str: ...
+
+
+def stopped_responding(node: str | None) -> str:
+    return f"{node or 'its node'} stopped responding"
+
+
+def lost_cause(run: Ending) -> str:
+    """Complete "Lost: ...". Empty for a run that is not lost.
+
+    The table alone cannot say this: `node_down` is also the reason of a run that got no node.
+    """
+    if run.state != RunState.LOST or not run.reason:
+        return ""
+    if run.reason == Reason.NODE_DOWN:  # it has a detail only if the node has left the cluster
+        return run.detail or stopped_responding(run.node)
+    if run.reason == Reason.NODE_RESTARTED and run.node:
+        return f"{run.node} restarted and lost track of the run"
+    return REASONS[run.reason].label if run.reason in REASONS else reason_words(run.reason)
 
 
 def reason_words(reason: str | None) -> str:

@@ -41,7 +41,7 @@ from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
-from croncord.domain.reasons import reason_words
+from croncord.domain.reasons import lost_cause, reason_words
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.runs.status import FAILURE_STATES, UNSUCCESSFUL_STATES, shown_state
 from croncord.errors import Conflict
@@ -84,6 +84,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     duration_ms: int | None = None
     wait: WaitView | None = None
     error: str = ""
+    detail: str = ""
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -323,9 +324,10 @@ def summary(run: RunView) -> str:
     """Summarize a run in one sentence."""
     state = run.state
     sentence = f"{fmt.cell(run.job)} {paint(state.replace('_', ' '), state_colour(shown_state(state, run.reason)))}"
-    if run.reason:
+    cause = lost_cause(run)
+    if run.reason and not cause:
         sentence += f" ({reason_words(run.reason)})"
-    if run.node:
+    if run.node and not cause.startswith(f"{run.node} "):
         sentence += f" on {fmt.cell(run.node)}"
     if run.duration_ms is not None:
         sentence += f" after {fmt.took(run.duration_ms)}"
@@ -334,7 +336,7 @@ def summary(run: RunView) -> str:
     ):
         ended = format_exit(run)
         sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
-    return sentence + "."
+    return f"{sentence}: {fmt.cell(cause)}." if cause else f"{sentence}."
 
 
 _RECOVERED = {
@@ -515,4 +517,4 @@ async def _request_kill(
 def _reason(run: Row) -> str:
     if run.reason == "unreported":
         return "unreported by its node"
-    return fmt.cell(run.reason or (run.wait and run.wait.summary))
+    return fmt.cell(lost_cause(run) or run.reason or (run.wait and run.wait.summary))

@@ -8,7 +8,7 @@ from croncord.cli.output import Column, echo, note, print_json, print_table, sta
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import watch
-from croncord.domain.reasons import reason_words
+from croncord.domain.reasons import lost_cause, reason_words
 from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
 
 
@@ -120,7 +120,7 @@ def _step_details(part: FlowPart, run: RunView | None) -> str:
         return ""
     if run.reason == "warning" and run.messages.warnings:
         return f"warning: {run.messages.warnings[-1]}"
-    reason = reason_words(run.reason)
+    reason = lost_cause(run) or reason_words(run.reason)
     if run.signal:
         ended = f"signal {run.signal}"
     elif run.exit_code:

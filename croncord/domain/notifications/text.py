@@ -32,7 +32,7 @@ from croncord.domain.notifications.problem_text import (
     problem_lines,
     summary_headline,
 )
-from croncord.domain.reasons import REASONS, reason_words
+from croncord.domain.reasons import REASONS, lost_cause, reason_words
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
@@ -445,7 +445,9 @@ def _lost(job: str, notification: Notification, zone: tzinfo) -> str:
     if notification.reason == "unreported" and notification.since:
         silence = f"{notification.node} has not reported this job{_since(notification, zone)}"
         return f"{job} has no result: {silence} and may still run it"
-    return f"{job} lost a run: its result is unknown{_because(notification)}"
+    if cause := lost_cause(notification):
+        return f"{job} lost a run: {cause}, so the result is unknown"
+    return f"{job} lost a run: its result is unknown"
 
 
 def _missed_alert_lines(notification: Notification) -> list[str]:

@@ -11,7 +11,7 @@ from types import MappingProxyType
 import msgspec
 
 from croncord.domain.model import JobSpec
-from croncord.domain.reasons import REASONS
+from croncord.domain.reasons import REASONS, stopped_responding
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.gates import is_for_boot_or_join
 from croncord.domain.runs.lifecycle import HANDOVER, WITHOUT_NODE, Reason, RunState, Trigger
@@ -157,7 +157,9 @@ _DUE = MappingProxyType(
 
 def _due(run: Run, spec: JobSpec | None) -> Step:
     because = (
-        f"The run repeats run {run.rerun_of}, which was due" if run.rerun_of else _DUE[run.trigger]
+        f"The run is a rerun of run {run.rerun_of}, which was due"
+        if run.rerun_of
+        else _DUE[run.trigger]
     )
     if is_for_boot_or_join(run):
         is_boot = spec is not None and spec.target.on_boot and not spec.target.on_join
@@ -229,6 +231,8 @@ def _attempt(attempt: Attempt, spec: JobSpec | None) -> Iterator[Step]:
         yield Step(at=attempt.claimed_at, text=text, node=attempt.node)
     ended = _ending(attempt.state, attempt.exit_code, attempt.signal)
     why = f": {explain_reason(attempt.reason, spec)}" if attempt.reason else ""
+    if attempt.state is RunState.LOST and attempt.reason is Reason.NODE_DOWN:
+        why = f": {stopped_responding(attempt.node)}"
     rule = "delivery" if attempt.state is RunState.LOST else "retries"
     yield Step(
         at=attempt.finished_at,
@@ -259,7 +263,7 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
         text += f", with the image {run.image}" if run.image else ""
         yield Step(at=run.started_at, text=f"{text}.", node=run.node)
     if run.reconnected is not None:
-        text = f"{run.node} was unreachable, so the run was marked as lost."
+        text = f"{stopped_responding(run.node)}, so the run was marked as lost."
         yield Step(at=run.reconnected.lost_at, text=text, rule=_rule(Reason.NODE_DOWN))
         text = (
             f"{run.node} reconnected and reported the run's status, so the run is no longer lost."
@@ -333,6 +337,8 @@ def _cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None]:
     """Return the clause that explains a run's end, and the setting that caused it."""
     if run.reason is Reason.LATE and run.ended_by == HANDOVER:  # the detail explains it
         return "", None
+    if run.state is RunState.LOST and run.reason is Reason.NODE_DOWN:
+        return ("" if run.detail else f": {stopped_responding(run.node)}"), _rule(run.reason)
     if special := _special_cause(run, spec):
         return special
     if run.reason is None:

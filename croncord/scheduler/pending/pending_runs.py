@@ -138,7 +138,8 @@ class PendingRuns:
                 else:
                     self._place(run)
             elif lost and not self._was_claimed_on_return(run, name):
-                self._conclude(run, RunState.LOST, Reason.NODE_DOWN)
+                detail = f"{name} left the cluster" if gone else ""
+                self._conclude(run, RunState.LOST, Reason.NODE_DOWN, detail)
 
     def _was_claimed_on_return(self, run: Run, name: str) -> bool:
         """Whether a node that is down recently claimed the run: its status report comes later."""

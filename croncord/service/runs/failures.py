@@ -10,7 +10,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
-from croncord.domain.reasons import reason_words
+from croncord.domain.reasons import lost_cause, reason_words
 from croncord.domain.runs.failure_cause import Cause, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
@@ -216,8 +216,10 @@ class FailureService:
     def _detail(self, caller: Caller, run_id: str) -> str:
         state = self._state_client.state
         run = self._record(run_id)
-        if run is None or not run.detail:
+        if run is None:
             return ""
+        if not run.detail:
+            return lost_cause(run)
         return self._mask(run).detail(redact_run(state, self._run_history, caller, run).detail)
 
     def _work(self, failure: OpenFailure) -> str:

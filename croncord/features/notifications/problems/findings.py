@@ -14,7 +14,7 @@ from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE, STILL_OPEN
 from croncord.domain.notifications.routing import alert_kind, channels_of
 from croncord.domain.notifications.text import GIVEN_UP_SUMMARY
-from croncord.domain.reasons import REASONS, reason_words
+from croncord.domain.reasons import REASONS, lost_cause, reason_words
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.failure_cause import Cause
 from croncord.domain.runs.lifecycle import Reason
@@ -233,10 +233,10 @@ def _cause(mask: JobMask, run: Run) -> Cause:
     if run.delegated_to and run.reason is Reason.LATE:
         return Cause("late on its node", "its node did not start the run in time")
     if run.state == "lost" and run.reason is Reason.NODE_DOWN:
-        return Cause(NODES, "its node became unreachable during the run")
+        return Cause(NODES, lost_cause(run))
     cause = _SHARED_CAUSES.get(run.reason) or masked_cause(mask, run)
     ending = f"exit code {run.exit_code}" if run.exit_code else reason_words(run.reason)
-    return Cause(cause.id, cause.message or ending)
+    return Cause(cause.id, cause.message or lost_cause(run) or ending)
 
 
 def _from_alert(key: str, alert: Notification) -> Problem:

@@ -288,8 +288,10 @@ async def test_node_down_for_a_run_that_was_lost():
     cluster, run = launched()
     cluster.silent = {run.node: 100}
     cluster.decide()
-    told = await reason_told(cluster, "node_down", "node availability")
-    assert "lost, and may or may not have finished" in told.summary
+    told = await cluster.why(NOON + timedelta(seconds=60), "job")
+    assert told.reason == "node_down"
+    assert "node availability" in rules_of(told)
+    assert f"may or may not have finished: {run.node} stopped responding." in told.summary
 
 
 @pytest.mark.parametrize(
