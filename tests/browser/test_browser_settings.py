@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 async def test_copy_button_copies_exactly_the_token(desk_window, has_clipboard_api):
     page = desk_window.page
     await desk_window.go("/settings/tokens")
-    await page.get_by_text("Create a token").click()
+    await page.get_by_role("link", name="Add token").click()
     await page.get_by_label("Name", exact=True).fill("ci")
     await page.get_by_role("button", name="Create token").click()
     token = await page.locator("#secret").text_content()
@@ -23,7 +23,7 @@ async def test_copy_button_copies_exactly_the_token(desk_window, has_clipboard_a
     button = page.get_by_role("button", name="Copy: token")
     await button.click()
     await expect(button).to_have_text("Copied")
-    await desk_window.go("/settings")
+    await desk_window.go("/settings/label-limits")
     field = page.get_by_label("Limits", exact=True)
     await field.press("Control+V")
     await expect(field).to_have_value(token)

@@ -150,7 +150,7 @@ SHOWN = {
     "command": "/settings/notifications",
     "user": "/settings/users",
     "token": "/settings/tokens",
-    "limit": "/settings",
+    "limit": "/settings/label-limits",
     "view": "/jobs",
     "node-name": "/nodes",
     "label-key": "/nodes",

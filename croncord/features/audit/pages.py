@@ -80,4 +80,8 @@ class AuditPage:
 
 
 PAGES = (AuditPage,)
-SETTINGS = (SettingsLink(60, "Audit log", "/audit", "Every change, with its author and time"),)
+SETTINGS = (
+    SettingsLink(
+        60, "Audit log", "/audit", "Every change, with its author and time", topic="Access"
+    ),
+)

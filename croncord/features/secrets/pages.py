@@ -29,7 +29,8 @@ class SecretPages:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(HERE, self.show),
-            settings_form(self.show, HERE, "new", self.put),
+            web.get("/settings/new-secret", self.editor),
+            settings_form(self.editor, HERE, "new", self.put),
             web.post(f"{HERE}/{{name}}/check", self.check),
             settings_form(self.show, f"{HERE}/{{name}}/delete", "list", self.delete),
         ]
@@ -44,6 +45,13 @@ class SecretPages:
         }
         return await self._frame.page(request, "secrets.html", context, status=form.status)
 
+    async def editor(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        """Show the form that adds a secret, or replaces the one in `name`."""
+        caller = auth.caller(request)
+        caller.require("admin")
+        context = {"form": form, "known_tags": await KnownTags.load(self._frame.services, caller)}
+        return await self._frame.page(request, "secret_form.html", context, status=form.status)
+
     async def put(self, caller: Caller, post: Form) -> web.Response:
         value, reference = str(post.get("value", "")).replace("\r\n", "\n"), text_of(post, "from")
         body = {
@@ -55,7 +63,9 @@ class SecretPages:
         name = str(post.get("name", "")).strip()
         secret = await self._secrets.put(caller, SecretDefinition(secret=name, body=body))
         jobs = f"jobs tagged {' or '.join(secret.tags)}" if secret.tags else "all jobs"
-        advice = "Select Check to test it." if reference else "New runs will use this value."
+        advice = (
+            "Select Check in its menu to test it." if reference else "New runs will use this value."
+        )
         if secret.warning:
             advice = f"Warning: {secret.warning}."
         return see_other(HERE, f"Secret {name} saved for {jobs}. {advice}")

@@ -172,6 +172,6 @@ def _body(post: Form) -> ops.SourceBody:
 PAGES = (SourcePages,)
 SETTINGS = (
     SettingsLink(
-        55, "Sources", HERE, "Git repositories that define jobs", lambda it: it.may_some_job("plan")
+        55, "Git sources", HERE, "Repositories that define jobs", lambda it: it.may_some_job("plan")
     ),
 )

@@ -1,13 +1,13 @@
-"""The entries of the settings navigation."""
+"""The list of settings pages."""
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from croncord.service import Caller
 
 
 class SettingsLink(NamedTuple):
-    """A settings page. The last part of `path` is also its anchor on `/settings`."""
+    """A settings page."""
 
     position: int
     label: str
@@ -16,6 +16,10 @@ class SettingsLink(NamedTuple):
     is_shown_to: Callable[[Caller], bool] = lambda _caller: True
     keywords: str = ""
     """Words besides the label and summary that find the page in the command palette."""
+    topic: Literal["Jobs", "Access"] = "Jobs"
+    """The heading that it is listed under."""
+    anchor: str = ""
+    """Its anchor on `/settings`, if that is not the last part of `path`."""
 
 
 def _is_admin(caller: Caller) -> bool:
@@ -24,14 +28,39 @@ def _is_admin(caller: Caller) -> bool:
 
 CORE_SETTINGS: Final = (
     SettingsLink(
+        25,
+        "Your account",
+        "/settings/account",
+        "Your password and sessions",
+        topic="Access",
+        anchor="you",
+    ),
+    SettingsLink(
         30,
         "Users",
         "/settings/users",
         "Accounts, roles and sessions",
         _is_admin,
         "grants permissions rbac",
+        topic="Access",
     ),
     SettingsLink(
-        40, "API tokens", "/settings/tokens", "Access for the CLI, CI and scripts", _is_admin
+        40,
+        "API tokens",
+        "/settings/tokens",
+        "Access for the CLI, CI and scripts",
+        _is_admin,
+        topic="Access",
+    ),
+    SettingsLink(
+        70, "Retention", "/settings/retention", "How long runs and logs are kept", _is_admin
+    ),
+    SettingsLink(
+        80,
+        "Concurrency limits",
+        "/settings/label-limits",
+        "How many runs at once on nodes with a label",
+        _is_admin,
+        anchor="limits",
     ),
 )

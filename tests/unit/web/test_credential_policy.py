@@ -175,7 +175,7 @@ async def test_new_token_cannot_outlast_the_maximum_age(backend):
     await create_token(node, expires_at=(NOON + timedelta(30, minutes=1)).isoformat())
     async with open_pages(node) as page_client:
         await page_client.sign_in()
-        page = await page_client.text("/settings/tokens")
+        page = await page_client.text("/settings/new-token")
     assert "30 days after creation or rotation" in page
     assert "Never expires" not in page
 

@@ -1,4 +1,4 @@
-"""The first settings page: links to the others, the own account, retention and label limits."""
+"""The list of settings pages, and the pages for the own account, retention and label limits."""
 
 from aiohttp import web
 
@@ -28,7 +28,7 @@ from croncord.web.pages.settings.forms import (
 
 
 class SettingsPages:
-    """Handlers for `/settings` and its forms."""
+    """Handlers for `/settings` and its pages that have a single form."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
@@ -39,28 +39,60 @@ class SettingsPages:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/settings", self.show),
+            web.get("/settings/account", self.account),
             web.post("/settings/password", self.change_password),
-            settings_form(self.show, "/settings/label-limits", "limits", self.set_limits),
-            settings_form(self.show, "/settings/retention", "retention", self.set_retention),
+            web.get("/settings/label-limits", self.limits),
+            settings_form(self.limits, "/settings/label-limits", "limits", self.set_limits),
+            web.get("/settings/retention", self.retention),
+            settings_form(self.retention, "/settings/retention", "retention", self.set_retention),
         ]
 
-    async def show(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+    async def show(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
-        limits = (await self._settings.label_limits(caller, ReadInput())).limits
-        retention = await self._settings.retention(caller, ReadInput(stale="allow"))
+        links = [it for it in self._frame.settings_links if it.is_shown_to(caller)]
+        return await self._frame.page(request, "settings.html", {"links": links})
+
+    async def account(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
         context = {
             "form": form,
-            "may": ops.permissions_text,
-            "me": await self._users.me(caller, Input()),
+            "access": ops.permissions_text(await self._users.me(caller, Input())),
             "has_password": self._users.has_password(caller),
-            "limits": limits,
-            "retention": retention,
-            "seen": {"limits": digest_of(limits), "retention": digest_of(retention.configured)},
-            "built_in": RetentionLimits().by_field(),
-            "limit_text": limit_text,
+        }
+        return await self._frame.page(request, "settings_account.html", context, status=form.status)
+
+    async def limits(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
+        caller.require("admin")
+        limits = (await self._settings.label_limits(caller, ReadInput())).limits
+        saved = "".join(f"{label} {limit}\n" for label, limit in limits.items())
+        context = {
+            "form": form,
+            "lines": form.value("limits", "limits") if form.error else saved,
+            "seen": digest_of(limits),
+        }
+        return await self._frame.page(request, "settings_limits.html", context, status=form.status)
+
+    async def retention(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
+        caller.require("admin")
+        configured = (await self._settings.retention(caller, ReadInput(stale="allow"))).configured
+        saved = {
+            name: limit_text(name, value).replace(",", "")
+            for name in Retention.__struct_fields__
+            if (value := getattr(configured, name)) is not None
+        }
+        built_in = RetentionLimits().by_field()
+        context = {
+            "form": form,
+            "typed": form.post if form.error else saved,
+            "seen": digest_of(configured),
+            "built_in": {name: limit_text(name, value) for name, value in built_in.items()},
             "last_runs": LAST_RUNS,
         }
-        return await self._frame.page(request, "settings.html", context, status=form.status)
+        return await self._frame.page(
+            request, "settings_retention.html", context, status=form.status
+        )
 
     async def change_password(self, request: web.Request) -> web.Response:
         """Change the caller's password. This browser stays signed in."""
@@ -70,9 +102,9 @@ class SettingsPages:
             name = caller.name.removeprefix("user:")
             cookie = await self._services.access.change_password(caller, name, fields)
         except (Invalid, Conflict, Throttled) as error:
-            return await self.show(request, RejectedForm("you", error))
+            return await self.account(request, RejectedForm("you", error))
         response = see_other(
-            "/settings#you", "Password changed. Your other sessions were signed out."
+            "/settings/account", "Password changed. Your other sessions were signed out."
         )
         auth.begin_session(request, response, cookie)
         return response
@@ -86,7 +118,7 @@ class SettingsPages:
         }
         retention = read_fields(Retention, standard_spelling(Retention, typed), from_text=True)
         await self._settings.set_retention(caller, DefaultRetentionChange(body=retention))
-        return see_other("/settings#retention", "Default retention saved.")
+        return see_other("/settings/retention", "Default retention saved.")
 
     async def set_limits(self, caller: Caller, post: Form) -> web.Response:
         caller.require("admin")
@@ -104,7 +136,7 @@ class SettingsPages:
         await self._settings.set_label_limits(
             caller, LabelLimitsChange(body=LabelLimits(limits=limits))
         )
-        return see_other("/settings#limits", "Limits saved.")
+        return see_other("/settings/label-limits", "Limits saved.")
 
 
 def _password_change(post: Form) -> dict[str, str]:

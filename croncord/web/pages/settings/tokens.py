@@ -38,6 +38,7 @@ class TokenPages:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(HERE, self.show),
+            web.get("/settings/new-token", self.show_new),
             web.post(HERE, self.create_token),
             web.post(f"{HERE}/{{id}}/rotate", self.rotate_token),
             settings_form(self.show, f"{HERE}/{{id}}/revoke", "list", self.revoke_token),
@@ -50,11 +51,20 @@ class TokenPages:
             "form": form,
             "may": ops.permissions_text,
             "known_tags": await KnownTags.load(self._services, caller),
+        }
+        return await self._frame.page(request, "tokens.html", context, status=form.status)
+
+    async def show_new(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
+        caller.require("admin")
+        context = {
+            "form": form,
+            "known_tags": await KnownTags.load(self._services, caller),
             "permissions": PermissionsForm.posted(form.post),
             "scopes": get_args(Scope),
             "lifetimes": _lifetimes(self._services.policy.token_max_age_days),
         }
-        return await self._frame.page(request, "tokens.html", context, status=form.status)
+        return await self._frame.page(request, "token_new.html", context, status=form.status)
 
     async def create_token(self, request: web.Request) -> web.Response:
         """Create a token and show its secret, once only."""
@@ -70,7 +80,7 @@ class TokenPages:
                 fields["expires_at"] = self._in_days(days)
             token = await self._users.create_token(caller, fields)
         except (Invalid, Conflict) as error:
-            return await self.show(request, RejectedForm("new", error, post))
+            return await self.show_new(request, RejectedForm("new", error, post))
         return await self._show_value(request, token)
 
     def _in_days(self, text: str) -> str:

@@ -41,7 +41,8 @@ class UserPages:
         user = f"{HERE}/{{name}}"
         return [
             web.get(HERE, self.show),
-            settings_form(self.show, HERE, "new", self.add_user),
+            web.get("/settings/new-user", self.show_new),
+            settings_form(self.show_new, HERE, "new", self.add_user),
             web.get(user, self.show_user),
             settings_form(self.show_user, user, "user", self.change_user),
             settings_form(self.show, f"{user}/remove", "list", self.remove_user),
@@ -56,11 +57,20 @@ class UserPages:
             "form": form,
             "may": ops.permissions_text,
             "known_tags": await KnownTags.load(self._services, caller),
-            "permissions": PermissionsForm.posted(form.post),
             "tokens": (await self._users.list_tokens(caller, _SHOWN)).items,
             "user_path": _user_path,
         }
         return await self._frame.page(request, "users.html", context, status=form.status)
+
+    async def show_new(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
+        caller.require("admin")
+        context = {
+            "form": form,
+            "known_tags": await KnownTags.load(self._services, caller),
+            "permissions": PermissionsForm.posted(form.post),
+        }
+        return await self._frame.page(request, "user_new.html", context, status=form.status)
 
     async def show_user(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
         caller = auth.caller(request)

@@ -174,7 +174,7 @@ async def test_a_user_without_a_local_password_cannot_sign_in_with_one_or_get_on
         await page_client.backend.services.users.change_user(
             ADMIN, UserUpdate(name="ada", body={"password": PASSWORD})
         )
-    assert "Change your password" not in await page_client.text("/settings")
+    assert "Change your password" not in await page_client.text("/settings/account")
     await page_client.sign_in("admin")
     for path in ("/settings/users", "/settings/users/ada"):
         page = await page_client.text(path)

@@ -43,8 +43,12 @@ EDITS = {
     "user": Edit(
         "/settings/users/bob", "/settings/users/bob", {"role": "viewer"}, {"role": "admin"}
     ),
-    "retention": Edit("/settings", "/settings/retention", {"days": "400"}, {"runs": "50"}),
-    "limits": Edit("/settings", "/settings/label-limits", {"limits": "a=1 1"}, {"limits": "b=1 2"}),
+    "retention": Edit(
+        "/settings/retention", "/settings/retention", {"days": "400"}, {"runs": "50"}
+    ),
+    "limits": Edit(
+        "/settings/label-limits", "/settings/label-limits", {"limits": "a=1 1"}, {"limits": "b=1 2"}
+    ),
 }
 
 

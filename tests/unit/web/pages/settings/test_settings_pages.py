@@ -120,15 +120,16 @@ async def test_limits_per_label_are_lines(page_client):
 async def test_a_non_admin_sees_their_own_account_and_can_sign_out_everywhere(backend, role):
     async with open_pages(backend) as page_client:
         await page_client.sign_in(role)
+        assert "Sign out everywhere" in await page_client.text("/settings/account")
         page = await page_client.text("/settings")
         check_html(page)
-        assert "Sign out everywhere" in page
         assert "API tokens" not in page
         assert ("Secrets" in page) == (role == "operator")
         for path in ("users", "tokens", "secrets", "label-limits", "retention", "users/x/remove"):
             answer = await page_client.post(f"/settings/{path}", name="AB", value="long enough")
             assert answer.status in {403, 422}, path
-        assert (await page_client.get("/settings/users/x")).status == 403
+        for path in ("users/x", "new-user", "new-token", "new-secret", "label-limits", "retention"):
+            assert (await page_client.get(f"/settings/{path}")).status == 403, path
         assert (await page_client.post("/logout", everywhere="yes")).status == 303
         assert (await page_client.get("/settings")).status == 303
 
@@ -173,7 +174,7 @@ async def test_a_signed_in_user_changes_their_password_and_stays_signed_in(backe
     async with open_pages(backend) as page_client:
         await page_client.sign_in("viewer")
         _, elsewhere = await backend.services.access.sign_in("the-viewer", PASSWORD, "")
-        page = await page_client.text("/settings")
+        page = await page_client.text("/settings/account")
         check_html(page)
         assert page.count('type="password"') == 3
         good = {"current_password": PASSWORD, "password": NEW, "password_again": NEW}
@@ -211,7 +212,7 @@ async def test_a_session_of_a_link_has_no_password_to_change(backend):
         secret = await access.make_link(admin, "signin")
         assert (await page_client.post("/login", link=secret)).status == 303
         assert 'type="password" required autocomplete="current-password"' not in (
-            await page_client.text("/settings")
+            await page_client.text("/settings/account")
         )
 
 
@@ -263,8 +264,26 @@ async def test_navigation_and_anchors_offer_the_pages_of_the_role(backend, role,
             is_allowed = name in allowed
             await page_client.text(f"/settings/{name}", 200 if is_allowed else 403)
             assert (f'id="{name}"' in await page_client.text("/settings")) == is_allowed
-            for path in ("/calendars", "/audit"):
-                assert (f'href="/settings/{name}"' in await page_client.text(path)) == is_allowed
+
+
+async def test_each_settings_page_is_listed_once_and_has_its_released_anchor(page_client):
+    main = (await page_client.text("/settings")).partition("<main")[2].partition("</main>")[0]
+    links = dict(re.findall(r'<a id="([^"]+)" href="([^"]+)"', main))
+    assert set(links) == {
+        *("notifications", "secrets", "calendars", "sources", "retention", "limits"),
+        *("you", "users", "tokens", "audit"),
+    }
+    for path in links.values():
+        assert main.count(f'href="{path}"') == 1
+        check_html(await page_client.text(path))
+
+
+async def test_the_menu_of_a_secret_opens_the_form_with_its_name(page_client):
+    await page_client.post("/settings/secrets", name="TOKEN", value=SECRET)
+    listed = await page_client.text("/settings/secrets")
+    form = await page_client.text(re.search(r'href="([^"]+)">Update<', listed)[1])
+    assert 'name="name" value="TOKEN"' in form
+    assert SECRET not in form
 
 
 async def test_a_limited_operator_sees_no_other_secrets_or_tags(page_client):
@@ -282,7 +301,7 @@ async def test_a_limited_operator_sees_no_other_secrets_or_tags(page_client):
 async def test_default_retention_is_saved_shown_in_the_job_form_and_unset(page_client):
     saved = await page_client.post("/settings/retention", runs="4321", failures="0", bytes="2G")
     await note(page_client, saved)
-    page = await page_client.text("/settings")
+    page = await page_client.text("/settings/retention")
     assert all(f'value="{it}"' in page for it in ("4321", "0", "2 GiB"))
     assert "Default: 4,321." in await page_client.text("/jobs/new")
     for wrong in ({"days": "0"}, {"days": "many"}, {"bytes": "1"}):
