@@ -14,14 +14,20 @@ from tests.support.backend.planner import planner_backend
 from tests.support.builders import NOON
 from tests.support.web.page_client import open_pages
 
-TEMPLATES = {"macros.html": "", "reader.html": "{{ caller }}", "age.html": "{{ relative(when) }}"}
+TEMPLATES = {
+    "macros.html": "",
+    "reader.html": "{{ caller }}",
+    "age.html": "{{ relative(when) }}",
+    "date.html": "{{ today }}",
+}
 
 
 def kept_at(cache, now=NOON):
     environment = jinja2.Environment(
         loader=jinja2.DictLoader(TEMPLATES), undefined=jinja2.StrictUndefined, autoescape=True
     )
-    return KeptTemplates(cache, environment, {"root": "", "zone": "UTC"}, now, None)
+    constants = {"root": "", "zone": "UTC", "today": now.date()}
+    return KeptTemplates(cache, environment, constants, now, None)
 
 
 def test_a_kept_template_cannot_read_the_caller():
@@ -35,6 +41,12 @@ def test_a_relative_time_is_rendered_again_when_its_text_changes():
     first, same, later = (kept_at(cache, now)("age.html", 1, when=NOON) for now in moments)
     assert (first, later) == ("1 min ago", "2 min ago")
     assert same is first
+
+
+def test_a_row_that_says_today_is_rendered_again_on_the_next_day():
+    cache, tomorrow = Cache(), NOON + timedelta(days=1)
+    assert kept_at(cache)("date.html", 1) == str(NOON.date())
+    assert kept_at(cache, tomorrow)("date.html", 1) == str(tomorrow.date())
 
 
 @pytest.mark.heavy
