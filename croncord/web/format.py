@@ -13,10 +13,11 @@ from types import MappingProxyType
 
 from markupsafe import Markup
 
-from croncord.domain.reasons import REASONS
+from croncord.domain.reasons import REASONS, lost_cause
 from croncord.domain.runs.status import BROKEN_STATES as BROKEN_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES as UNSUCCESSFUL_STATES  # noqa: PLC0414 - for templates
 from croncord.domain.runs.status import shown_state, state_words
+from croncord.domain.runs.status_style import look
 from croncord.operations.jobs import JobAnswer, LastRun
 from croncord.operations.runs import RunView
 from croncord.schedule import zone_info
@@ -59,6 +60,21 @@ TRIGGERS = MappingProxyType(
         "trial": "as a test run",
     }
 )
+
+_TRIGGER_MARKS = MappingProxyType(
+    {"catch_up": "catch-up", "backfill": "backfill", "retry": "retry", "trial": "test run"}
+)
+
+_SAID_BY_STATE = frozenset(
+    {
+        ("timed_out", "timeout"),
+        ("killed", "requested"),
+        ("warning", "warning"),
+        ("nothing_to_do", "nothing_to_do"),
+        ("unreported", "unreported"),
+    }
+)
+"""The shown states whose reason would only repeat them."""
 
 _HOLDS = MappingProxyType(
     {
@@ -329,6 +345,68 @@ def error_or_last_line(run: RunView) -> str:
     return run.error or last_line(run.excerpt)
 
 
+def run_status(run: RunView) -> str:
+    """Return what a list says about a run's result: `Skipped: the job was paused`.
+
+    The icon is enough for a success, and for a failure that a line of the log explains.
+    """
+    state = run_state(run)
+    if state == "succeeded":
+        return ""
+    if state == "failed":
+        return capitalized(reason_words(run.reason) or _exit_status(run))
+    cause = " · ".join(filter(None, (run_cause(run), run.wait and run.wait.summary)))
+    return f"{look(state).word}: {cause}" if cause else look(state).word
+
+
+def run_cause(run: RunView) -> str:
+    """Return why a run has its state, as a clause; empty if the state says it all."""
+    if run.state == "lost":
+        return lost_cause(run)
+    if run.state == "missed" and run.trigger == "elsewhere":
+        return run.detail
+    if run.reason == "warning" and run.messages.warnings:
+        return run.messages.warnings[-1]
+    if (run_state(run), run.reason) in _SAID_BY_STATE:
+        return ""
+    return hold_words(run) or reason_words(run.reason)
+
+
+def _exit_status(run: RunView) -> str:
+    """Describe how a script ended, unless its log does. No log mentions a signal."""
+    meaning = exit_meaning(run)
+    if meaning.startswith("terminated"):
+        return meaning
+    if run.exit_code is None or error_or_last_line(run):
+        return ""
+    return f"exit code {run.exit_code}" + (f": {meaning}" if meaning else "")
+
+
+def run_marks(run: RunView, zone: str, today: date) -> list[str]:
+    """Return what distinguishes a run from the routine runs of its job, besides its item."""
+    marks = [f"{name}={value}" for name, value in run.environment.items()]
+    if run.is_canary:
+        marks.append("canary")
+    if run.attempt > 1:
+        marks.append(f"attempt {run.attempt}")
+    by = f" by {person(run.by)}" if run.by else ""
+    if run.rerun_of:  # its row has the time of the original
+        marks.append(f"rerun {day_in_sentence(run.decided_at, zone, today)}{by}")
+    elif run.trigger == "manual":
+        marks.append(f"started{by or ' manually'}")
+    elif run.trigger in _TRIGGER_MARKS:
+        marks.append(_TRIGGER_MARKS[run.trigger])
+    if run.unusual:
+        marks.append(f"unusual: {run.unusual}")
+    return marks
+
+
+def has_scheduled_second(run: RunView) -> bool:
+    """Whether a run's time needs its seconds, as that of a job that runs twice a minute does."""
+    at = instant(run.nominal_time)
+    return run.trigger == "schedule" and at is not None and at.second != 0
+
+
 def offset_words(milliseconds: float | None) -> str:
     """Format a clock offset with its sign: `+12 ms`, `−1.3 s`."""
     if milliseconds is None:
@@ -345,13 +423,18 @@ def offset_words(milliseconds: float | None) -> str:
     return f"{sign}{size / 1000:.1f} s" if size >= 1000 else f"{sign}{size:.0f} ms"
 
 
+def capitalized(text: str) -> str:
+    """Capitalize the first letter and, unlike `str.capitalize`, keep the others."""
+    return text[:1].upper() + text[1:]
+
+
 def sentence(text: str) -> str:
     """Capitalize an error message and end it with a period."""
     text = text.strip()
     if not text:
         return ""
     period = "" if text.endswith((".", "!", "?")) else "."
-    return f"{text[:1].upper()}{text[1:]}{period}"
+    return capitalized(text) + period
 
 
 def notification_kind(kind: str) -> str:
