@@ -6,7 +6,7 @@ with matches, and finally a summary that names any unreachable nodes.
 
 import re
 from collections.abc import AsyncGenerator, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, Literal, NamedTuple
 
 from aiohttp import web
@@ -95,8 +95,8 @@ class LogSearch:
             "job_names": await runs.job_names(caller, "", query.getall("tag", ()), _NAMES_OFFERED),
             "is_unknown_job": bool(job) and not await runs.job_names(caller, job, (), 1),
             "q": query.get("q", ""),
-            "nodes": [node.name for node in nodes],
-            "streams": _STREAMS,
+            "nodes": {node.name: node.name for node in nodes},
+            "streams": {name: name for name in _STREAMS},
             "scopes": await self._scopes(caller, query),
             "error": error,
             "problems": _problems(error),
@@ -125,18 +125,14 @@ class LogSearch:
         return self._frame.services.get(SearchService).search(caller, wanted)
 
     async def _scopes(self, caller: Caller, query: Mapping[str, str]) -> list[Scope]:
-        """Return the scopes that apply to the query: this run, its job, and all jobs."""
-        job, run = query.get("job", "").strip(), query.get("run", "")
-        scopes = [("All jobs", {"job": "", "run": ""})]
-        if run:
-            try:
-                job = (await self._frame.services.runs.get(caller, run, stale=True)).job
-            except NotFound:
-                job = ""  # the search itself reports the missing run
-        if job:
-            scopes.insert(0, (f"All runs of {job}", {"job": job, "run": ""}))
-        if run:
-            scopes.insert(0, ("This run", {"job": "", "run": run}))
+        """Return the scopes of a search in one run: that run, its job, and all jobs."""
+        if not (run := query.get("run", "")):
+            return []
+        scopes = [("This run", {"job": "", "run": run})]
+        with suppress(NotFound):  # the search itself reports the missing run
+            job = (await self._frame.services.runs.get(caller, run, stale=True)).job
+            scopes.append((f"All runs of {job}", {"job": job, "run": ""}))
+        scopes.append(("All jobs", {"job": "", "run": ""}))
         return [
             Scope(
                 label,

@@ -12,7 +12,7 @@ from croncord.errors import Invalid
 from croncord.operations.runs import RunPage, RunsQuery, Skipped
 from croncord.service.filters import values_of
 from croncord.web import auth
-from croncord.web.format import TRIGGERS, reason_words
+from croncord.web.format import TRIGGERS, capitalized, reason_words
 from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.tag_bar import tag_bar
@@ -20,16 +20,11 @@ from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import RUN_FILTERS
 
 _NAMES_OFFERED = 50
-_LABELS: dict[str, dict[str, str]] = {
+_OPTIONS: dict[str, dict[str, str]] = {
     "state": {state: look(state).word for state in RunState},
-    "reason": {reason: reason_words(reason) for reason in Reason},
-    "trigger": {trigger: TRIGGERS[trigger] for trigger in Trigger},
-    "node": {},
-    "skipped": {
-        "": "Skipped: hide for paused jobs",
-        "series": "Skipped: show all",
-        "none": "Skipped: hide all",
-    },
+    "reason": {reason: capitalized(reason_words(reason)) for reason in Reason},
+    "trigger": {trigger: capitalized(TRIGGERS[trigger]) for trigger in Trigger},
+    "skipped": {"series": "Show all", "none": "Hide all"},
 }
 
 
@@ -81,11 +76,7 @@ class RunList:
                 caller, filters["job"], filters["tag"], _NAMES_OFFERED
             ),
             "problem": problem,
-            "labels": _LABELS,
-            "states": list(RunState),
-            "reasons": list(Reason),
-            "triggers": list(Trigger),
-            "nodes": [node.name for node in nodes],
+            "options": _OPTIONS | {"node": {node.name: node.name for node in nodes}},
             "filter_links": await self._frame.slot(request, LIST_FILTERS, "runs"),
             "pages": shown("/runs", period.pinned(request.query), asdict(page)),
         }

@@ -157,7 +157,7 @@ async def test_the_line_is_found_among_two_streams_that_end_anywhere(page_client
 async def test_the_form_alone_says_what_it_does(page_client):
     page = await page_client.text("/logs")
     check_html(page)
-    assert "Search the logs of all runs" in page
+    assert "Enter a text, such as an error message" in page
 
 
 @pytest.mark.parametrize(

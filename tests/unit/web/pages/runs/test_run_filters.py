@@ -67,3 +67,10 @@ async def test_api_accepts_relative_times(api):
     run = record_run(api.backend, await api.backend.job(), api.backend.clock.now() - 2 * HOUR)
     for query, expected in (("since=yesterday&until=now", [run]), ("since=90+min+ago", [])):
         assert [it["id"] for it in (await api.get(f"/api/v1/runs?{query}"))["items"]] == expected
+
+
+async def test_tabs_pass_on_the_filters_that_both_pages_have(page_client):
+    await page_client.sign_in()
+    shared = "tag=a&tag=b&job=bill&node=n1&range=24h"
+    for path, tab in ((f"/runs?{shared}&state=failed", "/logs"), (f"/logs?{shared}&q=x", "/runs")):
+        assert f'href="{tab}?{shared}"' in unescape(await page_client.text(path))
