@@ -59,7 +59,14 @@ class BackfillPages:
             "until": iso_utc(start.body.until),
             "idempotency_key": secrets.token_hex(16),
         }
-        context = {"job": job, "typed": typed, "preview": preview, "confirmed": confirmed}
+        checks = self._frame.services.jobs.checks
+        context = {
+            "job": job,
+            "typed": typed,
+            "preview": preview,
+            "confirmed": confirmed,
+            "has_downstream": checks.has_downstream(auth.caller(request), job.name),
+        }
         return await self._frame.page(request, "backfill_preview.html", context)
 
     async def start(self, request: web.Request) -> web.Response:

@@ -36,7 +36,7 @@ class WhyPage:
                 caller, WhyQuery(job=job.id, at=wanted)
             )
         except Invalid as error:
-            problem = error.message
+            problem = "; ".join(it.message for it in error.errors)
         asked = instant(explanation.asked) if explanation else None
         warnings = (await services.jobs.checks.warnings(caller, JobQuery(job=job.id))).warnings
         explained = {it.text for it in explanation.now} if explanation else set()

@@ -49,7 +49,7 @@ class StartFormPage:
     async def ask(self, request: web.Request) -> web.Response:
         """Show the form, prefilled from the URL or an earlier run, but never with secrets.
 
-        The earlier run is `?run=`, or `?continue=` to retry its workflow from that step.
+        The earlier run is `?run=`, or `?continue=` to rerun its workflow from that step.
         """
         caller, query = auth.caller(request), request.query
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
@@ -110,7 +110,7 @@ class StartFormPage:
         try:
             _require_all(str(post.get(LACKS, "")).split())
             if part:
-                return await self._retry_step(
+                return await self._rerun_step(
                     caller, part, values=values, parameter_values=parameter_values, files=files
                 )
             with once_per_submission(request, post) as repeated:
@@ -144,7 +144,7 @@ class StartFormPage:
             )
         return see_other(f"/runs/{run.id}", repeated)
 
-    async def _retry_step(
+    async def _rerun_step(
         self,
         caller: Caller,
         part: str,
@@ -153,7 +153,7 @@ class StartFormPage:
         parameter_values: Mapping[str, str],
         files: Files,
     ) -> web.Response:
-        """Retry a workflow from a step."""
+        """Rerun a workflow from a step."""
         services = self._frame.services
         earlier = (await services.runs.get(caller, part)).environment
         run = await services.reruns.resume(
@@ -230,12 +230,12 @@ class StartFormPage:
         return await self._frame.page(request, "run_with.html", context, status=status)
 
 
-def retry_message(retry: RunView) -> str:
-    """Describe a retry. A run is retried only once, so a second request returns the first retry."""
-    if retry.finished_at:
-        state = retry.state.replace("_", " ")
-        return f"The retry of this {retry.job} run has already finished: {state}."
-    return f"Retrying {retry.job}. Its downstream jobs will run next."
+def retry_message(rerun: RunView) -> str:
+    """Describe the rerun of a step. A second request for it returns the first rerun."""
+    if rerun.finished_at:
+        state = rerun.state.replace("_", " ")
+        return f"The rerun of this {rerun.job} run has already finished: {state}."
+    return f"Rerunning {rerun.job}. Its downstream jobs will run next."
 
 
 def needs_values(job: JobAnswer) -> bool:

@@ -21,7 +21,7 @@ async def test_a_runs_page_leads_to_its_story(page_client):
     check_html(page)
     assert page.count("<h1") == 1
     assert f'href="/runs/{run}"' in page
-    assert "Current status and next run" in page
+    assert "Now and next" in page
     answer = page.partition("Scheduler details")[0].partition("<h1")[2]
     assert "The run succeeded with exit code 0." in answer
     assert "assigned" not in answer
@@ -40,7 +40,7 @@ async def test_without_a_time_it_shows_what_holds_the_job_now(page_client):
     page_client.live_in("Europe/Berlin")
     page = await page_client.text("/jobs/backup/why")
     check_html(page)
-    assert "Scheduling status of backup" in page
+    assert "Why backup is or is not running" in page
     assert re.search(r"The next run is scheduled for [^;]+ 03:00:00 CES?T", page)
 
 
