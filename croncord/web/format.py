@@ -85,6 +85,7 @@ _HOLDS = MappingProxyType(
     }
 )
 
+_SIGNAL_EXITS = range(129, 160)
 _EXITS = MappingProxyType(
     {
         0: "success",
@@ -322,7 +323,7 @@ def exit_words(
         return f"terminated by {_signal_name(signal_number)}"
     if exit_code is None:
         return ""
-    if 128 < exit_code < 160:
+    if exit_code in _SIGNAL_EXITS:
         memory = ", often out of memory" if exit_code - 128 == signal.SIGKILL else ""
         return f"terminated by {_signal_name(exit_code - 128)}{memory}"
     where = " in the image" if image_digest and exit_code in (126, 127) else ""
@@ -374,10 +375,12 @@ def run_cause(run: RunView) -> str:
 
 def _exit_status(run: RunView) -> str:
     """Describe how a script ended, unless its log does. No log mentions a signal."""
+    if run.exit_code is None:
+        return exit_words(None, run.signal)
     meaning = exit_meaning(run)
-    if meaning.startswith("terminated"):
+    if run.signal or run.exit_code in _SIGNAL_EXITS:
         return meaning
-    if run.exit_code is None or error_or_last_line(run):
+    if error_or_last_line(run):
         return ""
     return f"exit code {run.exit_code}" + (f": {meaning}" if meaning else "")
 

@@ -128,7 +128,7 @@ async def test_a_missing_page_a_missing_job_and_a_wrong_method_are_shown_as_page
         page = await page_client.text(path, status=404)
         check_html(page)
         assert words in page
-    assert (await page_client.get("/jobs/backup/pause")).status == 405
+    assert (await page_client.get("/jobs/backup/unmute")).status == 405
 
 
 @pytest.mark.parametrize(
