@@ -25,9 +25,10 @@ from croncord.cli.output import (
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_old_name, add_verb, at_least_one
 from croncord.client.http import Transport
 from croncord.domain.jobs.field_table import unusual
+from croncord.domain.model import JobSpec, Misfire
 from croncord.domain.runs.status_style import look
 from croncord.operations import jobs as ops
-from croncord.operations.job_definition import JobNotify, JobParameter, JobTarget
+from croncord.operations.job_definition import JobMisfire, JobNotify, JobParameter, JobTarget
 
 _BASIC: Final = "create list show edit run logs history kill pause resume delete restore"
 
@@ -250,16 +251,18 @@ _SHOWN = frozenset(
     | {"working_directory", "environment", "parameters", "script", "paused", "after", "after_mode"}
     | {"heartbeat"}
 )
-"""Fields that have their own line in `_facts`. Others are shown only if not at their default."""
+"""Fields that have their own line in `_facts`. The field table describes the others."""
+_DEFAULTS = JobSpec(name="", script="")
 _OF_HEARTBEATS = frozenset({"ping due", "late after"})
 _OF_SCRIPTS = frozenset(
     {"next run", "nodes", "concurrency policy", "misfire policy", "delivery guarantee", "retries"}
-    | {"missed-run alert", "user", "working directory", "environment"}
+    | {"late alert", "user", "working directory", "environment"}
 )
 
 
 def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
-    target, retries, ping = job.target, job.retries, job.next_ping
+    """Return the lines of `job show`. A value of "-", as for a default, has no line."""
+    retries, ping = job.retries, job.next_ping
     script = (
         f"{fmt.size(len(job.script.encode()))}; print it with `croncord job show NAME --script`"
     )
@@ -270,23 +273,21 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
         ("tags", fmt.cell(job.tags)),
         ("schedule", _schedule(job) if job.heartbeat else fmt.cell(job.schedule)),
         *((("runs after", fmt.upstream(job)),) if job.after else ()),
-        ("time zone", f"{job.timezone}, DST policy: {job.dst}"),
+        ("time zone", job.timezone),
+        ("DST policy", _unless_default(job.dst, _DEFAULTS.dst)),
         ("start at", fmt.absolute(job.start_at, now)),
         ("end at", fmt.absolute(job.end_at, now)),
         ("next run", fmt.absolute(job.next_run, now)),
         ("ping due", fmt.absolute(ping.at if ping else None, now)),
         ("late after", fmt.absolute(ping.late_at if ping else None, now)),
         ("last run", _last_run(job, now)),
-        ("nodes", _describe_target(target)),
-        ("concurrency policy", job.overlap),
-        (
-            "misfire policy",
-            f"{job.misfire.policy} within {fmt.span(job.misfire.window_seconds)}",
-        ),
-        ("delivery guarantee", job.delivery),
+        ("nodes", _describe_target(job.target)),
+        ("concurrency policy", _unless_default(job.overlap, _DEFAULTS.overlap)),
+        ("misfire policy", _unless_default(_misfire(job.misfire), _misfire(_DEFAULTS.misfire))),
+        ("delivery guarantee", _unless_default(job.delivery, _DEFAULTS.delivery)),
         ("timeout", fmt.span(job.timeout_seconds) if job.timeout_seconds else "-"),
         ("retries", fmt.cell(retries.count or None)),
-        ("missed-run alert", _describe_missed_run_alert(job)),
+        ("late alert", _describe_late_alert(job)),
         ("notifications", _describe_notifications(job.notify)),
         ("user", fmt.cell(job.user)),
         ("working directory", fmt.cell(job.working_directory)),
@@ -303,7 +304,15 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
     ]
 
 
-def _describe_missed_run_alert(job: ops.JobAnswer) -> str:
+def _unless_default(value: str, default: str) -> str:
+    return "-" if value == default else value
+
+
+def _misfire(misfire: JobMisfire | Misfire) -> str:
+    return f"{misfire.policy} within {fmt.span(misfire.window_seconds)}"
+
+
+def _describe_late_alert(job: ops.JobAnswer) -> str:
     seconds = job.expect_within_seconds
     return f"if no run succeeds for {fmt.span(seconds)}" if seconds else "-"
 
@@ -329,4 +338,8 @@ def _describe_parameters(parameters: list[JobParameter]) -> str:
 def _describe_target(target: JobTarget) -> str:
     wanted = [fmt.cell(it) for it in (target.nodes, target.labels) if it]
     among = " with ".join(wanted) or "any"
-    return f"every matching node: {among}" if target.every_node else f"{among}, {target.strategy}"
+    if target.every_node:
+        return f"every matching node: {among}"
+    if target.strategy != _DEFAULTS.target.strategy:
+        return f"{among}, {target.strategy}"
+    return among if wanted else "-"

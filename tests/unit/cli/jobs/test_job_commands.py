@@ -68,6 +68,26 @@ def test_a_job_is_created_shown_and_listed(croncord, node, script):
     assert croncord("job", "show", "backup", "--script")[1] == "#!/bin/sh\necho done\n"
 
 
+def test_show_omits_policies_that_have_their_default(croncord, script):
+    croncord("job", "create", "a", "--schedule", "@daily", "--script", script)
+    out = croncord("job", "show", "a")[1]
+    assert not [it for it in ("policy", "guarantee", "nodes", "least_loaded") if it in out]
+    job = json.loads(croncord("job", "show", "a", "--json")[1])
+    assert (job["delivery"], job["misfire"]["policy"]) == ("at_most_once", "run_once")
+
+    changes = "--strategy hash --overlap allow --misfire-window 2h --dst skip --expect-within 26h"
+    assert croncord("job", "edit", "a", *changes.split(), "--delivery", "at_least_once")[0] == 0
+    lines = {" ".join(it.split()) for it in croncord("job", "show", "a")[1].splitlines()}
+    assert lines >= {
+        "DST policy skip",
+        "nodes any, hash",
+        "concurrency policy allow",
+        "misfire policy run_once within 2 h",
+        "delivery guarantee at_least_once",
+        "late alert if no run succeeds for 1 d 2 h",
+    }
+
+
 def test_creating_a_job_prints_its_next_run(croncord, node, script):
     _, out, _ = croncord("job", "create", "a", "--schedule", "@every 1h", "--script", script)
     due = node.state.job_named("a").next_due
