@@ -152,9 +152,9 @@ def _no_match(
         if operation is ops.RERUN_FAILURES:
             hint = "Omit --acknowledged."
         return NotFound(f"{subject} open, but not acknowledged", hint=hint)
-    hint = f"To repeat the work, run `croncord problem rerun {name}`."
+    hint = f"To rerun the work, run `croncord problem rerun {name}`."
     if operation is ops.RERUN_FAILURES:
-        hint = "To repeat the work anyway, add --acknowledged."
+        hint = "To rerun the work anyway, add --acknowledged."
     how = "given up" if all(it.is_given_up for it in others) else "acknowledged"
     return NotFound(f"{subject} already {how}", hint=hint)
 

@@ -185,7 +185,7 @@ async def _listed(client: Transport, wanted: ops.ProblemSelection) -> list[ops.O
         name = shlex.quote(wanted.job)
         raise NotFound(
             f"{wanted.job} has no open problem, but {fmt.plural(len(stored), 'given-up failure')}",
-            hint=f"To repeat the work, run `croncord problem rerun {name}`. For details, run "
+            hint=f"To rerun the work, run `croncord problem rerun {name}`. For details, run "
             f"`croncord failure show --job {name} --acknowledged`.",
         )
     raise NotFound(f"{wanted.job} has no open problem", hint=_LIST)

@@ -182,7 +182,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         rule="after",
         dropped_because="the result of its upstream run came too late",
         advice="Fix the upstream job.",
-        guide="workflows/dependencies#retrying-from-a-failed-step",
+        guide="workflows/dependencies#rerunning-from-a-failed-step",
     ),
     Reason.LIMIT_MEMORY: ReasonInfo(
         states=(RunState.FAILED,),
@@ -343,7 +343,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         rule="rollout",
         dropped_because="the rollout stopped",
         advice="Fix the job, then run `croncord run continue RUN`.",
-        guide="workflows/rollouts#stopping-and-continuing",
+        guide="workflows/rollouts#stopping-and-rerunning",
     ),
     Reason.ROLLOUT_HELD: ReasonInfo(
         states=(RunState.PENDING,),

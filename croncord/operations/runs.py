@@ -521,7 +521,7 @@ RERUN = Operation(
     "POST /api/v1/runs/{run}/rerun",
     RunRef,
     RunView,
-    "Run the job again with the same inputs: parameters, scheduled time and upstream "
+    "Rerun the job with the same inputs: parameters, scheduled time and upstream "
     "results. The new run supersedes this one in its workflow run, and downstream jobs follow",
     role="operator",
     status=202,

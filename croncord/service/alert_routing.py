@@ -22,7 +22,7 @@ from croncord.state.state import ClusterState
 _SITUATIONS: Final = MappingProxyType(
     {
         "failure": "a run fails",
-        "late": "no run succeeds in the expected time",
+        "late": "the job is late",
         "too_long": "a run takes too long or misses its deadline",
     }
 )

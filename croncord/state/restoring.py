@@ -368,7 +368,7 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
 
 
 def _restart_alerts(state: ClusterState, at: datetime) -> None:
-    """Restart the timers of missed-run alerts, except where a job is known to be late."""
+    """Restart the timers of late alerts, except where a job is known to be late."""
     late = {job_id: it.since for job_id, it in state.watches.items() if it.is_late}
     reset_alerts_after_restore(state, at)
     NEW_ALERTS.of(state).clear()

@@ -25,9 +25,9 @@ _OF_JOBS: Final[dict[Kind, str]] = {
     "for every such run, also within a group, and [contains the output](../jobs/channels.md#output-of-runs).",
     "missed": "A run could not be started, or was [dropped](notification-details.md#dropped-runs). Runs with the same "
     "cause within one minute are combined into one notification.",
-    "lost": "A run was [lost](states.md), for example because its node became unreachable.",
-    "late": "No run has succeeded within `expect_within_seconds`. This event, not `missed`, is the "
-    "[missed-run alert](../jobs/alerts.md#missed-run-alerts). It is unrelated to the run reason `late`.",
+    "lost": "A run was [lost](states.md), for example because its node stopped responding.",
+    "late": "No run has succeeded within `expect_within_seconds`. This is the "
+    "[late alert](../jobs/alerts.md#late-alerts). It is unrelated to the run reason `late`.",
     "too_long": "A run exceeded its [expected duration](../jobs/alerts.md#long-running-alerts), or a job is about to "
     "miss or has missed its [deadline](../jobs/alerts.md#deadlines-slas).",
     "unusual": "A run [differs greatly from previous runs](../jobs/alerts.md#unusual-runs).",

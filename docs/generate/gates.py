@@ -56,7 +56,7 @@ _ROWS: Final = (
     _Row("Backfill", Source.BACKFILL),
     _Row("Dependency in a backfill", Source.BACKFILL_STEP),
     _Row("Rerun", Source.RERUN, rollout="one run"),
-    _Row("Resume", Source.RERUN),
+    _Row("Rerun from a step, or of a group", Source.RERUN),
 )
 
 

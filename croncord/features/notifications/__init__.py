@@ -1,4 +1,4 @@
-"""Notification delivery, alert checks and the cluster heartbeat for external monitoring."""
+"""Notification delivery, alert checks and the dead man's switch for external monitoring."""
 
 from croncord.protocol.cli_noun import Extension, Noun
 

@@ -25,7 +25,7 @@ def add_settings(verbs: Verbs[Any]) -> None:
         verbs,
         "settings",
         connected(settings),
-        "show or change cluster-wide alert settings: default channels, routing, email, heartbeat",
+        "show or change cluster-wide alert settings: default channels, routing, email, dead man's switch",
         example=(
             "croncord notification settings\n"
             "croncord notification settings --channel ops-chat\n"
@@ -112,15 +112,15 @@ def add_settings(verbs: Verbs[Any]) -> None:
     verb.add_argument(
         "--heartbeat-file",
         metavar="FILE|-",
-        help="read the cluster heartbeat URL from this file; the leader pings it as a dead man's switch",
+        help="read the URL of a dead man's switch from this file; the leader pings it while the cluster works",
     )
     verb.add_argument(
         "--heartbeat-every",
         type=duration,
         metavar="DURATION",
-        help="interval between cluster heartbeat pings",
+        help="interval between pings of the dead man's switch",
     )
-    verb.add_argument("--no-heartbeat", action="store_true", help="disable the cluster heartbeat")
+    verb.add_argument("--no-heartbeat", action="store_true", help="turn off the dead man's switch")
 
 
 def _add_oauth_options(verb: argparse.ArgumentParser) -> None:
@@ -144,7 +144,7 @@ def _add_oauth_options(verb: argparse.ArgumentParser) -> None:
 
 async def settings(client: Transport, args: argparse.Namespace) -> None:
     """Apply the given changes, if any, then print the settings."""
-    hint = "For the cluster heartbeat, use --heartbeat-file. For links in messages, use --link."
+    hint = "For the dead man's switch, use --heartbeat-file. For links in messages, use --link."
     await require_node_url(client, args, hint)
     reply = await client.call(ops.GET_SETTINGS, ReadInput())
     if changes := _changes(args):
@@ -272,6 +272,6 @@ def _rows(settings: ops.NotifySettingsView) -> list[tuple[str, str]]:
         ("weekly report", fmt.cell(_report(settings.report) or "none")),
         ("quorum loss alert", "on" if settings.no_quorum else "off"),
         ("SMTP server", fmt.cell(mail)),
-        ("cluster heartbeat", fmt.cell(beat)),
+        ("dead man's switch", fmt.cell(beat)),
         ("base URL for links", fmt.cell(settings.url) or "-"),
     ]

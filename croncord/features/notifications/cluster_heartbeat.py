@@ -1,6 +1,6 @@
-"""Cluster heartbeat: the leader periodically calls a URL for external monitoring.
+"""Dead man's switch: the leader periodically calls a URL for external monitoring.
 
-Only a leader with a quorum calls it, so missing heartbeats mean that scheduling has stopped.
+Only a leader with a quorum calls it, so missing pings mean that scheduling has stopped.
 """
 
 import logging
@@ -29,7 +29,9 @@ class Heartbeat(LeaderTask):
         self._last_error = ""
 
     def log_failure(self, error: CronCordError) -> None:
-        log.warning("the cluster heartbeat is failing: %s", error, extra={"action": "heartbeat"})
+        log.warning(
+            "the ping of the dead man's switch is failing: %s", error, extra={"action": "heartbeat"}
+        )
 
     def is_idle(self) -> bool:
         return not self._replica.state.notify_rule.heartbeat.shown
@@ -42,7 +44,7 @@ class Heartbeat(LeaderTask):
             await self._call(state)
 
     async def _call(self, state: ClusterState) -> None:
-        """Send one heartbeat without retrying, and log only if the error status changes."""
+        """Send one ping without retrying, and log only if the error status changes."""
         error = ""
         try:
             await self._beat(state)
@@ -50,7 +52,7 @@ class Heartbeat(LeaderTask):
             error = str(failure)
         if error != self._last_error:
             log.warning(
-                "the cluster heartbeat %s",
+                "the ping of the dead man's switch %s",
                 f"is failing: {error}" if error else "is working again",
                 extra={"action": "heartbeat"},
             )

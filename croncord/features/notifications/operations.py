@@ -116,10 +116,10 @@ class SmtpBody(Value, frozen=True, kw_only=True):
 
 
 class HeartbeatBody(Value, frozen=True, kw_only=True):
-    """The cluster heartbeat (dead man's switch).
+    """The cluster's dead man's switch.
 
     The leader pings `url` regularly, so that an external monitor can alert you when the pings stop.
-    A null `url` keeps the stored URL, and an empty `url` disables the heartbeat.
+    A null `url` keeps the stored URL, and an empty `url` turns it off.
     """
 
     url: Url | None = None
@@ -161,9 +161,9 @@ class SmtpView(View, frozen=True, kw_only=True):
 
 
 class HeartbeatView(View, frozen=True, kw_only=True):
-    """Cluster heartbeat settings.
+    """The settings of the dead man's switch.
 
-    `shown` is the URL without its path, or empty if the heartbeat is disabled.
+    `shown` is the URL without its path, or empty if the switch is off.
     """
 
     shown: str
@@ -301,7 +301,7 @@ PUT_SETTINGS = Operation(
     SettingsDefinition,
     NotifySettingsView,
     "Replace the cluster-wide notification settings. The SMTP password and the "
-    "cluster heartbeat URL are not changed if you omit them",
+    "URL of the dead man's switch are not changed if you omit them",
     role="admin",
     body_schema=NotifySettingsBody,
 )

@@ -5,7 +5,7 @@ from croncord.protocol.cli_noun import Noun
 NOUNS = {
     "webhook": Noun(
         "croncord.features.webhooks.cli",
-        "manage webhooks that start jobs, and ping URLs for heartbeats",
+        "manage webhooks that start jobs, and ping URLs for heartbeat jobs",
         old_name="address",
     )
 }

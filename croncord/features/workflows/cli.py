@@ -1,4 +1,4 @@
-"""`croncord run workflow`, `continue` and `rerun`: inspect and retry workflow steps."""
+"""`croncord run workflow`, `continue` and `rerun`: inspect and rerun workflow steps."""
 
 import argparse
 from typing import Any
@@ -41,8 +41,8 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         verbs,
         "continue",
         with_run(continue_flow, "newest finished"),
-        "retry a workflow from a step that did not succeed; the downstream steps run afterward. "
-        "For a fan-out or rollout, repeat all runs of the group that did not succeed",
+        "rerun a workflow from a step that did not succeed; the downstream steps run afterward. "
+        "For a fan-out or rollout, rerun all runs of the group that did not succeed",
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
     add_run_argument(continue_parser, "newest finished")
@@ -71,7 +71,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         verbs,
         "rerun",
         with_run(rerun, "newest finished"),
-        "run a job again with the same parameters, scheduled time and upstream results",
+        "rerun a job with the same parameters, scheduled time and upstream results",
         example="croncord run rerun 06kh1v7qbs8n2g5m9k3d0r4c --wait",
     )
     add_run_argument(again, "newest finished")
@@ -98,7 +98,7 @@ async def show_flow(client: Transport, args: argparse.Namespace) -> int:
     return 0
 
 
-async def report_retry(
+async def _report_rerun(
     client: Transport, args: argparse.Namespace, reply: Reply[RunView], message: str
 ) -> int:
     """Print a new run of a workflow step, or with `--wait` the result of its workflow."""
@@ -110,7 +110,7 @@ async def report_retry(
 
 
 async def rerun(client: Transport, args: argparse.Namespace) -> int:
-    """Run a run's job again with the same inputs."""
+    """Rerun a run's job with the same inputs."""
     earlier = (await client.call(GET_RUN, RunQuery(run=args.run))).value
     if earlier.reason == "unreported":
         node = fmt.cell(earlier.delegated_to)
@@ -122,11 +122,11 @@ async def rerun(client: Transport, args: argparse.Namespace) -> int:
     message = f"Rerunning {fmt.cell(run.job)} as run {run.id}."
     if run.finished_at:
         message = f"The rerun is run {run.id}, which has already finished: {run.state}."
-    return await report_retry(client, args, reply, message)
+    return await _report_rerun(client, args, reply, message)
 
 
 async def continue_flow(client: Transport, args: argparse.Namespace) -> int:
-    """Retry a workflow from the given run's step."""
+    """Rerun a workflow from the given run's step."""
     body: Json = {"parameters": dict(args.param)}
     if args.env is not None:
         body["environment"] = dict(args.env)
@@ -135,17 +135,17 @@ async def continue_flow(client: Transport, args: argparse.Namespace) -> int:
     job = (await client.call(GET_RUN, RunQuery(run=args.run))).value.job_id if args.param else ""
     reply = await start(client, CONTINUE_WORKFLOW, RunRef(run=args.run), body, job=job)
     run = reply.value
-    message = f"Retrying {fmt.cell(run.job)} as run {run.id}."
+    message = f"Rerunning {fmt.cell(run.job)} as run {run.id}."
     if run.group:
         message = (
-            f"Repeating the runs of {fmt.cell(run.job)} that did not succeed; see run {run.id}."
+            f"Rerunning the runs of {fmt.cell(run.job)} that did not succeed; see run {run.id}."
         )
     elif run.fire_dependents:
         message += " Its downstream steps will follow."
     if run.finished_at:
         has_work_left = run.group and status(run).group not in ("succeeded", "nothing", "left")
         message = (
-            f"The retry of this run is run {run.id}, which has already finished: {run.state}. "
-            f"To repeat it, run `croncord run {'continue' if has_work_left else 'rerun'} {run.id}`."
+            f"The rerun is run {run.id}, which has already finished: {run.state}. "
+            f"To rerun that one, use `croncord run {'continue' if has_work_left else 'rerun'} {run.id}`."
         )
-    return await report_retry(client, args, reply, message)
+    return await _report_rerun(client, args, reply, message)

@@ -1,4 +1,4 @@
-"""API operations that list workflows, return their graphs and retry them from a step."""
+"""API operations that list workflows, return their graphs and rerun them from a step."""
 
 import msgspec
 
@@ -10,7 +10,7 @@ from croncord.operations.runs import RunRef, RunView
 
 
 class ContinueBody(Value, frozen=True, kw_only=True):
-    """Request to retry a workflow from a step. Omitted values are taken from the original run."""
+    """Request to rerun a workflow from a step. Omitted values are taken from the original run."""
 
     environment: dict[str, str] | None = None
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
@@ -131,9 +131,9 @@ CONTINUE_WORKFLOW = Operation(
     "POST /api/v1/runs/{run}/continue",
     RunRef,
     RunView,
-    "Retry a workflow from a step that did not succeed. The step runs again, "
+    "Rerun a workflow from a step that did not succeed. The step is rerun, "
     "followed by its downstream steps. For a member of a run group, all members that did not "
-    "succeed run again. Input files are reused. To replace them, upload "
+    "succeed are rerun. Input files are reused. To replace them, upload "
     "new files in the same way as with `POST /api/v1/jobs/{job}/run`",
     role="operator",
     status=202,

@@ -247,14 +247,12 @@ class FailureService:
         job = state.jobs.get(failure.job_id)
         run = self._record(failure.run.id)
         if (job and job.spec.heartbeat) or (run and run.trigger is Trigger.ELSEWHERE):
-            return "The job runs outside CronCord. Run it again there, or acknowledge this."
+            return "The job runs outside CronCord. Rerun it there, or acknowledge this."
         if not is_by_id and may_be_reported(state, failure):
             return "Left out of bulk reruns, because its node may still report the result."
         if run:
             return ""
-        return (
-            "The run record was deleted with its inputs. Start the job again, or acknowledge this."
-        )
+        return "The run record was deleted with its inputs. Start a new run, or acknowledge this."
 
     def _cause(self, caller: Caller, failure: OpenFailure) -> Cause:
         state, entry = self._state_client.state, failure.run

@@ -42,8 +42,8 @@ class GroupHistory:
         current, undone = self._current(run), self._undone
         if not undone:
             raise Conflict(
-                "there is nothing to continue: all runs of the group succeeded",
-                hint="Run the job again instead.",
+                "there is nothing left to rerun: all runs of the group succeeded",
+                hint="Start a new run of the job instead.",
             )
         first = next((it for it in undone if it.id == run.id), undone[0])
         if state.has(Rule.OUTDATED_STEPS):
@@ -72,7 +72,7 @@ class GroupHistory:
         if len(newest) < run.shard_count:
             raise Conflict(
                 f"the run history has only {len(newest)} of the group's {run.shard_count} runs",
-                hint="If retention has deleted the others, run the job again instead.",
+                hint="If retention has deleted the others, start a new run of the job instead.",
             )
         return [it for it in self._rows if newest[it.shard_index] is it]
 

@@ -103,7 +103,7 @@ class RerunService:
                 else "Rerun the job instead."
             )
             raise Conflict(
-                f"cannot retry the workflow from this run because its state is {run.state}",
+                f"cannot rerun the workflow from this run because its state is {run.state}",
                 hint=hint,
             )
         elif has_lost_its_node(state, job, run):
@@ -136,8 +136,8 @@ class RerunService:
                 )
         if not values.environment.items() <= started.environment.items():
             raise Conflict(
-                f"this run was already retried with other values, as run {started.id}",
-                hint="Retry or rerun that run instead.",
+                f"this run was already rerun with other values, as run {started.id}",
+                hint="Rerun that run instead.",
             )
         return started
 
@@ -389,7 +389,7 @@ def _superseded(rows: Iterable[Run]) -> Conflict:
     if any(it.is_open for it in rows):
         hint = "Wait for the workflow to finish: it may start this step again."
     return Conflict(
-        "cannot repeat this run because an earlier step has been repeated since", hint=hint
+        "cannot rerun this run because an earlier step has been repeated since", hint=hint
     )
 
 
@@ -397,7 +397,7 @@ def _node_is_gone(state: ClusterState, run: Run) -> Conflict:
     where = "the job's target" if run.target in state.nodes else "the cluster"
     return Conflict(
         f"node {run.target} is no longer in {where}",
-        hint="Run the job again, or retry the workflow from a later step.",
+        hint="Start a new run of the job, or rerun the workflow from a later step.",
     )
 
 

@@ -1,4 +1,4 @@
-"""Missed-run alerts: when a job's next success is expected, given its schedule and calendars.
+"""Late alerts: when a job's next success is expected, given its schedule and calendars.
 
 `expect_within_seconds` counts from the last success. Pauses and gaps in the schedule do not count,
 so a job that runs only in office hours raises no alert at night.

@@ -61,7 +61,7 @@ _REJECTIONS_BEFORE_BARE: Final = 2
 
 
 class Senders:
-    """Sends a node's outgoing notifications and heartbeats."""
+    """Sends a node's outgoing notifications, and pings the dead man's switch."""
 
     def __init__(
         self,
@@ -182,7 +182,7 @@ class Senders:
             ) from None
 
     async def beat(self, state: ClusterState) -> None:
-        """Call the heartbeat URL. Raises DeliveryError."""
+        """Ping the dead man's switch. Raises DeliveryError."""
         url = self._open(HEARTBEAT_SEAL, state.notify_rule.heartbeat.sealed)
         await webhook.call(self._allowed(url))
 

@@ -391,7 +391,7 @@ def test_a_run_that_was_lost_while_running_may_still_be_reported(croncord, node,
         ConcludeRuns(at=due, term=state.term, conclusions=(lost,)),
     ):
         node.do(node.backend.do(command))
-    assert "became unreachable" in _cause(JobMask([]), state.lost[run_id]).message
+    assert "stopped responding" in _cause(JobMask([]), state.lost[run_id]).message
     assert "may still report" in croncord("failure", "rerun", "--all")[1]
     for reference in (["dump"], ["dump", "--all"], [run_id]):
         assert "only after a reconnect" in croncord("run", "kill", *reference)[2]

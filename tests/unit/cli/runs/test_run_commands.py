@@ -447,7 +447,7 @@ def test_a_workflow_is_shown_and_resumes_from_the_failed_step(croncord, node):
     assert shown.endswith("Workflow failed: 0 of 2 steps succeeded.\n")
     assert "cannot start: load did not succeed" in shown
     status, out, _ = croncord("run", "continue", failed, "--env", "DAY=7")
-    assert (status, out.split()[:2]) == (0, ["Retrying", "load"])
+    assert (status, out.split()[:2]) == (0, ["Rerunning", "load"])
     (run,) = node.state.open_runs.values()
     assert (run.flow, run.environment) == (failed, {"DAY": "7"})
     assert json.loads(croncord("run", "workflow", run.id, "--json")[1])["state"] == "running"

@@ -153,7 +153,7 @@ class Rerun(Trial):
         await self.services.reruns.rerun(ADMIN, self.earlier)
 
 
-class Resume(Rerun):
+class RerunFromStep(Rerun):
     ended = "failed"
 
     async def fire(self):
@@ -174,7 +174,7 @@ TRIGGERS = {
     "Backfill": Backfill,
     "Dependency in a backfill": BackfillStep,
     "Rerun": Rerun,
-    "Resume": Resume,
+    "Rerun from a step, or of a group": RerunFromStep,
 }
 
 
@@ -300,7 +300,7 @@ async def deadline(backend, kind):
         await it.raise_alarms()
 
     await trigger(backend, kind, report_earlier_runs, must_end_by="5s")
-    before = len(backend.notifications("job")) if kind in (Rerun, Resume) else 0
+    before = len(backend.notifications("job")) if kind in (Rerun, RerunFromStep) else 0
     await backend.wait(30)
     await backend.raise_alarms()
     return "yes" if any(it.must_end_by for it in backend.notifications("job")[before:]) else "no"

@@ -236,7 +236,7 @@ async def test_continue_uses_the_fixed_script_with_a_new_canary(backend):
     )
     assert (await backend.outcome(first))[0] == "succeeded"
     assert backend.state.last_state(again.job_id) == "succeeded"
-    with pytest.raises(Conflict, match="nothing to continue"):
+    with pytest.raises(Conflict, match="nothing left to rerun"):
         await resume(backend, first)
 
 

@@ -130,7 +130,7 @@ async def test_only_a_leader_with_a_quorum_gives_signs_of_life(caplog):
         await harness.do(SetNotifySettings(at=harness.clock.now(), settings=rule))
         await harness.passes(35)
         assert [later - first for first, later in pairwise(beats)] == [10] * 3
-        assert caplog.text.count("the cluster heartbeat") == 2
+        assert caplog.text.count("the dead man's switch") == 2
         seat.has_quorum = False
         await harness.passes(30)
         seat.has_quorum, seat.leads = True, False
