@@ -24,7 +24,7 @@ NODE_NOUNS = {
         "show or change the user that runs this host's node",
     ),
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
-    "demo": Noun("croncord.daemon.demo", "run a local demo cluster with sample jobs"),
+    "demo": Noun("croncord.daemon.demo.command", "run a local demo cluster with sample jobs"),
 }
 
 

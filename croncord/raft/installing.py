@@ -4,6 +4,7 @@ The state becomes the snapshot of a Raft group whose only voter is this node. Ot
 as usual.
 """
 
+from collections.abc import Mapping
 from pathlib import Path
 
 from croncord.errors import Conflict
@@ -16,12 +17,21 @@ from croncord.state.state import ClusterState
 
 
 def install(
-    data_dir: Path, state: ClusterState, *, name: str, address: str, index: int, term: int
+    data_dir: Path,
+    state: ClusterState,
+    *,
+    name: str,
+    address: str,
+    index: int,
+    term: int,
+    voters: Mapping[str, str] | None = None,
 ) -> None:
     """Write the snapshot and journal of a single-node group with `state` committed at `index`.
 
     The snapshot is written before the journal marks the node as founded. `index` must be at least
     2. Raises Conflict if the directory already has node data, and StoreError if a write fails.
+
+    `voters` has the Raft addresses of a larger group, all of whose nodes get the same state.
     """
     directory = data_dir / "raft"
     if (directory / "journal").exists() or (directory / "snapshot").exists():
@@ -30,7 +40,8 @@ def install(
             hint="To replace this node's data, add --replace-data.",
         )
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    meta = SnapshotMeta(index=index, term=term, previous_term=term, members={name: address})
+    members = dict(voters or {name: address})
+    meta = SnapshotMeta(index=index, term=term, previous_term=term, members=members)
     write_snapshot(directory / "snapshot", meta, encode_image(copy_state(state), []))
     journal = LmdbJournal(directory / "journal")
     try:

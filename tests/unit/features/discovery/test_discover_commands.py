@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from croncord.client.http import Answer, Transport
-from croncord.daemon.demo_hosts import write_samples
+from croncord.daemon.demo.hosts import write_samples
 from croncord.features.discovery import cli_moves, cli_output
 from croncord.features.discovery.operations import EntryRelease, ReleaseRequest
 from croncord.features.discovery.service import DiscoveryService

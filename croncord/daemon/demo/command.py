@@ -1,4 +1,4 @@
-"""`croncord demo`: a temporary local cluster with sample jobs."""
+"""The `croncord demo` command: starts the nodes, and deletes their data at the end."""
 
 import argparse
 import asyncio
@@ -18,16 +18,14 @@ from yarl import URL
 from croncord.cli.parser import Nouns, at_least_one
 from croncord.client.connection import Connection
 from croncord.client.http import Transport
-from croncord.daemon import demo_data, demo_hosts
-from croncord.daemon.bootstrap import admin_token
+from croncord.clock import SystemClock, to_milliseconds
+from croncord.daemon.demo import hosts
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
 from croncord.node.process.cleanup import end_runs
-from croncord.operations import Input, ReadInput, jobs
-from croncord.operations.auth import CREATE_SIGNIN_LINK
-from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import LIST_NODES, NodesQuery
-from croncord.operations.runs import LIST_RUNS, RunsQuery
+from croncord.operations.runs import KILL_RUN, LIST_RUNS, RunKill, RunsQuery
+from croncord.storage.private_file import write_private
 
 NODES_MAX = 7
 START_SECONDS = 60.0
@@ -61,11 +59,11 @@ async def run_demo(count: int) -> int:
     directory = Path(tempfile.mkdtemp(prefix="croncord-demo-"))
     cluster = _DemoCluster(directory, count)
     try:
-        await cluster.start(ended)
+        await cluster.create()
         if not ended.is_set():
-            await cluster.fill(ended)
+            await cluster.start(ended)
         if not ended.is_set():
-            await cluster.announce()
+            cluster.announce()
             await cluster.watch(ended)
     finally:
         _say("Stopping the demo cluster and its running jobs.")
@@ -79,61 +77,52 @@ class _DemoCluster:
 
     def __init__(self, directory: Path, count: int) -> None:
         self._directory = directory
-        self._token = secrets.token_urlsafe(24)
-        http = [_port(HTTP_PORT + index) for index in range(count)]
-        raft = [_port(0) for _ in range(count)]
-        self._urls = [f"http://127.0.0.1:{port}" for port in http]
-        samples = [directory / f"n{index + 1}-host" for index in range(count)]
-        for index, root in enumerate(samples):
-            demo_hosts.write_samples(root, index, count)
-        self._arguments = [
-            [
-                "--name",
-                f"n{index + 1}",
-                "--data-dir",
-                str(directory / f"n{index + 1}"),
-                "--http",
-                f"127.0.0.1:{http[index]}",
-                "--raft",
-                f"127.0.0.1:{raft[index]}",
-                "--discovery-samples",
-                str(samples[index]),
-            ]
-            for index in range(count)
+        names = [f"n{number}" for number in range(1, count + 1)]
+        self._http = {name: f"127.0.0.1:{_port(HTTP_PORT + i)}" for i, name in enumerate(names)}
+        self._raft = {name: f"127.0.0.1:{_port(0)}" for name in names}
+        self._urls = {name: f"http://{address}" for name, address in self._http.items()}
+        self._token = self._link = ""
+        self._processes: dict[str, asyncio.subprocess.Process] = {}
+
+    async def create(self) -> None:
+        """Write the nodes' files: their data, the cluster secret and the sample crontabs."""
+        from croncord.daemon.demo import data_dirs  # noqa: PLC0415  # too slow for `croncord --help`
+
+        _say("Generating sample jobs and their history …")
+        members = [
+            data_dirs.Member(name, url, self._raft[name]) for name, url in self._urls.items()
         ]
-        self._common: list[str] = []
-        for name, content in (("secret", secrets.token_urlsafe(32)), ("token", self._token)):
-            path = directory / name
-            path.touch(mode=0o600)
-            path.write_text(content, encoding="ascii")
-        if count > 1:
-            self._common += ["--secret-file", str(directory / "secret")]
-            for index in range(count):
-                self._common += [
-                    "--peer",
-                    f"n{index + 1}=127.0.0.1:{raft[index]},{self._urls[index]}",
-                ]
-        self._common += ["--bootstrap-token-file", str(directory / "token")]
-        self._processes: list[asyncio.subprocess.Process] = []
+        now = to_milliseconds(SystemClock().now())
+        self._token, self._link = await data_dirs.create(self._directory, members, now)
+        write_private(self._directory / "secret", secrets.token_urlsafe(32).encode())
+        for index, name in enumerate(self._urls):
+            hosts.write_samples(self._directory / f"{name}-host", index, len(members))
+
+    def _arguments(self, name: str) -> list[str]:
+        return [
+            *("--name", name, "--data-dir", str(self._directory / name)),
+            *("--http", self._http[name], "--raft", self._raft[name]),
+            *("--secret-file", str(self._directory / "secret")),
+            *("--discovery-samples", str(self._directory / f"{name}-host")),
+            *(f"--peer={peer}={self._raft[peer]},{url}" for peer, url in self._urls.items()),
+        ]
 
     def _client(self) -> Transport:
-        urls = tuple(URL(url) for url in self._urls)
+        urls = tuple(URL(url) for url in self._urls.values())
         return Transport(Connection(urls=urls, token=self._token))
 
     async def start(self, ended: asyncio.Event) -> None:
-        _say(f"Starting {len(self._arguments)} nodes in {self._directory} …")
+        _say(f"Starting {len(self._urls)} nodes in {self._directory} …")
         environment = {k: v for k, v in os.environ.items() if not k.startswith("CRONCORD_")}
-        for arguments in self._arguments:
-            with (self._directory / f"{arguments[1]}.log").open("ab") as log:
-                self._processes.append(
-                    await asyncio.create_subprocess_exec(
-                        *(sys.executable, "-m", "croncord", "serve", *arguments, *self._common),
-                        stdout=log,
-                        stderr=log,
-                        env=environment,
-                        # Only this process gets Ctrl-C, so that it can stop the nodes cleanly.
-                        start_new_session=True,
-                    )
+        for name in self._urls:
+            with (self._directory / f"{name}.log").open("ab") as log:
+                self._processes[name] = await asyncio.create_subprocess_exec(
+                    *(sys.executable, "-m", "croncord", "serve", *self._arguments(name)),
+                    stdout=log,
+                    stderr=log,
+                    env=environment,
+                    # Only this process gets Ctrl-C, so that it can stop the nodes cleanly.
+                    start_new_session=True,
                 )
         client = self._client()
         try:
@@ -147,47 +136,27 @@ class _DemoCluster:
             ) from None
 
     async def _is_ready(self, client: Transport) -> bool:
-        dead = [process for process in self._processes if process.returncode is not None]
-        if dead:
+        if any(process.returncode is not None for process in self._processes.values()):
             raise NotReady("a demo node exited during startup", hint=self._log_tails())
         try:
             nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
-            level = (await client.call(GET_CLUSTER, ReadInput())).value.level
         except CronCordError:
             return False
-        return len(nodes) == len(self._processes) and level.agreed == level.newest
+        return all(node.last_seen and node.state == "up" for node in nodes)
 
     def _log_tails(self) -> str:
         logs = sorted(self._directory.glob("*.log"))
         return " | ".join(log.read_text(errors="replace").strip()[-300:] for log in logs)
 
-    async def fill(self, ended: asyncio.Event) -> None:
-        """Create the sample jobs and their history, unless the stop signal comes first."""
-        _say("Creating sample jobs and running their last week …")
-        local_token = admin_token(self._directory / "n1")
-        local = Connection(urls=(URL(self._urls[0]),), token=local_token)
-        client = self._client()
-        requester = Transport(local)
-        filling = asyncio.create_task(demo_data.fill(client, requester, self._directory))
-        stopping = asyncio.create_task(ended.wait())
-        await asyncio.wait((filling, stopping), return_when=asyncio.FIRST_COMPLETED)
-        stopping.cancel()
-        filling.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await filling
-
-    async def announce(self) -> None:
-        client = self._client()
-        link = await client.call(CREATE_SIGNIN_LINK, Input())
+    def announce(self) -> None:
+        first = self._urls["n1"]
         _say("")
-        _say(f"CronCord is running on {', '.join(self._urls)}")
-        _say(f"One-time sign-in link:  {link.value.url}")
-        _say(
-            f"To use the CLI:         export CRONCORD_URL={self._urls[0]} CRONCORD_TOKEN={self._token}"
-        )
+        _say(f"CronCord is running on {', '.join(self._urls.values())}")
+        _say(f"One-time sign-in link:  {first}/login?token={self._link}")
+        _say(f"To use the CLI:         export CRONCORD_URL={first} CRONCORD_TOKEN={self._token}")
         _say("")
-        _say("The jobs use sample data, and their history comes from backfills that just ran. Try:")
-        _say("  - Find out why the workflow daily-sales failed, fix it and retry the step.")
+        _say("The past runs and the users are generated sample data. New runs are real. Try:")
+        _say("  - Find out why the workflow daily-sales failed, fix it and rerun the step.")
         _say("  - Rerun the three crm jobs, which failed with the same error.")
         _say("  - Approve the waiting run of refund-order and download its artifact.")
         _say("  - Adopt a sample cron job under Jobs > Discover, or with `croncord discover`.")
@@ -198,9 +167,9 @@ class _DemoCluster:
         """Wait for the stop signal, and report any node that exits, for example after kill -9."""
         waits = {asyncio.create_task(ended.wait())}
         names = {}
-        for arguments, process in zip(self._arguments, self._processes, strict=True):
+        for name, process in self._processes.items():
             task = asyncio.create_task(process.wait())
-            names[task] = arguments[1]
+            names[task] = name
             waits.add(task)  # type: ignore[arg-type]  # results are not looked at
         while not ended.is_set() and len(waits) > 1:
             done, waits = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -214,18 +183,14 @@ class _DemoCluster:
 
     async def stop(self) -> None:
         """Kill the running scripts, then stop the nodes."""
-        with contextlib.suppress(CronCordError, TimeoutError):
+        if self._processes:
             # This fails without a quorum; the scripts are still killed below.
-            client = self._client()
-            async with asyncio.timeout(STOP_SECONDS / 2):
-                for name in reversed(demo_data.sample_jobs(self._directory)):
-                    await client.call(jobs.DELETE_JOB, jobs.JobDeletion(job=name, kill=True))
-                while (await client.call(LIST_RUNS, RunsQuery(state=("running",)))).value.items:
-                    await asyncio.sleep(0.2)
-        for process in self._processes:
+            with contextlib.suppress(CronCordError, TimeoutError):
+                await self._kill_runs()
+        for process in self._processes.values():
             with contextlib.suppress(ProcessLookupError):
                 process.terminate()
-        for process in self._processes:
+        for process in self._processes.values():
             try:
                 async with asyncio.timeout(STOP_SECONDS):
                     await process.wait()
@@ -234,6 +199,14 @@ class _DemoCluster:
                 await process.wait()
         for directory in self._directory.glob("*/runs"):
             await end_runs(directory, grace_seconds=0)
+
+    async def _kill_runs(self) -> None:
+        client = self._client()
+        async with asyncio.timeout(STOP_SECONDS / 2):
+            while runs := (await client.call(LIST_RUNS, RunsQuery(state=("running",)))).value.items:
+                for run in runs:
+                    await client.call(KILL_RUN, RunKill(run=run.id))
+                await asyncio.sleep(0.2)
 
 
 def _port(wanted: int) -> int:

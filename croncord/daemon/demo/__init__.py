@@ -1,0 +1,1 @@
+"""`croncord demo`: a temporary local cluster with sample jobs and a generated history."""
