@@ -438,7 +438,8 @@ def _streak(notification: Notification) -> str:
 
 
 def _because(notification: Notification) -> str:
-    return f" ({reason_words(notification.reason)})" if notification.reason else ""
+    cause = lost_cause(notification) or reason_words(notification.reason)
+    return f" ({cause})" if cause else ""
 
 
 def _lost(job: str, notification: Notification, zone: tzinfo) -> str:

@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from croncord.domain.reasons import lost_cause
 from croncord.domain.runs.explanation import explain_reason
 from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.runs.record import Run
@@ -67,7 +68,7 @@ def _summary(state: ClusterState, group: GroupOutcome) -> str:
         return f"held: {explain_reason(run.reason, job.spec)}"
     if run.is_open or run.group or run.reason is None:
         return group.text
-    return f"{group.text}: {explain_reason(run.reason, job.spec)}"
+    return f"{group.text}: {lost_cause(run) or explain_reason(run.reason, job.spec)}"
 
 
 def _step(step: StepOutcome) -> StepState:

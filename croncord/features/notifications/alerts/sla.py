@@ -15,7 +15,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.model import AlertState, Unmet
 from croncord.domain.notifications.routing import needs_deadline_alert
 from croncord.domain.notifications.sla_deadline import deadline
-from croncord.domain.reasons import reason_words
+from croncord.domain.reasons import reason_words, stopped_responding
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
@@ -213,6 +213,8 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
         what = "was skipped because an earlier step failed"
     elif cause.reason == Reason.WARNING:
         what = "found nothing to do after it had failed"
+    elif cause.state == "lost" and cause.reason == Reason.NODE_DOWN:
+        what = f"was lost: {stopped_responding(cause.scope)}"
     else:
         because = f" ({reason_words(cause.reason)})" if cause.reason else ""
         what = _ENDED.get(cause.state, f"was {cause.state}{because}")

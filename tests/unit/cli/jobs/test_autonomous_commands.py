@@ -392,6 +392,9 @@ def test_a_run_that_was_lost_while_running_may_still_be_reported(croncord, node,
     ):
         node.do(node.backend.do(command))
     assert "stopped responding" in _cause(JobMask([]), state.lost[run_id]).message
+    assert croncord("run", "show", run_id)[1].startswith("dump lost: n2 stopped responding.\n")
+    assert "n2 stopped responding" in croncord("run", "list")[1]
+    assert "lost: n2 stopped responding" in " ".join(croncord("failure", "list")[1].split())
     assert "may still report" in croncord("failure", "rerun", "--all")[1]
     for reference in (["dump"], ["dump", "--all"], [run_id]):
         assert "only after a reconnect" in croncord("run", "kill", *reference)[2]
