@@ -63,3 +63,14 @@ async def test_the_end_fields_of_a_mute_appear_when_they_are_chosen(desk_window)
     await duration.fill("3 days")
     await page.get_by_role("button", name="Mute", exact=True).click()
     await expect(page.get_by_text("Muted crm-sync until")).to_be_visible()
+
+
+async def test_the_link_that_covers_a_row_covers_only_that_row(desk_tab):
+    await desk_tab.go("/runs")
+    assert await desk_tab.run(
+        """[...document.querySelectorAll('.runs tbody tr')].slice(0, 3).every((row) => {
+          const cell = row.querySelector('td.clip').getBoundingClientRect();
+          const hit = document.elementFromPoint(cell.x + 20, cell.y + 20);
+          return hit === row.querySelector('.mark a');
+        })"""
+    )
