@@ -76,6 +76,11 @@ def test_the_audit_log_is_intact_and_no_check_fails(demo):
     assert not re.search(r"(?m)^fail", checks)
 
 
+def test_alerts_go_to_a_channel_that_works(demo):
+    assert "Notified on-call" in demo.cli("problem", "list").stdout
+    assert demo.cli("notification", "test", "on-call").returncode == 0
+
+
 def test_past_runs_have_logs_and_artifacts(demo):
     (oldest, *_) = reversed(demo.runs("job=refund-order&state=succeeded"))
     receipt = "Refunded order 9714 (late)\n"

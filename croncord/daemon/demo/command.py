@@ -103,6 +103,7 @@ class _DemoCluster:
             *("--name", name, "--data-dir", str(self._directory / name)),
             *("--http", self._http[name], "--raft", self._raft[name]),
             *("--secret-file", str(self._directory / "secret")),
+            *("--notify-command", "discard=/bin/true"),
             *("--discovery-samples", str(self._directory / f"{name}-host")),
             *(f"--peer={peer}={self._raft[peer]},{url}" for peer, url in self._urls.items()),
         ]

@@ -16,6 +16,7 @@ from croncord.domain.calendars import read_calendar
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.record import run_id
 from croncord.protocol.log_frames import STDOUT, Frame
@@ -24,6 +25,7 @@ from croncord.state.auth.users import PutUser
 from croncord.state.calendars import PutCalendar
 from croncord.state.heartbeats import AttachPingLog, PingEvent, RecordPing
 from croncord.state.jobs import PauseJob, PutJob
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.webhooks import PutJobAddress
@@ -97,6 +99,7 @@ class History:
 
     def play(self) -> None:
         self._add_people()
+        self._add_channel()
         self._add_jobs()
         self._plan_outages()
         self._plan_typo()
@@ -111,6 +114,21 @@ class History:
         ben = replace(ada, name="ben", role="operator")
         self._cluster.do(PutUser(at=now, by="link:setup", user=ada, expect_new=True))
         self._cluster.do(PutUser(at=now, by=_ADA, user=ben, expect_new=True))
+
+    def _add_channel(self) -> None:
+        """Send all alerts to a command that discards them, so that nothing leaves this host."""
+        now = self._cluster.now
+        channel = Channel(
+            name="on-call",
+            kind="command",
+            command="discard",
+            shown="discard",
+            updated_at=now,
+            updated_by=_ADA,
+        )
+        settings = NotifySettings(channels=(channel.name,), updated_at=now, updated_by=_ADA)
+        self._cluster.do(PutChannel(at=now, by=_ADA, channel=channel))
+        self._cluster.do(SetNotifySettings(at=now, by=_ADA, settings=settings))
 
     def _add_jobs(self) -> None:
         cluster = self._cluster

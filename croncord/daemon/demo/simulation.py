@@ -25,6 +25,7 @@ from croncord.state.apply import apply
 from croncord.state.audit import audit_entries, chained
 from croncord.state.command import Command
 from croncord.state.heartbeats import RecordMissedPings
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState, R_co
@@ -80,6 +81,7 @@ class Simulation:
         while True:
             while self._events and self._events[0][0] <= self.now:
                 heapq.heappop(self._events)[2]()
+            self._deliver_alerts()
             if self.now >= end:
                 return
             wake_at = self._schedule()
@@ -94,6 +96,12 @@ class Simulation:
             self.do(command)
         if pings := MissedPings().unrecorded(state, now):
             self.do(RecordMissedPings(at=now, by=by, term=self.term, pings=pings))
+
+    def _deliver_alerts(self) -> None:
+        now, by = self.now, f"node:{self.leader}"
+        queued = self.state.deliveries
+        if results := tuple(DeliveryResult(delivery_id=it, at=now, reached=True) for it in queued):
+            self.do(RecordDeliveries(at=now, by=by, term=self.term, results=results))
 
     def _schedule(self) -> datetime:
         """Apply the leader's decisions, and return the time of its next ones."""
