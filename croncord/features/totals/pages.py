@@ -1,10 +1,11 @@
-"""The calendar on a job's page, its table, and the page of one day."""
+"""The tab "Year" of a job's page, as a calendar or a table, and the page of one day."""
 
 from datetime import date, datetime
 from itertools import groupby
 from typing import Final, NamedTuple
 
 from aiohttp import web
+from markupsafe import Markup
 
 from croncord.domain.runs.status import FAILURE_STATES
 from croncord.errors import NotFound
@@ -15,10 +16,10 @@ from croncord.operations.runs import RunsQuery
 from croncord.schedule import zone_info
 from croncord.text.timestamps import iso_utc
 from croncord.web import auth
-from croncord.web.pages.frame import Frame, Part
+from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.detail import JOB_HISTORY
 from croncord.web.pages.kept import Inputs
-from croncord.web.query import job_path
+from croncord.web.query import address, job_path
 
 _RUNS_SHOWN: Final = 50
 _LEGEND: Final = (
@@ -50,8 +51,7 @@ class TotalsPages:
 
     async def table(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.get(auth.caller(request), request.match_info["job"])
-        context = {"job": job, "totals": await _totals(self._frame, request, job), "kind": kind_of}
-        return await self._frame.page(request, "job_days.html", context)
+        return see_other(address(job_path(job.name, job.id), {}, tab="year", view="table"))
 
     async def day(self, request: web.Request) -> web.Response:
         services, caller = self._frame.services, auth.caller(request)
@@ -96,7 +96,14 @@ async def _totals(
     return await frame.services.get(TotalsService).get(auth.caller(request), query)
 
 
-async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
+async def _year(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
+    if request.query.get("view") == "table":
+        totals = await _totals(frame, request, job)
+        return "year_table.html", {"job": job, "totals": totals, "kind": kind_of}
+    return "year_card.html", {"card": await _calendar(frame, request, job)}
+
+
+async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Markup:
     history, page = frame.services.run_history, job_path(job.name, job.id)
     today = frame.services.clock.now().astimezone(zone_info(job.timezone)).date()
 
@@ -115,9 +122,8 @@ async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
 
     counted = (history.totals.failure_revision, history.totals.complete_since())
     stamp = (page, job.timezone, today, history.revision(job.id), counted)
-    card = await frame.kept(request).by_stamp("year_calendar.html", job.id, stamp, inputs)
-    return "year_card.html", {"card": card}
+    return await frame.kept(request).by_stamp("year_calendar.html", job.id, stamp, inputs)
 
 
 PAGES = (TotalsPages,)
-SLOTS = {JOB_HISTORY: _calendar}
+SLOTS = {JOB_HISTORY: _year}

@@ -256,13 +256,10 @@ async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> 
     }
 
 
-async def job_link(frame: Frame, request: web.Request, job: JobAnswer) -> Part | None:
-    """Offer to start a workflow from a job that is in none."""
+async def job_link(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
     caller, state = auth.caller(request), frame.services.replica.state
     is_step = any(neighbors(state, caller, find_job(state, caller, job.id)))
-    if is_step or not caller.may_some_job("edit"):
-        return None
-    return "workflow_link.html", {"at": workflow_path(job.name, job.id)}
+    return "workflow_link.html", {"at": workflow_path(job.name, job.id), "is_step": is_step}
 
 
 PAGES = (WorkflowListPage, WorkflowPage)

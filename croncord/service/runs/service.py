@@ -189,17 +189,7 @@ class RunService:
         """Return a run, with the nodes that report having its logs."""
         state = await self._state_client.read(stale=stale)
         run = self._find(state, caller, run_id)
-        waits = ""
-        if run.state is RunState.PENDING:
-            step = waits_for(
-                state,
-                run,
-                self._state_client.now(),
-                self._state_client.leader(),
-                self._node_reports(),
-                caller=caller,
-            )
-            waits = redact_text(state, self._run_history, caller, step.text)
+        waits = self._obstacle(state, caller, run)
         holders = self._copies.holders(run.id, run.replicas)
         held, earlier = await asyncio.gather(
             self._copies.statuses(LogKey(run.id, run.attempt), holders),
@@ -225,6 +215,24 @@ class RunService:
             node_warning=run_warning(state, run),
             wait=wait_view(run, state, self._node_reports(), caller),
         )
+
+    def local_view(self, state: ClusterState, caller: Caller, run: Run) -> RunView:
+        """Return the view of a redacted run without asking other nodes about its logs."""
+        if not run.is_open:
+            return self.list_item(state, run)
+        return run_view(
+            with_business_date(state, _with_progress(run, self._progress())),
+            waits_for=self._obstacle(state, caller, run),
+            node_warning=run_warning(state, run),
+        )
+
+    def _obstacle(self, state: ClusterState, caller: Caller, run: Run) -> str:
+        if run.state is not RunState.PENDING:
+            return ""
+        client = self._state_client
+        reports = self._node_reports()
+        step = waits_for(state, run, client.now(), client.leader(), reports, caller=caller)
+        return redact_text(state, self._run_history, caller, step.text)
 
     async def log(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False

@@ -1,4 +1,4 @@
-"""The run page: cause of a failure, result, live logs and actions."""
+"""The run page: a status card, live logs, details and actions."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -8,12 +8,10 @@ from aiohttp import web
 from croncord.clock.pacing import checkpoint
 from croncord.domain.fields import read_fields
 from croncord.domain.runs.lifecycle import OPEN_STATES
-from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.problems import OpenProblem, ProblemsQuery
 from croncord.operations.runs import (
-    AttemptView,
     FilesView,
     KillBody,
     RefuseBody,
@@ -42,15 +40,10 @@ from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
 from croncord.web.pages.runs.same_error import same_error
 from croncord.web.pages.runs.timeline import kill_steps, steps
+from croncord.web.pages.status.entries import time_left
+from croncord.web.pages.status.of_run import rerun_of, run_entries
 from croncord.web.pages.submission import once_per_submission
 from croncord.web.query import address, job_path
-
-
-class Failure(NamedTuple):
-    """The failed attempt that the page starts with."""
-
-    attempt: int
-    result: RunView | AttemptView
 
 
 class Artifacts(NamedTuple):
@@ -102,11 +95,13 @@ class RunPage:
         await checkpoint()
         state = services.replica.state
         record = services.runs.row(state, caller, run.id)
+        problems = await self._problems(request, run) if job else ()
         context = {
             "run": run,
-            "failure": _failure(run, attempt),
+            "entries": run_entries(run, attempt, problems),
+            "rerun": rerun_of(run, job, group_action, is_step=has_flow),
+            "time_left": time_left,
             "same_error": await same_error(services, caller, record),
-            "problems": await self._problems(request, run) if job else (),
             "related": await services.get(RunContextService).get(
                 caller, RunRead(run=run.id, stale="allow")
             ),
@@ -123,7 +118,7 @@ class RunPage:
             "may_release": services.get(ApprovalService).may_release(caller, run.id),
             "may_approve": services.get(ApprovalService).may_approve(caller, run.id),
             "is_live": output.is_open,
-            "may_live": (is_open and not record.is_unreported)
+            "is_killable": (is_open and not record.is_unreported)
             or (run.state, run.reason) == ("lost", "node_down"),
             "attempt": attempt,
             "steps": list(steps(run)),
@@ -191,7 +186,6 @@ class RunPage:
             return Artifacts(ended.files, None, error.message)
 
     async def _problems(self, request: web.Request, run: RunView) -> Sequence[OpenProblem]:
-        """Return those of the whole job: it has often failed again since the run of an alert."""
         if run.trigger == "trial":
             return ()
         query = ProblemsQuery(job=run.job_id, stale="allow")
@@ -199,8 +193,7 @@ class RunPage:
             found = await self._frame.services.get(ProblemService).list(auth.caller(request), query)
         except NotFound:
             return ()  # the job has just been deleted
-        has_failed = run.state not in (*OPEN_STATES, "succeeded")
-        return [it for it in found.items if has_failed or it.kind != "failure"]
+        return found.items
 
     async def _job(self, request: web.Request, run: RunView) -> JobAnswer | None:
         """Return the run's job, or None if it was deleted."""
@@ -208,12 +201,3 @@ class RunPage:
             return await self._frame.services.jobs.get(auth.caller(request), run.job_id, stale=True)
         except NotFound:
             return None
-
-
-def _failure(run: RunView, shown: int) -> Failure | None:
-    """Return the shown attempt if it failed, or the one before it while a retry is active."""
-    if shown == run.attempt and run.state not in OPEN_STATES:
-        has_failed = run.state in BROKEN_STATES or (run.state == "killed" and run.started_at)
-        return Failure(shown, run) if has_failed else None
-    earlier = (it for it in reversed(run.attempts) if it.number <= shown)
-    return next((Failure(it.number, it) for it in earlier), None)

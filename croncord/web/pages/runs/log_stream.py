@@ -1,4 +1,4 @@
-"""Live logs for the run page, streamed as HTML lines."""
+"""Live logs: a stream of HTML lines for the run page, and the last lines for the job page."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -16,21 +16,32 @@ from croncord.web import auth
 from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
+from croncord.web.pages.runs.log_window import read_last_lines
 from croncord.web.stream import Event, send_events
 
 EVENT_LINES: Final = 500
 BURST_SECONDS: Final = 0.1
 BURST_CHUNKS: Final = 64
+_TAIL_LINES: Final = 2
 
 
 class OutputStream:
-    """Handler for `GET /runs/{run}/output`, which sends server-sent events."""
+    """Handlers for the parts of a log that scripts fetch."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get("/runs/{run}/output", self.stream)]
+        return [
+            web.get("/runs/{run}/output", self.stream),
+            web.get("/runs/{run}/tail", self.tail),
+        ]
+
+    async def tail(self, request: web.Request) -> web.Response:
+        """Send the lines for a job's status card. The page itself must not wait for another node."""
+        caller, run_id = auth.caller(request), request.match_info["run"]
+        output = await Output.find(self._frame.services, caller, run_id, stale=True)
+        return web.Response(text=await read_last_lines(output, _TAIL_LINES) or "No logs yet.")
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
         """Stream lines until the attempt ends. A reconnecting browser resumes where it was.

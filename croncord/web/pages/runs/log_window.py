@@ -3,9 +3,11 @@
 import asyncio
 from collections import Counter, deque
 from contextlib import aclosing
+from itertools import islice
 from typing import Final, NamedTuple
 
 from croncord.errors import NotFound, StoreError, Unreachable
+from croncord.text.error_line import last_line
 from croncord.web.log_reader import Output
 from croncord.web.pages.runs.error_lines import error_line_number
 from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
@@ -120,6 +122,14 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
         trouble=trouble,
         find=find,
     )
+
+
+async def read_last_lines(output: Output, count: int) -> str:
+    """Return the last lines as plain text, without commands such as `::progress`."""
+    reader, lines, _, trouble = await _read_lines(output, WindowQuery(), is_brief=True)
+    texts = (last_line(it.text) for it in reversed([*lines, *reader.unfinished()]))
+    newest = [*islice(filter(None, texts), count)]
+    return "\n".join(reversed(newest)) or trouble
 
 
 async def _read_lines(output: Output, wanted: WindowQuery, *, is_brief: bool) -> _Reading:

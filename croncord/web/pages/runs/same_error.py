@@ -1,25 +1,19 @@
 """The other jobs that have an open failure with the same cause as a run."""
 
-from itertools import islice
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.runs.failure_cause import cause_of
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
-from croncord.operations.failures import FailureGroup, FailuresQuery
 from croncord.service import Caller, Services
-from croncord.service.runs.failures import CurrentFailure
-
-_NAMED: Final = 5
+from croncord.web.query import address
 
 
 class SameError(NamedTuple):
-    named: list[CurrentFailure]
-    """One failure of each of the first few jobs."""
     jobs: int
-    group: FailureGroup
-    """The unacknowledged failures with this cause, or else the acknowledged ones."""
+    path: str
+    """The page that lists and reruns the failures with this cause."""
 
 
 async def same_error(services: Services, caller: Caller, run: Run) -> SameError | None:
@@ -28,9 +22,8 @@ async def same_error(services: Services, caller: Caller, run: Run) -> SameError 
     cause = cause_of(run).id
     failures = await services.failures.current(caller, (), stale=True)
     same = [it async for it in paced(failures) if it.cause.id == cause]
-    others = {it.job.id: it for it in same if it.job.id != run.job_id}
+    others = {it.job.id for it in same} - {run.job_id}
     if not others:
         return None
-    query = FailuresQuery(acknowledged=all(it.entry.acknowledgment for it in same))
-    (group,) = (await services.failures.grouped(caller, same, query)).items
-    return SameError([*islice(others.values(), _NAMED)], len(others), group)
+    acknowledged = "true" if all(it.entry.acknowledgment for it in same) else None
+    return SameError(len(others), address("/failures", {}, group=cause, acknowledged=acknowledged))

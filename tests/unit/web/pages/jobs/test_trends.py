@@ -10,7 +10,7 @@ from croncord.domain.runs.record import LogInfo, Messages
 from croncord.logs.retention import Retention
 from croncord.service.runs import trends as service
 from croncord.web.bar_chart import Bar, plot
-from croncord.web.pages.jobs.trends import trends
+from croncord.web.pages.jobs.tabs.trends import trends
 from tests.support.backend.many_jobs import row
 from tests.support.web.page_client import check_html
 
