@@ -10,6 +10,7 @@ from croncord.features.notifications import operations as ops
 from croncord.features.notifications.channels.body_template import NAMES
 from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.service import NotificationService
+from croncord.features.notifications.smtp_form import smtp_from, smtp_values
 from croncord.operations import ReadInput
 from croncord.service import Caller
 from croncord.text.parsing import parse_list, quoted
@@ -56,6 +57,10 @@ class ChannelPage:
                 to = ", ".join(quoted(it, ",") for it in stored.to)
                 typed.update(chat=stored.chat, to=to, command=stored.command, body=stored.body)
                 typed["style"] = stored.style if stored.kind == kind else ""
+        server = (await self._notifications.settings(caller)).smtp
+        # After a failed test, the user can still correct the server that this form has just saved.
+        has_server_input = "smtp.host" in form.post
+        is_unsaved = has_server_input and form.section != "test"
         context = {
             "form": form,
             "typed": typed,
@@ -65,7 +70,9 @@ class ChannelPage:
             "has_style": kind not in INCIDENT_TOOLS,
             "channel_kinds": KINDS,
             "body_names": tuple(NAMES),
-            "has_smtp": bool((await self._notifications.settings(caller)).smtp.host),
+            "asks_for_server": kind == "email" and (has_server_input or not server.host),
+            "smtp": smtp_values(server, form.post if is_unsaved else None),
+            "smtp_seen": digest_of(server),
         }
         return await self._frame.page(request, "channel.html", context, status=form.status)
 
@@ -81,9 +88,7 @@ class ChannelPage:
             return await self.show(request, RejectedForm(section, taken, post))
         try:
             require_unchanged(post, _digest(stored), "this channel")
-            await self._notifications.put_channel(
-                caller, ops.ChannelDefinition(channel=name, body=_fields(post))
-            )
+            await self._put(caller, ops.ChannelDefinition(channel=name, body=_fields(post)), post)
         except (Invalid, Conflict) as error:
             return await self.show(request, RejectedForm(section, error, post))
         saved = f"Channel {name} saved."
@@ -96,7 +101,19 @@ class ChannelPage:
                 f"the channel was saved, but CronCord {error.message}",
                 hint="Check the fields below, then test again.",
             )
-            return await self.show(request, RejectedForm("edit", failure, post))
+            return await self.show(request, RejectedForm("test", failure, post))
+
+    async def _put(self, caller: Caller, channel: ops.ChannelDefinition, post: Form) -> None:
+        if "smtp.host" not in post:
+            await self._notifications.put_channel(caller, channel)
+            return
+        server = (await self._notifications.settings(caller)).smtp
+        if post.get("smtp.seen", digest_of(server)) != digest_of(server):
+            raise Conflict(
+                f"someone set the mail server to {server.host or 'none'} after you opened this form",
+                hint="Save again to replace it with yours.",
+            )
+        await self._notifications.put_channel_with_server(caller, channel, smtp_from(post))
 
     async def _channel(self, caller: Caller, name: str) -> ops.ChannelView | None:
         channels = await self._notifications.list_channels(caller, ReadInput())

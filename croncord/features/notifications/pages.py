@@ -6,7 +6,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from croncord.domain.fields import write_fields
-from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
+from croncord.domain.notifications.model import JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.channel_page import ChannelPage, send_test
@@ -14,6 +14,7 @@ from croncord.features.notifications.channels.kinds import KINDS
 from croncord.features.notifications.route_page import RoutePage, rule_id
 from croncord.features.notifications.route_syntax import parse_routes
 from croncord.features.notifications.service import NotificationService
+from croncord.features.notifications.smtp_form import smtp_from, smtp_values
 from croncord.operations import ReadInput
 from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
@@ -36,13 +37,6 @@ from croncord.web.pages.settings_nav import SettingsLink
 
 SHOWN: Final = 50
 HERE: Final = "/settings/notifications"
-_SECURITY: Final = (
-    ("starttls", "STARTTLS"),
-    ("tls", "Implicit TLS"),
-    ("none", "None (unencrypted)"),
-)
-_SMTP_TYPED: Final = ("host", "port", "security", "sender", "username")
-_OAUTH_TYPED: Final = ("token_url", "client_id", "scope")
 
 
 class NotificationPages:
@@ -65,8 +59,9 @@ class NotificationPages:
         caller = auth.caller(request)
         settings = await self._notifications.settings(caller) if caller.may("admin") else None
         typed = write_fields(settings) if settings else None
-        if typed and form.section == "settings":
-            typed = _as_typed(typed, form.post)
+        rejected = form.post if form.section == "settings" else None
+        if typed and rejected is not None:
+            typed = _as_typed(typed, rejected)
         routes = settings.routes if settings else []
         job = request.query.get("job", "")
         query = ops.NotificationQuery(job=job, limit=SHOWN)
@@ -86,12 +81,10 @@ class NotificationPages:
             "known_tags": await KnownTags.load(self._frame.services, caller) if routes else None,
             "settings": typed,
             "seen": _digest(settings) if settings else "",
-            "smtp_port": _custom_port(typed["smtp"]) if typed else "",
-            "has_client_secret": bool(settings and settings.smtp.oauth),
+            "smtp": smtp_values(settings.smtp, rejected) if settings else None,
             "form": form,
             "kinds": JOB_KINDS,
             "weekdays": WEEKDAYS,
-            "securities": _SECURITY,
         }
         return await self._frame.page(request, "notifications.html", context, status=form.status)
 
@@ -116,15 +109,8 @@ def _digest(settings: ops.NotifySettingsView) -> str:
     return digest_of((events, settings.url, settings.smtp, settings.heartbeat))
 
 
-def _custom_port(smtp: dict[str, Any]) -> object:
-    """Leave the field empty for a default port, so that it follows the chosen encryption."""
-    return "" if smtp["port"] == DEFAULT_SMTP_PORTS.get(smtp["security"]) else smtp["port"]
-
-
 def _as_typed(settings: dict[str, Any], post: Form) -> dict[str, Any]:
     """Return the settings with the input of a rejected form, except for secrets."""
-    smtp = {name: text_of(post, f"smtp.{name}") for name in _SMTP_TYPED}
-    oauth = {name: text_of(post, f"smtp.oauth.{name}") for name in _OAUTH_TYPED}
     return {
         **settings,
         "on": post.getall("on", []),
@@ -135,7 +121,6 @@ def _as_typed(settings: dict[str, Any], post: Form) -> dict[str, Any]:
         },
         "no_quorum": bool(post.get("no_quorum")),
         "url": text_of(post, "url"),
-        "smtp": {**settings["smtp"], **smtp, "oauth": oauth},
         "heartbeat": {
             **settings["heartbeat"],
             "every_seconds": text_of(post, "heartbeat.every_seconds"),
@@ -143,34 +128,9 @@ def _as_typed(settings: dict[str, Any], post: Form) -> dict[str, Any]:
     }
 
 
-def _smtp_from(post: Form) -> dict[str, Any]:
-    """Return the SMTP fields of the settings form. Raises Invalid."""
-    security = text_of(post, "smtp.security") or "starttls"
-    port = text_of(post, "smtp.port") or str(DEFAULT_SMTP_PORTS.get(security, 587))
-    if not (port.isascii() and port.isdecimal()) or len(port) > 5:
-        raise Invalid([FieldError("smtp.port", f"{port[:16]!r} is not a valid port")])
-    smtp: dict[str, Any] = {
-        "host": text_of(post, "smtp.host"),
-        "port": int(port),
-        "security": security,
-        "sender": text_of(post, "smtp.sender"),
-        "username": text_of(post, "smtp.username"),
-    }
-    if password := str(post.get("password", "")):
-        smtp["password"] = password
-    oauth = {name: text_of(post, f"smtp.oauth.{name}") for name in ("token_url", "client_id")}
-    if any(oauth.values()):
-        optional = {
-            "scope": text_of(post, "smtp.oauth.scope"),
-            "client_secret": text_of(post, "client_secret"),
-        }
-        smtp["oauth"] = oauth | {name: value for name, value in optional.items() if value}
-    return smtp
-
-
 def _settings_from(post: Form) -> dict[str, Any]:
     """Convert the settings form to API fields. Raises Invalid."""
-    smtp = _smtp_from(post)
+    smtp = smtp_from(post)
     try:
         every_seconds = parse_seconds(text_of(post, "heartbeat.every_seconds") or "60")
     except ValueError as error:

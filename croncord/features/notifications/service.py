@@ -179,6 +179,21 @@ class NotificationService:
             await self._state_client.propose(lambda at: self._adding_default(caller, name, at))
         return (await self._views(caller, channel))[0]
 
+    async def put_channel_with_server(
+        self, caller: Caller, request: ops.ChannelDefinition, server: Json
+    ) -> None:
+        """Save an email channel and the SMTP settings. If either is invalid, save neither."""
+        caller.require("admin")
+        smtp = read_fields(NotifySettingsBody, {"smtp": server}).smtp
+        old = (await self._state_client.read()).notify_rule.smtp
+        if not smtp.host:
+            raise Invalid([FieldError("smtp.host", "is required to send email")])
+        if errors := [*smtp_errors(smtp, old)] or [*self._smtp_host_errors(smtp)]:
+            raise Invalid(errors)
+        new = updated_smtp(smtp, old, self._seal)
+        await self.put_channel(caller, request)
+        await self._state_client.propose(lambda at: self._changing(caller, at, smtp=new))
+
     def _adding_default(self, caller: Caller, name: str, at: datetime) -> SetNotifySettings:
         channels = dict.fromkeys((*self._state_client.state.notify_rule.channels, name))
         return self._changing(caller, at, channels=tuple(channels))
@@ -239,10 +254,7 @@ class NotificationService:
         errors = [*smtp_errors(body.smtp, old.smtp), *_url_errors(body), *_route_errors(body)]
         errors += _report_errors(body.report)
         if not errors:
-            errors += self._host_errors("smtp.host", body.smtp.host)
-            if (oauth := body.smtp.oauth) is not None:
-                host = urlsplit(oauth.token_url).hostname
-                errors += self._host_errors("smtp.oauth.token_url", host)
+            errors += self._smtp_host_errors(body.smtp)
             errors += self._host_errors(
                 "heartbeat.url", urlsplit(body.heartbeat.url or "").hostname
             )
@@ -285,6 +297,12 @@ class NotificationService:
         await self._state_client.propose(
             lambda at: self._changing(caller, at, routes=tuple(routes))
         )
+
+    def _smtp_host_errors(self, smtp: ops.SmtpBody) -> Iterator[FieldError]:
+        yield from self._host_errors("smtp.host", smtp.host)
+        if smtp.oauth is not None:
+            host = urlsplit(smtp.oauth.token_url).hostname
+            yield from self._host_errors("smtp.oauth.token_url", host)
 
     def _host_errors(self, field: str, host: str | None) -> Iterator[FieldError]:
         if host and (message := self._policy.host_error(host)):

@@ -52,7 +52,7 @@ async def test_a_channel_is_set_tested_and_deleted(page_client):
     state = page_client.backend.replica.state
     page = await page_client.text(HERE)
     check_html(page)
-    assert "Add a channel to receive notifications." in page
+    assert "Add a channel and use it for all jobs." in page
     page = await refused(await page_client.post(f"{HERE}/channels", CHANNEL | {"to": "a b"}))
     assert 'value="chat"' in page
     assert "very-secret" not in page
@@ -261,6 +261,57 @@ async def test_adding_never_replaces_a_channel_and_editing_keeps_its_url(page_cl
     assert "very-secret" not in page
     await done(page_client, await page_client.post(f"{HERE}/channels", CHANNEL | {"value": ""}))
     assert channels["chat"].sealed == sealed
+
+
+EMAIL = {"name": "mail", "kind": "email", "to": "ops@example.com", "is_new": "true"}
+SERVER = {
+    "smtp.host": "mail.example.com",
+    "smtp.sender": "cron@example.com",
+    "smtp.username": "cron",
+    "password": "open-sesame",
+}
+
+
+async def test_the_first_email_channel_saves_the_mail_server_and_later_ones_name_it(page_client):
+    state, form = page_client.backend.replica.state, f"{HERE}/channels?kind=email"
+    await page_client.post(HERE, on="late", url="https://cron.example")
+    assert 'name="smtp.host"' in await page_client.text(form)
+    answer = await page_client.post(f"{HERE}/channels", EMAIL | SERVER, make_default="true")
+    await done(page_client, answer)
+    rule = state.notify_rule
+    assert (rule.smtp.host, rule.smtp.port, bool(rule.smtp.sealed)) == (
+        "mail.example.com",
+        587,
+        True,
+    )
+    assert (rule.channels, rule.on, rule.url) == (("mail",), ("late",), "https://cron.example")
+    page = await page_client.text(form)
+    assert 'name="smtp.host"' not in page
+    assert "Email is sent through mail.example.com." in page
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"to": "nobody"}, {"smtp.sender": "nobody"}, {"smtp.host": ""}, {"smtp.port": "x"}]
+)
+async def test_an_error_saves_neither_channel_nor_mail_server_and_keeps_the_input(
+    page_client, wrong
+):
+    state, form = page_client.backend.replica.state, EMAIL | SERVER | wrong
+    page = await refused(await page_client.post(f"{HERE}/channels", form))
+    assert (dict(state.channels), state.notify_rule.smtp.host) == ({}, "")
+    for name in form.keys() - {"password"}:
+        assert f'name="{name}" value="{form[name]}"' in page, name
+    assert "open-sesame" not in page
+    assert 'placeholder="Enter it again"' in page
+
+
+async def test_a_channel_form_does_not_replace_a_mail_server_that_it_did_not_show(page_client):
+    page = await page_client.text(f"{HERE}/channels?kind=email")
+    seen = {"smtp.seen": re.search(r'name="smtp.seen" value="(\w+)"', page)[1]}
+    await page_client.post(HERE, SERVER | {"smtp.host": "theirs.example.com"})
+    answer = await page_client.post(f"{HERE}/channels", EMAIL | SERVER | seen)
+    assert "theirs.example.com" in await refused(answer, 409)
+    assert page_client.backend.replica.state.notify_rule.smtp.host == "theirs.example.com"
 
 
 async def test_routing_rules_are_changed_one_at_a_time(page_client):
