@@ -1,4 +1,4 @@
-"""The container section of the job form."""
+"""The container settings of the job form."""
 
 import pytest
 from msgspec.structs import replace
@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Container
 from croncord.state.cluster.nodes import PutNode
 from tests.support.web.browser_window import expect
+from tests.support.web.job_form import add_setting
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -16,8 +17,8 @@ async def test_an_image_alone_is_saved_and_shown(desk_window, backend):
     await backend.do(PutNode(at=backend.clock.now(), node=node))
     await desk_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("boxed")
-    await page.locator("details:has(#section-container) > summary").click()
-    await page.locator("#section-container > summary").click()
+    for title in ("Container image", "Container network", "Shared memory"):
+        await add_setting(page, title)
     await page.get_by_label("Image", exact=True).fill("report:1")
     await expect(page.locator("[data-script-facts]")).to_contain_text("the image runs its own")
     typed = {"Arguments": "-v 'a b'", "Named network": "shop", "Shared memory": "1G"}

@@ -7,6 +7,7 @@ from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.web.browser_window import expect
+from tests.support.web.job_form import add_setting
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 NO_SCRIPTS = {"java_script_enabled": False}
@@ -25,7 +26,7 @@ async def test_a_change_is_reviewed_taken_back_and_saved_with_nothing_typed_agai
     await backend.job(name, schedule="0 3 * * *", script="echo one\n")
     await desk_window.go(f"/jobs/{name}/edit")
     await page.get_by_label("Script", exact=True).fill("echo two\n")
-    await page.locator("#section-what > summary").click()
+    await add_setting(page, "Owner")
     await page.get_by_label("Owner").fill("ops")
     await button(page, "Review changes").click()
     await expect(page.get_by_role("heading", level=1)).to_contain_text("Review changes")

@@ -8,11 +8,14 @@ from types import SimpleNamespace
 import pytest
 
 from croncord.domain.jobs.validation import read_job
+from croncord.features.notifications.operations import ChannelDefinition
+from croncord.features.notifications.service import NotificationService
 from croncord.web.pages.jobs.form import NEW_SCRIPT
 from croncord.web.pages.preferences import CommonRoutes
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.waiting import eventually
 from tests.support.web.browser_window import expect
+from tests.support.web.job_form import add_setting
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -21,11 +24,10 @@ def button(page, name):
     return page.get_by_role("button", name=name, exact=True)
 
 
-async def unfold(tab, selector):
-    """Open a group or section of the job form, unless it is open."""
-    if not await tab.run("document.querySelector(arguments[0]).open", selector):
-        summary = "document.querySelector(`${arguments[0]} > summary`).textContent.trim()"
-        await tab.click(await tab.run(summary, selector))
+async def add(tab, search):
+    """Add the first setting that a search finds, with the keyboard."""
+    await tab.fill("Add a setting", search)
+    await tab.press("Enter")
 
 
 async def test_the_preview_follows_the_typing_and_warns_of_clock_changes(desk_tab):
@@ -34,6 +36,7 @@ async def test_the_preview_follows_the_typing_and_warns_of_clock_changes(desk_ta
     await desk_tab.see("At 02:30 every day.")
     await desk_tab.fill("Time zone", "Europe/Berlin")
     await desk_tab.see("02:30 does not exist in Europe/Berlin")
+    await desk_tab.click("Examples")
     await desk_tab.click("Every 5 minutes")
     await desk_tab.see("Every 5 minutes.")
     await desk_tab.fill("Schedule", "@daily\n@weekly\n@monthly")
@@ -46,19 +49,20 @@ async def test_an_invalid_schedule_is_reported_while_typing_and_when_saving_and_
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo 'kept & <sound>'\n")
-    await unfold(desk_tab, "#section-what")
+    await add(desk_tab, "description")
     await desk_tab.fill("Description", "also kept")
     await desk_tab.fill("Schedule", "0 25 * * *")
     await desk_tab.see("hour: 25 is not between 0 and 23")
     await desk_tab.until("document.getElementById('f-schedule').ariaInvalid === 'true'")
     await desk_tab.click("Save")
-    await desk_tab.until("document.activeElement.matches('[role=alert]')")
+    await desk_tab.see("1 error to fix")
+    await desk_tab.until("document.activeElement.name === 'schedule'")
     await desk_tab.see("hour: 25 is not between 0 and 23")
     await desk_tab.holds("Schedule", "0 25 * * *")
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Script", "echo 'kept & <sound>'\n")
     await desk_tab.holds("Description", "also kept")
-    await desk_tab.press("Tab")
+    await desk_tab.run("document.querySelector('.problems a').focus()")
     await desk_tab.press("Enter")  # on the link to the field
     await desk_tab.until("document.activeElement.name === 'schedule'")
 
@@ -107,7 +111,7 @@ async def test_the_url_template_writes_the_script_and_can_be_undone(desk_window,
     await page.get_by_label("Name", exact=True).fill("calls")
     script = page.get_by_label("Script", exact=True)
     await script.fill("echo mine")
-    await page.get_by_text("Call a URL").click()
+    await page.get_by_role("link", name="Call a URL").click()
     for path in ("first", "second"):
         await page.get_by_label("URL", exact=True).fill(f"http://localhost/{path}")
         await button(page, "Write script").click()
@@ -226,16 +230,15 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo hours of work")
-    await unfold(desk_tab, "#group-resources")
-    await desk_tab.click("Placement nodes, labels, every node, autonomous")
+    await add(desk_tab, "nodes")
     await desk_tab.click("n1")
     await desk_tab.click("Runs")
     await desk_tab.until("location.pathname === '/runs'")
     await desk_tab.back()
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Script", "echo hours of work")
-    await desk_tab.see("1 of 2 nodes matches: n1.")
-    await unfold(desk_tab, "#section-what")
+    await desk_tab.holds("Run on", "node:n1")
+    await add(desk_tab, "description")
     await desk_tab.fill("Description", "and more")  # the draft is that of the whole form
     await desk_tab.go("/jobs/new")
     await desk_tab.click("Restore draft")
@@ -301,7 +304,7 @@ async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(
     name = f"shared in {desk_tab.name}"
     await backend.job(name, schedule="@manual")
     await desk_tab.go(f"/jobs/{name}/edit")
-    await unfold(desk_tab, "#section-what")
+    await add(desk_tab, "description")
     await desk_tab.fill("Description", "mine")
     await desk_tab.click("Runs")
     await desk_tab.until("location.pathname === '/runs'")
@@ -333,7 +336,7 @@ async def test_leaving_during_a_poll_does_not_block_saving_after_back(
 ):
     try:
         await desk_tab.go("/jobs/crm-sync/edit")
-        await unfold(desk_tab, "#section-what")
+        await add(desk_tab, "description")
         await desk_tab.fill("Description", "mine")
         await eventually(lambda: held_polls.count, "a poll")
         await desk_tab.click("Runs")
@@ -374,15 +377,106 @@ async def test_the_theme_changes_without_losing_what_is_typed(desk_tab):
     await desk_tab.until("document.documentElement.dataset.theme === 'dark'")
 
 
-async def test_check_finds_what_is_wrong_without_saving(desk_window):
+SEARCHES = {
+    "env": "environment",
+    "memory": "limits.memory_bytes",
+    "docker": "container.image",
+    "holiday": "calendars",
+    "workdays": "business_days.calendars",
+    "overlap": "overlap",
+    "tag": "tags",
+    "user": "user",
+    "secret": "secrets",
+    "backoff": "retries.backoff",
+    "limits.open_files": "limits.open_files",
+    "time limit": "timeout_seconds",
+    "sla": "must_end_by",
+    "run after a reboot": "target.on_boot",
+}
+
+
+async def test_a_search_adds_its_first_result_and_focuses_the_field(desk_window, backend):
+    page = desk_window.page
+    await backend.put_calendar("freeze", {"weekdays": ["sun"]})
+    await desk_window.go("/jobs/new")
+    search = page.get_by_role("combobox", name="Add a setting")
+    await expect(button(page, "Save")).to_be_in_viewport(ratio=1)
+    for words, name in SEARCHES.items():
+        await search.fill(words)
+        await search.press("Enter")
+        await expect(page.locator(":focus")).to_have_attribute("name", name)
+        await expect(page.locator(":focus")).to_be_in_viewport()
+    await search.fill("xyzzy")
+    await search.press("Enter")
+    await expect(page.get_by_text("No setting matches.")).to_be_visible()
+    await expect(page).to_have_url(desk_window.base + "/jobs/new")
+    assert await page.evaluate("sessionStorage.length") == 0
+
+
+async def test_the_settings_are_browsed_with_the_keyboard(desk_window):
     page = desk_window.page
     await desk_window.go("/jobs/new")
-    await page.get_by_label("Name", exact=True).fill("by hand")
-    await button(page, "Validate").click()
-    check = page.locator("#check")
-    await expect(check).to_contain_text("job 'by hand' already exists")
-    await expect(check).to_contain_text("nodes match: n1, n2")
-    await expect(page).to_have_url(desk_window.base + "/jobs/new")
+    search = page.get_by_role("combobox", name="Add a setting")
+    await search.press("ArrowDown")
+    await expect(page.get_by_role("group", name="Limits")).to_contain_text("Memory limit")
+    await search.press("Escape")
+    await expect(page.get_by_role("listbox", name="Settings")).to_be_hidden()
+    for key in ("ArrowDown",) * 4 + ("ArrowUp", "Enter"):
+        await search.press(key)
+    await expect(page.get_by_label("Description", exact=True)).to_be_focused()
+
+
+async def test_an_error_shows_and_focuses_its_setting(desk_window):
+    page = desk_window.page
+    desk_window.expect_status(422)
+    await desk_window.go("/jobs/crm-sync/edit")
+    nice = page.get_by_label("Nice", exact=True)
+    await page.locator("#f-nice").evaluate("(it) => { it.value = 'x'; }")
+    await button(page, "Test run").click()
+    await expect(nice).to_be_hidden()
+    await page.locator("#trial").get_by_role("link", name="Nice").click()
+    await expect(nice).to_be_focused()
+    async with page.expect_navigation():
+        await button(page, "Save").click()
+    await expect(nice).to_be_focused()
+    await page.locator("#f-umask").evaluate(
+        "(it) => { it.setCustomValidity('wrong'); it.reportValidity(); }"
+    )
+    await expect(page.get_by_label("Umask")).to_be_focused()
+
+
+async def test_run_on_and_the_nodes_follow_each_other(desk_window, backend):
+    page = desk_window.page
+    await desk_window.go("/jobs/crm-sync/edit")
+    run_on, n1 = page.get_by_label("Run on", exact=True), page.get_by_label("n1", exact=True)
+    await run_on.select_option("n2")
+    await expect(n1).to_be_hidden()
+    await run_on.select_option("Selected nodes…")
+    await expect(n1).to_be_focused()
+    await n1.check()
+    await page.get_by_label("n2", exact=True).uncheck()
+    await expect(run_on).to_have_value("node:n1")
+    await run_on.select_option("Every node")
+    await expect(n1).not_to_be_checked()
+    async with page.expect_navigation():
+        await button(page, "Save").click()
+    target = backend.replica.state.job_named("crm-sync").spec.target
+    assert (target.nodes, target.every_node) == ((), True)
+
+
+async def test_the_sentence_about_alerts_follows_the_fields(desk_window, backend):
+    page = desk_window.page
+    channel = ChannelDefinition(channel="ops", body={"kind": "webhook", "url": "http://localhost"})
+    await backend.services.get(NotificationService).put_channel(ADMIN, channel)
+    await desk_window.go("/jobs/new")
+    sentence = page.locator("#alert-sentence")
+    await expect(sentence).to_have_text("No alerts are sent, because no channel is selected.")
+    await page.get_by_text("Change", exact=True).click()
+    await page.get_by_label("ops", exact=True).check()
+    await page.get_by_label("Late alert after").fill("26h")
+    await expect(sentence).to_have_text(
+        "ops is notified if a run fails, is lost or cannot start, or if no run succeeds for 26h."
+    )
 
 
 async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_ends(
@@ -414,8 +508,7 @@ async def test_a_new_job_with_dependencies_gets_warnings_and_loses_the_default_s
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "dependent")
     await desk_tab.fill("Script", "true\n")
-    await unfold(desk_tab, "#group-workflows")
-    await desk_tab.click("Dependencies run after other jobs")
+    await add(desk_tab, "depends")
     await desk_tab.fill("Upstream job", "etl-strat")
     await desk_tab.see("The hourly schedule was changed to @manual")
     await desk_tab.holds("Schedule", "@manual")
@@ -442,18 +535,15 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
     )
     await desk_window.go("/jobs/new?from=template")
     await page.get_by_label("Schedule", exact=True).fill("weekdays 8:00")
-    await expect(page.locator("#reading")).to_contain_text("0 8 * * 1-5")
+    await expect(page.locator("#preview")).to_contain_text("0 8 * * 1-5")
     await page.get_by_label("Tags").fill('"a, b", back')
     await button(page, "backup").click()
-    dependencies = page.locator("#section-after > summary")
-    await dependencies.click()
+    await add_setting(page, "Depends on")
     await page.get_by_label("Upstream job").fill("NIGHTLY")
     await expect(page.locator(".upstream .suggestions")).to_have_text("nightly backup")
     await page.keyboard.press("Enter")
     await page.keyboard.press("Enter")
     await page.get_by_label("Condition", exact=True).select_option("fails")
-    await dependencies.click()
-    await expect(dependencies).to_contain_text("nightly backup on failure")
     parameter = page.get_by_role("group", name="Parameter 1")
     await expect(parameter.get_by_label("Choices")).to_be_hidden()
     await parameter.get_by_label("Type").select_option("Choice")
@@ -464,6 +554,7 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
         "() => { window.online = fetch; fetch = () => Promise.reject(new TypeError()); }"
     )
     await page.get_by_label("Name", exact=True).fill("picked")
+    await page.get_by_text("Job file", exact=True).click()
     await button(page, "Copy as job file").click()
     await expect(button(page, "Copied")).to_be_visible()
     (copied,) = json.loads(await page.locator("#job-file").text_content())["jobs"]

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.web.browser_window import expect
+from tests.support.web.job_form import add_setting
 
 pytestmark = [pytest.mark.browser, pytest.mark.full, pytest.mark.asyncio(loop_scope="session")]
 
@@ -12,10 +13,15 @@ async def test_the_form_returns_a_ping_url_and_no_page_offers_a_run(desk_window,
     await desk_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("dump")
     await page.locator("#f-script").fill("echo hidden")
-    await page.get_by_label("Monitor a heartbeat").check()
-    for hidden in ("#f-script", "#f-user", "#section-concurrency", "[data-answer=trial]"):
+    await add_setting(page, "Heartbeat job")
+    await page.get_by_label("Heartbeat job: it runs elsewhere").check()
+    await page.get_by_role("combobox", name="Add a setting").click()
+    await expect(page.get_by_role("option", name="Owner")).to_be_visible()
+    await expect(page.get_by_role("option", name="Locks")).to_have_count(0)
+    await page.keyboard.press("Escape")
+    for hidden in ("#f-script", "#f-run-on", "#f-retries-count", "[data-test-run]"):
         await expect(page.locator(hidden)).to_be_hidden()
-    await page.get_by_label("Missed-run alert after").fill("26h")
+    await page.get_by_label("Late alert after").fill("26h")
     await page.get_by_role("button", name="Save", exact=True).click()
     url = await page.locator("#secret").inner_text()
     spec = backend.replica.state.job_named("dump").spec
@@ -34,12 +40,11 @@ async def test_a_heartbeat_ticks_its_alert_which_can_be_turned_off_again(desk_wi
     page = desk_window.page
     await desk_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("dump")
-    await page.locator("#section-notify").evaluate(
-        "(it) => (it.parentElement.open = it.open = true)"
-    )
-    late = page.get_by_label("No success within the expected time")
+    await page.get_by_text("Change", exact=True).click()
+    late = page.get_by_label("Late", exact=True)
     await late.uncheck()
-    await page.get_by_label("Monitor a heartbeat").check()
+    await add_setting(page, "Heartbeat job")
+    await page.get_by_label("Heartbeat job: it runs elsewhere").check()
     await expect(late).to_be_checked()
     await late.uncheck()
     await page.get_by_role("button", name="Save", exact=True).click()

@@ -99,6 +99,7 @@ FIELDS: Final = (
     JobField(
         "heartbeat", "Heartbeat job", "--heartbeat",
         about="monitor a job that runs elsewhere and reports to a ping URL; it has no script",
+        hint="Heartbeat job: it runs elsewhere and reports to a ping URL",
     ),
     JobField(
         "ping_grace_seconds", "Grace time", "--ping-grace", "DURATION",
@@ -401,7 +402,7 @@ FIELDS: Final = (
     ),
     JobField("notify.channels", "Channels", "--notify-channel", "NAME", "channel to notify; repeatable"),
     JobField(
-        "expect_within_seconds", "Missed-run alert after", "--expect-within", "DURATION",
+        "expect_within_seconds", "Late alert after", "--expect-within", "DURATION",
         "alert when no run has succeeded for this long",
         "Alert when no run has succeeded for this long, such as 26h. Leave empty for no alert.",
     ),
@@ -519,6 +520,7 @@ FIELDS: Final = (
 )  # fmt: skip
 
 
+BY_NAME: Final = MappingProxyType({field.name: field for field in FIELDS})
 TITLES: Final = MappingProxyType(
     {field.name: field.title for field in FIELDS} | {"script_file": "Script file"}
 )

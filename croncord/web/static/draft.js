@@ -6,6 +6,7 @@ const DRAFT_MS = 500;
 const SENT = "croncord-draft-sent";
 
 const isJob = (form) => "jobForm" in form.dataset; // other forms start a run
+const sorted = (values) => JSON.stringify(JSON.parse(values).sort()); // adding a setting moves its fields
 
 function startDraft(form) {
   const key = `croncord-draft:${form.dataset.draft}`;
@@ -13,23 +14,24 @@ function startDraft(form) {
   const values = () => JSON.stringify([...new FormData(form)].filter(isSaved));
   const stored = sessionStorage.getItem(key);
   if (stored) form.reset(); // some browsers refill part of it after Back
-  const start = values();
+  const start = sorted(values());
+  const isChanged = (text) => sorted(text) !== start;
   sessionStorage.removeItem(SENT); // the form is back, so saving failed
-  if (stored && stored !== start && !document.querySelector(".problems")) {
+  if (stored && isChanged(stored) && !document.querySelector(".problems")) {
     if (performance.getEntriesByType("navigation")[0].type === "back_forward") restore(form, stored);
     else if (isJob(form)) offerDraft(form, key, stored);
     else sessionStorage.removeItem(key);
   }
   const save = () => {
     try {
-      if (values() === start) sessionStorage.removeItem(key);
-      else sessionStorage.setItem(key, values());
+      if (isChanged(values())) sessionStorage.setItem(key, values());
+      else sessionStorage.removeItem(key);
     } catch {
       // storage is full; the form still has the values
     }
   };
   form.addEventListener("input", debounce(DRAFT_MS, save));
-  addEventListener("pagehide", () => values() !== start && save());
+  addEventListener("pagehide", () => isChanged(values()) && save());
   form.addEventListener("submit", () => {
     save();
     if (isJob(form)) sessionStorage.setItem(SENT, key);
@@ -48,12 +50,14 @@ function offerDraft(form, key, stored) {
 }
 
 function reveal(field) {
-  for (let it = field.closest("details"); it; it = it.parentElement.closest("details")) [it.open, it.hidden] = [true, false];
+  if (isJob(field.form)) field.dispatchEvent(new Event("croncord:restored", { bubbles: true }));
+  else for (let it = field.closest("details"); it; it = it.parentElement.closest("details")) it.open = true;
 }
 
 function restore(form, stored) {
   const shown = new FormData(form);
-  for (const box of form.querySelectorAll("[type=checkbox]")) box.checked = false;
+  const ticked = [...form.querySelectorAll("[type=checkbox]:checked")];
+  for (const box of ticked) box.checked = false;
   for (const [name, value] of JSON.parse(stored)) {
     for (const field of form.querySelectorAll(`[name="${CSS.escape(name)}"]:not([data-off])`)) {
       if (field.type === "checkbox") field.checked ||= field.value === value;
@@ -62,6 +66,10 @@ function restore(form, stored) {
       if (!shown.getAll(name).includes(value)) reveal(field);
       field.dispatchEvent(new Event("input", { bubbles: true }));
     }
+  }
+  for (const box of ticked.filter((it) => !it.checked)) {
+    reveal(box);
+    box.dispatchEvent(new Event("input", { bubbles: true }));
   }
 }
 

@@ -1,39 +1,40 @@
-// The job form: live preview, script upload, validation and test runs.
+// The job form: live preview, choice of nodes, script upload and test runs.
 
-import { debounce, urlFor } from "./ask.js";
+import { debounce, parseHtml, urlFor } from "./ask.js";
+import { unquote } from "./field-text.js";
 import { startJobFile } from "./job-file.js";
 import { setValue, startPickers } from "./job-pickers.js";
+import { focusField, reveal, startSettings } from "./job-settings.js";
 import { startLogView } from "./log-view.js";
 import { startScriptBox } from "./script-box.js";
-import { tick } from "./times.js";
 import { startUrlTemplate } from "./url-template.js";
 
 const WAIT_MS = 150;
+const IN_PREVIEW = /^(name|job_id|version|heartbeat|schedule|timezone|dst|target|calendars|business|after|tags|secrets|container\.image|notify|inherited|turned_on|expect_within|must_end_by)/;
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
-  const isRelevant = (name) => /^(heartbeat|schedule|timezone|dst|target|calendars|business|after|tags|secrets|container\.image)/.test(name);
-  const box = document.getElementById("preview");
-  const reading = document.getElementById("reading");
   const preview = debounce(WAIT_MS, async (signal) => {
-    const fields = [...new FormData(form)].filter(([name]) => isRelevant(name));
+    const fields = [...new FormData(form)].filter(([name]) => IN_PREVIEW.test(name));
     const response = await fetch(`${urlFor("/jobs/preview")}?${new URLSearchParams(fields)}`, { signal });
     if (!response.ok || response.redirected) return;
-    box.innerHTML = await response.text();
-    reading.replaceChildren(box.querySelector("template").content);
+    for (const { id, innerHTML } of (await parseHtml(response)).body.children) {
+      const part = document.getElementById(id);
+      if (part.innerHTML.trim() !== innerHTML.trim()) part.innerHTML = innerHTML; // a screen reader announces each change
+    }
     form.dispatchEvent(new Event("croncord:preview"));
     for (const field of [schedule, timezone]) {
-      field.ariaInvalid = reading.querySelector(`[data-problem="${field.name}"]`) ? "true" : null;
+      field.ariaInvalid = form.querySelector(`[data-problem="${field.name}"]`) ? "true" : null;
     }
-    tick();
   });
-  form.addEventListener("input", ({ target }) => isRelevant(target.name) && preview());
+  form.addEventListener("input", ({ target }) => IN_PREVIEW.test(target.name) && preview());
   // Leaving the page cancels a pending request, and Back can restore the page as it was.
   addEventListener("pageshow", ({ persisted }) => persisted && preview());
   form.addEventListener("click", ({ target }) => {
     if (!target.dataset.preset) return;
     if (form.elements.preset) form.elements.preset.value = ""; // the user chose this schedule
     setValue(schedule, target.dataset.preset);
+    document.getElementById("presets").hidePopover();
     schedule.focus();
   });
 }
@@ -54,12 +55,15 @@ function startScheduleSwitch(form) {
 // A heartbeat job has its period next to the schedule. It replaces a suggested schedule.
 function startHeartbeat(form) {
   const { heartbeat, expect_within_seconds: period, preset, schedule } = form.elements;
-  const field = period.closest(".field");
-  const home = field.previousSibling;
-  const place = () => (heartbeat.value ? form.querySelector("[data-for-heartbeats]").prepend(field) : home.after(field));
-  for (const it of heartbeat) it.addEventListener("input", place);
+  const field = period.closest(".slot > *");
+  const place = () => {
+    const slot = document.getElementById(heartbeat.checked ? "late-of-heartbeat" : "late-in-alerts");
+    if (!slot.contains(field)) slot.append(field);
+    if (period.value && !heartbeat.checked) document.getElementById("alerts").open = true;
+  };
+  heartbeat.addEventListener("input", place);
   addEventListener("pageshow", place);
-  period.addEventListener("input", () => heartbeat.value && schedule.value === preset?.value && setValue(schedule, "@manual"));
+  period.addEventListener("input", () => heartbeat.checked && schedule.value === preset?.value && setValue(schedule, "@manual"));
 }
 
 // A threshold or a heartbeat turns on its alert, but only once, so that the user can turn it off again.
@@ -68,23 +72,33 @@ function startAlerts(form) {
   const { turned_on: turnedOn } = form.elements;
   form.addEventListener("input", ({ target, isTrusted }) => {
     const event = eventOf[target.name];
-    if (!isTrusted || !event || !target.value.trim() || turnedOn.value.includes(event)) return;
+    const isSet = target.type === "checkbox" ? target.checked : target.value.trim();
+    if (!isTrusted || !event || !isSet || turnedOn.value.includes(event)) return;
     turnedOn.value = turnedOn.value ? `${turnedOn.value}, ${event}` : event;
     form.querySelector(`[name="notify.on"][value="${event}"]`).checked = true;
   });
 }
 
-function startSummaries(form) {
-  const update = debounce(WAIT_MS, async (signal) => {
-    const body = new URLSearchParams([...new FormData(form)].filter(([name]) => !name.startsWith("script")));
-    const headers = { "X-Croncord-Live": "summaries" };
-    const response = await fetch(urlFor("/jobs/check"), { method: "POST", body, headers, signal });
-    if (!response.ok || response.redirected) return;
-    const summaries = await response.json();
-    for (const it of form.querySelectorAll("[data-summary]")) it.textContent = summaries[it.dataset.summary];
+// "Run on" is a shortcut to the checkboxes of the setting "Nodes".
+function startRunOn(form) {
+  const { run_on: choice, "target.every_node": every } = form.elements;
+  const boxes = [...form.querySelectorAll('[name="target.nodes"]')];
+  const valueOf = (box) => `node:${unquote(box.value)}`;
+  choice.addEventListener("change", () => {
+    if (choice.value === "selected") {
+      for (const id of ["f-target-nodes", "f-target-labels"]) reveal(document.getElementById(id));
+      return focusField(document.getElementById("f-target-nodes"));
+    }
+    for (const box of boxes) box.checked = valueOf(box) === choice.value;
+    every.checked = choice.value === "every";
+    every.dispatchEvent(new Event("input", { bubbles: true }));
   });
-  const updateIfClosed = ({ target }) => target.closest("details:not([open])") && update();
-  for (const name of ["toggle", "input"]) form.addEventListener(name, updateIfClosed, true);
+  every.closest("[data-setting]").addEventListener("input", () => {
+    const nodes = boxes.filter((it) => it.checked);
+    if (!nodes.length) choice.value = every.checked ? "every" : "any";
+    else choice.value = nodes.length === 1 && !every.checked ? valueOf(nodes[0]) : "selected";
+    choice.value ||= "selected"; // a large cluster's nodes are not among the options
+  });
 }
 
 function startScript(form) {
@@ -93,11 +107,11 @@ function startScript(form) {
   const hint = document.getElementById("script-hint");
 
   const describe = () => {
-    const [first, ...rest] = text.value.trimEnd().split("\n");
-    const runs = first.startsWith("#!") ? `runs with ${first.slice(2).trim()}` : `no #! line: runs with /bin/${image.value ? "sh" : "bash"}`;
     const alone = image.value && ["", text.dataset.template.trim()].includes(text.value.trim());
     if (command.value || args.value) facts.textContent = "Leave empty: the container runs a command";
-    else facts.textContent = alone ? "No commands: the image runs its own" : `${rest.length + 1} line${rest.length ? "s" : ""}, ${runs}`;
+    else if (alone) facts.textContent = "No commands: the image runs its own";
+    else if (text.value.startsWith("#!")) facts.textContent = "";
+    else facts.textContent = `Without a #! line, it runs with /bin/${image.value ? "sh" : "bash"}`;
   };
 
   async function load(source) {
@@ -133,8 +147,9 @@ function startScript(form) {
   describe();
 }
 
-// Check and test run: submit the form and show the response beside it.
-function startActions(form) {
+// Submit the form for a test run, and show the response beside it.
+function startTestRun(form) {
+  const box = document.getElementById("trial");
   form.addEventListener("click", async (event) => {
     const { target } = event;
     const send = (body, headers) => fetch(target.formAction, { method: "POST", body, headers });
@@ -142,8 +157,7 @@ function startActions(form) {
       const { ok } = await send(new URLSearchParams({ csrf_token: form.elements.csrf_token.value }));
       target.disabled = ok;
     }
-    const box = document.getElementById(target.dataset.answer);
-    if (!box) return;
+    if (!("testRun" in target.dataset)) return;
     event.preventDefault();
     try {
       const response = await send(new FormData(form), { "X-Croncord-Live": "1" });
@@ -154,7 +168,7 @@ function startActions(form) {
     }
     box.hidden = false;
     box.scrollIntoView({ block: "nearest" });
-    if (target.dataset.answer === "trial") startLogView();
+    startLogView();
   });
 }
 
@@ -163,10 +177,11 @@ startPreview(form);
 startScheduleSwitch(form);
 startHeartbeat(form);
 startAlerts(form);
-startSummaries(form);
+startRunOn(form);
 startScript(form);
 startScriptBox(form);
 startUrlTemplate(form);
 startPickers(form);
 startJobFile(form);
-startActions(form);
+startTestRun(form);
+startSettings(form);

@@ -5,7 +5,7 @@ import { setValue } from "./job-pickers.js";
 
 export function startUrlTemplate(form) {
   const { script, "call.written": written } = form.elements;
-  const template = document.getElementById("url-template");
+  const template = written.closest("[data-setting]");
   const [write, undo] = template.querySelectorAll("button");
   const status = template.querySelector("[role=status]");
   let [own, generated] = ["", null];

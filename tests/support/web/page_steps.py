@@ -18,6 +18,7 @@ from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_direct
 from tests.support.backend.workers import introduce, join
 from tests.support.waiting import eventually
 from tests.support.web.browser_window import expect, window
+from tests.support.web.job_form import add_setting
 from tests.support.web.page_client import serving
 
 _HAS_DRAFT = "Object.keys(sessionStorage).some((key) => key.startsWith('croncord-draft:'))"
@@ -87,6 +88,9 @@ class Player:
         title = self.page.get_by_text(summary, exact=True).first
         if not await title.evaluate("(it) => it.closest('details')?.open"):
             await title.click()
+
+    async def _add(self, title):
+        await add_setting(self.page, title)
 
     async def _tick(self, label):
         await self._labelled(label).check()

@@ -8,10 +8,9 @@ from aiohttp import web
 from msgspec import to_builtins
 
 from croncord.domain.calendars import business_calendar, closed_by
-from croncord.domain.capabilities import CONTAINERS
-from croncord.domain.jobs.field_groups import GROUPS
+from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import SCHEDULES_MAX, tidy_script
-from croncord.domain.model import SCRIPT_BYTES_MAX, BusinessDays, JobSpec
+from croncord.domain.model import SCRIPT_BYTES_MAX, BusinessDays, Job, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.errors import (
     Conflict,
@@ -22,7 +21,8 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
-from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, ManagedBy, Report
+from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, Report
+from croncord.operations.nodes import NodeView
 from croncord.operations.runs import RunView
 from croncord.operations.timeline import TimelineQuery
 from croncord.schedule import as_typed, zone_names
@@ -34,12 +34,15 @@ from croncord.service.jobs.timeline import TimelineService
 from croncord.service.jobs.views import spec_json
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.plans.managed_views import managed_by
+from croncord.service.runs.retained import limit_text
+from croncord.state.cluster.retention import retention_limits
+from croncord.state.notifications.outbox import MUTES
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.jobs import form_sections, parameter_rows, url_template, wait_rows
+from croncord.web.pages.jobs import parameter_rows, url_template, wait_rows
 from croncord.web.pages.jobs.diff import compare
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
@@ -55,6 +58,11 @@ from croncord.web.pages.jobs.form import (
     typed_from_job,
     typed_from_post,
 )
+from croncord.web.pages.jobs.form_parts import run_on
+from croncord.web.pages.jobs.form_parts.alerts import alert_sentence
+from croncord.web.pages.jobs.form_parts.next_times import next_times
+from croncord.web.pages.jobs.form_parts.search_words import search_words
+from croncord.web.pages.jobs.form_parts.settings import layout
 from croncord.web.pages.jobs.merge import FieldConflict, edited_job, merge_edits, merge_pause
 from croncord.web.pages.jobs.notify_boxes import EVENT_OF_FIELD, inherited_by_form, settle_boxes
 from croncord.web.pages.runs.start_form import needs_values
@@ -69,6 +77,7 @@ PRESETS = (
     ("1st of the month", "0 4 1 * *"),
     ("Manual only", "@manual"),
 )
+PREVIEW_TIMES = 3
 BUSY_MINUTE_RUNS = 30
 """Number of runs in one minute at which the preview suggests spreading them."""
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
@@ -145,7 +154,10 @@ class JobEditor:
         typed = typed_from_job({**fields, "name": "", "version": ""})
         is_prefilled = bool(upstream) or "from" in query
         typed.values["next"] = query.get("next", "")
-        typed.values |= {"draft": request.path_qs} if is_prefilled else {"preset": _HOURLY}
+        if not is_prefilled:
+            typed.values["preset"] = _HOURLY
+        if is_prefilled or fields.get("heartbeat"):
+            typed.values["draft"] = request.path_qs
         return await self._form(request, typed)
 
     async def edit(self, request: web.Request) -> web.Response:
@@ -267,10 +279,11 @@ class JobEditor:
         return see_other(f"/jobs/{quote(request.match_info['job'], safe='')}/edit")
 
     async def preview(self, request: web.Request) -> web.Response:
-        """Render the fragment that previews when and where the job would run."""
+        """Render the fragment that says when and where the job would run, and whom it alerts."""
         typed = typed_from_post(request.query.items())
-        context = await self._preview(auth.caller(request), typed)
-        return self._frame.fragment(request, "preview.html", context | {"is_fragment": True})
+        self._settle(request, typed)
+        context = await self._preview(request, typed)
+        return self._frame.fragment(request, "preview.html", context)
 
     async def suggestions(self, request: web.Request) -> web.Response:
         """Render the fragment with the names that a picker offers."""
@@ -287,8 +300,6 @@ class JobEditor:
             return await _url_script(request)
         typed = await self._read_form(request)
         caller = _overriding(auth.caller(request), typed)
-        if request.headers.get("X-Croncord-Live") == "summaries":
-            return web.json_response(form_sections.summaries(typed))
         ref = request.query.get("job", "")
         fields = fields_from(typed)
         if ref:
@@ -328,13 +339,23 @@ class JobEditor:
         return await self._form(request, typed, ref=ref, form_error=form_error, trial=trial)
 
     async def _read_form(self, request: web.Request) -> Typed:
-        typed, state = await _submitted(request), self._frame.services.replica.state
-        ref = typed.get("job_id") or request.match_info.get("job") or request.query.get("job")
-        job = find_job(state, auth.caller(request), ref, missing_ok=True) if ref else None
-        if job and (version := typed.get("version")[:18]).isdecimal():
-            job = state.job_version(job.id, int(version)) or job
-        settle_boxes(typed, job.spec if job else None, self._inherited(request, typed))
+        typed = await _submitted(request)
+        self._settle(request, typed)
         return typed
+
+    def _settle(self, request: web.Request, typed: Typed) -> None:
+        """Convert the controls that stand for other values: “Run on” and the boxes of alerts."""
+        job = self._stored(request, typed)
+        if job and (version := typed.get("version")[:18]).isdecimal():
+            job = self._frame.services.replica.state.job_version(job.id, int(version)) or job
+        run_on.apply_choice(typed)
+        settle_boxes(typed, job.spec if job else None, self._inherited(request, typed))
+
+    def _stored(self, request: web.Request, typed: Typed) -> Job | None:
+        """Return the job that the form edits."""
+        ref = typed.get("job_id") or request.match_info.get("job") or request.query.get("job")
+        state = self._frame.services.replica.state
+        return find_job(state, auth.caller(request), ref, missing_ok=True) if ref else None
 
     def _inherited(self, request: web.Request, typed: Typed) -> dict[str, Sequence[str]]:
         settings = self._frame.services.replica.state.notify_rule
@@ -409,9 +430,10 @@ class JobEditor:
         verdict: Report | None = None,
         trial: RunView | None = None,
     ) -> web.Response:
-        errors = errors_by_field(typed.problems)
+        caller, state = auth.caller(request), self._frame.services.replica.state
+        errors, job = errors_by_field(typed.problems), self._stored(request, typed)
         nodes = await self._frame.services.cluster.nodes(stale=True)
-        calendars = self._frame.services.jobs.calendars(auth.caller(request))
+        for_controls = self._for_controls(caller, nodes)
         post = await form_of(request)
         context = {
             "typed": typed,
@@ -419,48 +441,65 @@ class JobEditor:
             "errors": errors,
             "submission": submission_key(request),
             "then": post.get("then", ""),
-            "managed_by": self._managed_by(auth.caller(request), typed.get("job_id") or ref)
-            if ref
-            else None,
+            "managed_by": managed_by(state, caller, job, with_diff=False) if job else None,
             "trouble": form_error,
             "verdict": verdict,
             "trial": trial,
-            "nodes": nodes,
-            "calendars": [calendar.spec for calendar in calendars],
-            "listed": listed,
-            "parameter_rows": parameter_rows,
-            "wait_rows": wait_rows,
-            "groups": GROUPS,
-            "form_sections": form_sections,
-            "runs_containers": any(CONTAINERS in node.capabilities for node in nodes),
-            "url_template": url_template,
-            "more_titles": url_template.TITLES,
+            **for_controls,
+            "for_controls": for_controls,
+            "layout": layout(typed, errors, write_fields(job.spec) if job else {}),
+            "search_words": search_words,
+            "run_on": run_on.choice_of(typed),
+            "run_on_options": run_on.options(typed, [node.name for node in nodes]),
             "new_script": NEW_SCRIPT,
             "job_file_fields": JOB_FILE_FIELDS,
-            "channels": self._channels(auth.caller(request)),
+            "channels": self._channels(caller),
             "kinds": JOB_KINDS,
             "inherited": self._inherited(request, typed),
             "event_of_field": dict(EVENT_OF_FIELD),
             "zones": zone_names(),
             "presets": PRESETS,
             "script_bytes_max": SCRIPT_BYTES_MAX,
-            **await self._preview(auth.caller(request), typed),
+            **await self._preview(request, typed),
         }
         return await self._frame.page(
             request, "edit.html", context, status=form_error.status if form_error else 200
         )
 
-    def _managed_by(self, caller: Caller, ref: str) -> ManagedBy | None:
-        state = self._frame.services.replica.state
-        job = find_job(state, caller, ref, missing_ok=True)
-        return managed_by(state, caller, job, with_diff=False) if job else None
+    def _for_controls(self, caller: Caller, nodes: Sequence[NodeView]) -> dict[str, Any]:
+        """Return what `edit_controls.html` reads, apart from the form's values and errors."""
+        calendars = (it.spec for it in self._frame.services.jobs.calendars(caller))
+        retention = retention_limits(self._frame.services.replica.state).by_field()
+        return {
+            "node_entries": [(it.name, "" if it.state == "up" else it.state) for it in nodes],
+            "calendar_entries": [
+                (it.name, "allows runs" if it.kind == "allowed" else "blocks runs")
+                for it in calendars
+            ],
+            "cluster_defaults": {
+                f"retention.{name}": limit_text(name, limit) for name, limit in retention.items()
+            },
+            "listed": listed,
+            "parameter_rows": parameter_rows,
+            "wait_rows": wait_rows,
+            "url_template": url_template,
+            "more_titles": url_template.TITLES,
+        }
 
     def _channels(self, caller: Caller) -> list[str]:
         state = self._frame.services.replica.state
         return sorted(state.channels) if caller.may_some_job("edit") else []
 
-    async def _preview(self, caller: Caller, typed: Typed) -> dict[str, Any]:
-        timezone, dst = typed.get("timezone"), typed.get("dst")
+    def _alerts(self, request: web.Request, typed: Typed) -> str:
+        services, job = self._frame.services, self._stored(request, typed)
+        mute = MUTES.of(services.replica.state).get(job.id) if job else None
+        is_muted = mute is not None and (mute.until is None or mute.until > services.clock.now())
+        channels = self._channels(auth.caller(request))
+        return alert_sentence(typed, self._inherited(request, typed), channels, is_muted=is_muted)
+
+    async def _preview(self, request: web.Request, typed: Typed) -> dict[str, Any]:
+        caller, now = auth.caller(request), self._frame.services.clock.now()
+        timezone, dst = typed.get("timezone") or "UTC", typed.get("dst")
         fields = fields_from(Typed(typed.values))
         lines = [line for line, _ in schedules(Typed(typed.values))][:SCHEDULES_MAX]
         answers: list[dict[str, Any]] = []
@@ -474,12 +513,13 @@ class JobEditor:
                 expr = to_cron(as_typed(line))
                 answer = self._frame.services.jobs.preview(
                     expr,
-                    timezone or "UTC",
-                    n=10 if len(lines) == 1 else 4,
+                    timezone,
+                    n=PREVIEW_TIMES,
                     dst=dst or "cron",
                     business=business_calendar(week, specs),
                 )
-                answers.append({"line": line, "expr": expr, **answer})
+                upcoming = next_times(answer["times"], timezone, now)
+                answers.append({"line": line, "expr": expr, "next": upcoming, **answer})
             except Invalid as error:
                 problems.extend(error.errors)
         times = {at: instant(at) for answer in answers for at in answer["times"]}
@@ -493,14 +533,22 @@ class JobEditor:
             "upstream": fields.get("after", ()),
             "closing": closing,
             "preview_problems": list(dict.fromkeys(problems)),
-            "preview_zone": timezone,
-            "where": await self._frame.services.jobs.checks.validate(
-                caller, JobFields(body=_placement_fields(fields))
-            ),
+            "where": None if fields["heartbeat"] else await self._placement(caller, fields),
+            "alerts": self._alerts(request, typed),
             "crowd": None if fields["heartbeat"] else await self._busy_minute(caller, answers),
             "is_heartbeat": fields["heartbeat"],
             "preview_warnings": await self._dependency_warnings(caller, fields),
         }
+
+    async def _placement(self, caller: Caller, fields: dict[str, Any]) -> Report | None:
+        """Return the matching nodes, unless “Run on” already says all about them."""
+        asked = _placement_fields(fields)
+        report = await self._frame.services.jobs.checks.validate(caller, JobFields(body=asked))
+        target = fields["target"]
+        expected = len(target["nodes"] or self._frame.services.replica.state.nodes)
+        has_remark = not report.placement.endswith(("match", "matches"))
+        is_obvious = len(report.matching_nodes) == expected and not target.get("labels")
+        return report if report.placement and (has_remark or not is_obvious) else None
 
     async def _dependency_warnings(self, caller: Caller, fields: dict[str, Any]) -> list[str]:
         if not fields.get("after"):

@@ -65,9 +65,10 @@ _HIDDEN = (
     "inherited.notify.on",  # the cluster's default events when the form was shown
     "inherited.notify.channels",  # the job's routed or default channels at that time
     "turned_on",  # the events that the form has turned on for a threshold or heartbeat
+    "shown.run_on",  # the choice of nodes when the form was shown
 )
 _CALL = (*url_template.TITLES, url_template.WRITTEN)
-NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN, _CALL, ["override"])
+NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN, _CALL, ["override", "run_on"])
 _FIRST = (
     "",
     "name",

@@ -7,12 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.capabilities import CONTAINERS
 from croncord.domain.feature_level import LEVEL
+from croncord.domain.jobs.field_table import FIELDS
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 from croncord.web.pages.jobs.form import NEW_SCRIPT
+from croncord.web.pages.jobs.form_parts.search_words import SYNONYMS
 from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
 from tests.support.servers.url_target import run_script, url_target
 from tests.support.web.page_client import check_html, refused
@@ -103,29 +104,110 @@ async def test_an_english_schedule_is_stored_as_cron_in_the_viewers_time_zone(ad
     assert saved(admin).timezone == "Europe/Berlin"
 
 
-def opened(page):
-    return re.findall(r'id="(?:group|section)-(\w+)" open', page)
+def in_use(page):
+    """Return the titles of the settings that are visible without opening “Add a setting”."""
+    visible = page[page.index('id="in-use"') : page.index('id="more-settings"')]
+    return re.findall(r'data-setting="(.*?)"', visible)
 
 
-async def test_sections_with_values_or_errors_are_open(admin):
-    assert opened(await admin.text("/jobs/new")) == ["execution", "environment"]
+async def test_settings_with_values_or_errors_are_visible(admin):
+    assert in_use(await admin.text("/jobs/new")) == []
     await admin.backend.job(timeout_seconds=90, retries={"count": 3, "backoff": 3})
     page = await admin.text(EDIT)
-    assert "Retries: 3 · Backoff factor: 3" in page
-    assert opened(page) == ["execution", "environment", "failures", "retries"]
-    form = FormFields(page).values | {"nice": "x", "approver": ""}
+    assert in_use(page) == ["Retry delay"]
+    form = FormFields(page).values | {"nice": "x", "owner": "ops", "wait_for.0.job": "extract"}
     page = await refused(await admin.post(EDIT, form))
-    assert opened(page)[2:] == ["approval", "failures", "retries", "resources", "limits"]
+    assert in_use(page) == ["Owner", "Retry delay", "Nice", "Wait for jobs or files"]
 
 
-async def test_container_fields_are_shown_only_if_a_node_or_the_job_uses_them(admin):
-    hidden = 'id="section-container" hidden'
-    assert hidden in await admin.text("/jobs/new")
-    await admin.backend.job(container={"image": "tools:1"})
-    assert "container" in opened(await admin.text(EDIT))
-    nodes = admin.backend.replica.state.nodes
-    nodes["n1"] = replace(nodes["n1"], capabilities=(CONTAINERS,))
-    assert hidden not in await admin.text("/jobs/new")
+async def test_an_old_version_shows_the_settings_that_saving_it_would_remove(admin):
+    await admin.backend.job()
+    await others_save(admin, container={"image": "tools:1"})
+    assert in_use(await admin.text(f"{EDIT}?version=1")) == ["Container image"]
+
+
+async def test_every_field_has_one_control_and_a_search_finds_it_by_name(admin):
+    await admin.backend.put_calendar("holidays", {"weekdays": ["sun"]})
+    page = await admin.text("/jobs/new")
+    check_html(page)
+    searchable = {word for it in re.findall(r'data-words="(.*?)"', page) for word in it.split()}
+    for field in FIELDS:
+        assert f'id="f-{re.sub("[._]", "-", field.name)}"' in page, field.name
+        assert field.name in {*searchable, "name"}
+    assert SYNONYMS.keys() <= searchable
+
+
+async def test_the_alert_fields_are_open_only_if_one_is_in_use(admin):
+    await admin.backend.job(expect_within_seconds=3600)
+    assert 'id="alerts" open' in await admin.text(EDIT)
+    for path in ("/jobs/new", "/jobs/new?heartbeat=true"):
+        assert 'id="alerts">' in await admin.text(path)
+
+
+async def test_the_heartbeat_url_opens_a_form_that_saves_a_heartbeat_job(admin):
+    page = await admin.text("/jobs/new?heartbeat=true")
+    assert "<h1>New heartbeat job</h1>" in page
+    form = FormFields(page).values | {"name": "backup"}
+    assert (await admin.post("/jobs/new", form)).status == 307
+    assert (saved(admin).heartbeat, saved(admin).script) == (True, "")
+
+
+@pytest.mark.parametrize(
+    ("target", "choice", "settings"),
+    [
+        ({}, "any", []),
+        ({"nodes": ["n2"]}, "node:n2", []),
+        ({"nodes": ["gone"]}, "node:gone", []),
+        ({"every_node": True}, "every", []),
+        ({"nodes": ["n2", "n1"]}, "selected", ["Nodes"]),
+        ({"nodes": ["n1"], "every_node": True}, "selected", ["Nodes"]),
+        ({"labels": {"disk": "ssd"}, "strategy": "hash"}, "any", ["Labels", "Node selection"]),
+    ],
+)
+async def test_run_on_shows_the_target_and_saving_keeps_it(admin, target, choice, settings):
+    await admin.backend.job(target=target)
+    before, page = saved(admin), await admin.text(EDIT)
+    form = FormFields(page).values
+    assert (form["run_on"], in_use(page)) == (choice, settings)
+    assert (await admin.post(EDIT, form | {"owner": "ops"})).status == 303
+    assert {*saved(admin).target.nodes} == {*before.target.nodes}
+    assert replace(saved(admin).target, nodes=()) == replace(before.target, nodes=())
+
+
+async def test_run_on_changes_only_the_nodes_also_through_the_review(admin):
+    await admin.backend.job(target={"nodes": ["n1", "n2"], "labels": {"disk": "ssd"}})
+    for choice, nodes, is_every in (("node:n2", ("n2",), False), ("every", (), True)):
+        review = await admin.post(f"{EDIT}/review", await form_at(admin, EDIT) | {"run_on": choice})
+        await admin.post(EDIT, FormFields(await review.text()).values)
+        target = saved(admin).target
+        assert (target.nodes, target.every_node) == (nodes, is_every)
+        assert target.labels == {"disk": "ssd"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "error"),
+    [
+        ({"run_on": "selected"}, "select nodes, or enter labels"),
+        ({"run_on": "node:n1", "target.nodes": "n2"}, "differs from what you chose"),
+    ],
+)
+async def test_run_on_reports_a_choice_that_the_nodes_contradict(admin, changes, error):
+    await admin.backend.job()
+    page = await refused(await admin.post(EDIT, await form_at(admin, EDIT) | changes))
+    assert error in page
+    assert in_use(page) == ["Nodes"]
+
+
+async def test_the_preview_names_the_nodes_unless_run_on_says_it_all(admin):
+    for query, expected in (
+        ("", ""),
+        ("target.nodes=n2", ""),
+        ("target.nodes=n2&target.nodes=gone", "1 of 2 nodes matches: n2."),
+        ("target.labels=gpu%3Dyes", "the job's runs would be missed"),
+    ):
+        page = await admin.text(f"/jobs/preview?schedule=@daily&{query}")
+        assert expected in page
+        assert ("nodes match" in page) == bool(expected), query
 
 
 async def test_the_untouched_template_is_not_a_script(admin):
@@ -183,7 +265,7 @@ async def test_the_url_template_reports_errors_and_keeps_a_typed_script(admin, f
     assert re.search(
         f'id="f-{field.replace(".", "-")}-error">(?:(?!</div>).)*{error}', page, re.DOTALL
     )
-    assert 'id="url-template" open' in page
+    assert in_use(page) == ["Call a URL"]
     assert FormFields(page).values["script"] == saved(admin).script == "echo mine"
 
 

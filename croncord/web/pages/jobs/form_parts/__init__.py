@@ -1,0 +1,1 @@
+"""What the job form shows: its settings, the choice of nodes, and its summary lines."""
