@@ -105,7 +105,7 @@ def test_successes_for_one_customer_do_not_hold_back_the_alert_for_all(fleet):
         fleet.run("export")
         fleet.run("export", WHO="acme")
     fleet.expect("failure", alerts=0)
-    assert "2 of 3 failures (notify.after_failures)" in fleet.croncord("problem", "list")
+    assert "2 of the 3 failures that it takes to alert" in fleet.croncord("problem", "list")
     fleet.run("export")
     fleet.run("export", WHO="acme")
     fleet.expect("failure")

@@ -74,8 +74,8 @@ def why_silent(state: ClusterState, job: Job, failure: OpenFailure) -> str:
     if row.broke != "no" and _is_held_back(state, job, failure):
         limit = job.spec.notify.after_failures
         if failure.count >= limit and state.has(Rule.FAILURES_OF_SAME_WORK):
-            return "its next failure will alert (notify.after_failures)"
-        return f"{failure.count} of {limit} failures (notify.after_failures)"
+            return "its next failure will alert"
+        return f"{failure.count} of the {limit} failures that it takes to alert"
     # Such a step is a failure only if its upstream run has succeeded after all.
     is_owed_step = failure.run.reason is Reason.DEPENDENCY_FAILED
     event = "missed" if is_owed_step or row.alert in ("dropped", "stopped") else row.alert

@@ -78,7 +78,7 @@ async def test_a_channel_counts_once_it_has_accepted_the_message(cluster):
     [
         (Notify(muted=True), "the job is muted"),
         (Notify(on=("warning",)), "the event failure is turned off"),
-        (Notify(after_failures=3), "1 of 3 failures (notify.after_failures)"),
+        (Notify(after_failures=3), "1 of the 3 failures that it takes to alert"),
     ],
 )
 async def test_settings_that_withhold_the_alert_are_named(cluster, notify, reason):
