@@ -83,6 +83,12 @@ class TimelineService:
         job_ids = job_ids_with_tags(self._state_client.state, caller, values_of(query.tag))
         return await self._counted(self._count_past, caller, query, job_ids)
 
+    async def last_day(self, caller: Caller, tags: tuple[str, ...]) -> ops.PastAnswer:
+        """Like `past`, for 24 hours."""
+        caller.require("viewer")
+        job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
+        return await self._counted(self._count_day, caller, ops.TimelineQuery(tag=tags), job_ids)
+
     async def failed_jobs(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Total]:
         """Return the failures of the last 24 hours by job ID, latest first."""
         caller.require("viewer")
@@ -130,12 +136,17 @@ class TimelineService:
         value: CachedValue[T] = self._cache.get(key, stamp, new, _COUNTS_BYTES)
         return await value.get()
 
-    async def _count_past(self, caller: Caller, tags: tuple[str, ...]) -> ops.PastAnswer:
+    async def _count_day(self, caller: Caller, tags: tuple[str, ...]) -> ops.PastAnswer:
+        return await self._count_past(caller, tags, hours=24)
+
+    async def _count_past(
+        self, caller: Caller, tags: tuple[str, ...], hours: int = PAST_HOURS
+    ) -> ops.PastAnswer:
         step = timedelta(minutes=STEP_MINUTES)
         now = self._state_client.now()
         end = _floor(now, STEP_MINUTES) + step
-        since = end - timedelta(hours=PAST_HOURS)
-        edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
+        since = end - timedelta(hours=hours)
+        edges = [since + index * step for index in range(hours * 60 // STEP_MINUTES + 1)]
         job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
         totals, is_partial = [Total() for _ in edges[1:]], self._run_history.totals.is_counting
         await self._run_history.totals.sum_into(totals, edges, job_ids)

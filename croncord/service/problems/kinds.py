@@ -50,6 +50,7 @@ def nodes_problem(key: str, names: list[str], since: datetime | None) -> Problem
         summary="is down" if len(names) == 1 else "are down",
         advice="croncord node list",
         path="/nodes",
+        nodes=tuple(names),
         since=since,
     )
 

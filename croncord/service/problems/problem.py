@@ -32,6 +32,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """The page that leads to the fix."""
     job_id: str = ""
     run_id: str = ""
+    nodes: tuple[str, ...] = ()
+    """Those that are down, for the kind `nodes`."""
     since: datetime | None = None
     worsened_at: datetime | None = None
     """When it last spread to more work."""

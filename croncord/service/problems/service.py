@@ -35,6 +35,7 @@ from croncord.state.failures.giving_up import is_given_up, would_give_up
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.notifications.reports import AcknowledgeProblem
+from croncord.state.state import ClusterState
 from croncord.text.format import plural
 from croncord.text.timestamps import iso_or_none
 
@@ -77,16 +78,13 @@ class ProblemService:
         self, caller: Caller, problem: Problem, status: NotificationStatus
     ) -> ops.OpenProblem:
         state, known = self._state_client.state, problem.acknowledgment
-        job, tags = state.jobs.get(problem.job_id), tags_of(state, problem.job_id)
-        is_allowed = caller.may_job("run", tags) if problem.job_id else caller.may("operator")
-        rule = Rule.JOB_RESULTS if problem.kind == "failure" else Rule.PROBLEM_REPORTS
-        notified = status.of(problem)
+        job, notified = state.jobs.get(problem.job_id), status.of(problem)
         view = ops.OpenProblem.of(
             problem,
             label=label_of(problem),
-            occurrence=_occurrence(problem),
+            occurrence=occurrence_of(problem),
             muted=job is not None and is_muted(state, job),
-            may_acknowledge=is_allowed and state.has(rule),
+            may_acknowledge=may_acknowledge(state, caller, problem),
             acknowledged_by=known.by if known else None,
             acknowledged_at=iso_or_none(known.at if known else None),
             acknowledged_until=iso_or_none(known.until if known else None),
@@ -107,7 +105,7 @@ class ProblemService:
             view,
             is_given_up=bool(failures) and not kept,
             gives_up=any(would_give_up(state, it, now) for it in kept),
-            may_rerun=is_allowed and not job.spec.heartbeat,
+            may_rerun=caller.may_job("run", job.spec.tags) and not job.spec.heartbeat,
             detail=await self._failures.error_text(caller, job, problem.run_id),
         )
 
@@ -204,7 +202,7 @@ class ProblemService:
             it
             for problems in found.values()
             for it in problems
-            if wanted.key in ("", it.key) and wanted.occurrence in ("", _occurrence(it))
+            if wanted.key in ("", it.key) and wanted.occurrence in ("", occurrence_of(it))
         ]
         for it in selected:
             if it.job_id:
@@ -255,6 +253,15 @@ def _after(
             yield rank + it.name, it.key, it
 
 
-def _occurrence(problem: Problem) -> str:
+def occurrence_of(*problems: Problem) -> str:
     """Hash it, because the cause can be hidden from the caller."""
-    return hashlib.sha256(f"{problem.occurrence}/{problem.worsened_at}".encode()).hexdigest()[:8]
+    text = "\n".join(sorted(f"{it.occurrence}/{it.worsened_at}" for it in problems))
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def may_acknowledge(state: ClusterState, caller: Caller, problem: Problem) -> bool:
+    if not state.has(Rule.JOB_RESULTS if problem.kind == "failure" else Rule.PROBLEM_REPORTS):
+        return False
+    if problem.job_id:
+        return caller.may_job("run", tags_of(state, problem.job_id))
+    return caller.may("operator")

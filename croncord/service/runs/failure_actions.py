@@ -1,6 +1,6 @@
 """Rerunning and acknowledging a selection of open failures."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -33,7 +33,9 @@ _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
 class FailureActions:
     """Each failure gets its own command, permission check and audit entry."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Services, among: Container[str] | None = None) -> None:
+        """`among` narrows every selection to the failures with these run IDs."""
+        self._among = among
         self._state_client = services.state_client
         self._failures = services.failures
         self._reruns = services.reruns
@@ -136,6 +138,7 @@ class FailureActions:
             it
             for it in reversed(found)
             if matches(it)
+            and (self._among is None or it.run.id in self._among)
             and wanted.run in ("", it.run.id)
             and (wanted.until is None or it.at <= wanted.until)
         ]

@@ -1,39 +1,51 @@
-"""The list of all open failures by cause, and the forms that rerun and acknowledge them."""
+"""The forms that rerun and acknowledge failures: a group, a job, a run or a row of the list."""
 
 from collections import Counter
+from collections.abc import Sequence
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, NamedTuple
 
-import msgspec
 from aiohttp import web
 
 from croncord.domain.fields import read_fields
+from croncord.errors import Invalid
 from croncord.operations import QuietBody
 from croncord.operations import failures as ops
+from croncord.operations import problems as problem_ops
 from croncord.operations.problems import ProblemsQuery, report_effect, rerun_job
 from croncord.service.auth.rbac import Caller
-from croncord.service.filters import values_of
 from croncord.service.jobs.pauses import end_time
 from croncord.service.lookup import find_job
-from croncord.service.problems.service import ProblemService
+from croncord.service.problems.problem import Problem
+from croncord.service.problems.rows import ProblemRows
+from croncord.service.problems.service import ProblemService, may_acknowledge, occurrence_of
 from croncord.service.runs.failure_actions import FailureActions
+from croncord.service.runs.failures import CurrentFailure
 from croncord.state.failures.giving_up import would_give_up
 from croncord.web import auth
 from croncord.web.format import count, stamp
-from croncord.web.forms import Form, form_of
-from croncord.web.pages.attention import attention
+from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.quiet import read_duration
-from croncord.web.pages.paging import shown
-from croncord.web.pages.tag_bar import tag_bar
+from croncord.web.pages.problems.acknowledging import (
+    UNDO_GIVING_UP,
+    Given,
+    Subject,
+    acknowledgment_page,
+    is_about_terms,
+    no_longer_listed,
+)
+from croncord.web.pages.problems.listing import list_page
+from croncord.web.pages.problems.wording import list_names
 from croncord.web.query import local_path
 
-_GROUPS: Final = 10
-_FAILURES: Final = 50
-UNDO_GIVING_UP: Final = (
-    "To undo that, unacknowledge it on the Failures page. "
-    "To only silence it, then acknowledge it with a duration."
-)
+
+class _InRow(NamedTuple):
+    """What a form selects through its field `row`."""
+
+    runs: set[str] | None = None
+    """None without that field."""
+    problems: Sequence[Problem] = ()
 
 
 class FailurePages:
@@ -42,56 +54,63 @@ class FailurePages:
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._actions = frame.services.get(FailureActions)
+        self._problems = frame.services.get(ProblemService)
 
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/failures", self.show),
             web.post("/failures/rerun", self.rerun),
             web.post("/problems/rerun", self.rerun_job),
+            web.get("/failures/acknowledge", self.show_form),
             web.post("/failures/acknowledge", self.acknowledge),
             web.post("/failures/unacknowledge", self.unacknowledge),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show a page of groups or, with `?group=`, a page of that group's failures."""
-        caller, services, given = auth.caller(request), self._frame.services, request.query
-        group = given.get("group", "")
-        query = ops.FailuresQuery(
-            group=group,
-            job=given.get("job", ""),
-            tag=values_of(given.getall("tag", ())),
-            acknowledged=given.get("acknowledged") == "true",
-            limit=_FAILURES if group else _GROUPS,
-            cursor=given.get("cursor", ""),
-        )
-        members = await services.failures.list(caller, query) if group else None
-        groups = await services.failures.groups(
-            caller, msgspec.structs.replace(query, cursor="") if group else query
-        )
-        paged = msgspec.structs.asdict(members or groups)
-        context = {
-            "rows": await attention(services, caller, groups.items),
-            "members": members,
-            "gives_up": self._gives_up,
-            "tags": query.tag,
-            "only_job": query.job,
-            "is_acknowledged": query.acknowledged,
-            "tag_bar": await tag_bar(self._frame, request),
-            "pages": shown("/failures", given, paged, query.limit),
-        }
-        return await self._frame.page(request, "failures.html", context)
+        return await list_page(self._frame, request)
 
-    def _gives_up(self, run_id: str) -> bool:
+    async def _in_row(
+        self, caller: Caller, given: Given, wanted: ops.FailureSelection, *, acknowledged: bool
+    ) -> _InRow:
+        """Return the parts of the row that are in that state, and that the caller may change."""
+        if not (row_id := str(given.get("row", ""))):
+            return _InRow()
         services = self._frame.services
-        state = services.replica.state
-        failure = state.failures.of_run(run_id)
-        return failure is not None and would_give_up(state, failure, services.clock.now())
+        state = await services.state_client.read()
+        job_id = find_job(state, caller, wanted.job).id if wanted.job else ""
+        rows = await services.get(ProblemRows).of(caller, wanted.tags, job_id)
+        row = rows.find(row_id, acknowledged=acknowledged)
+        if row is None:
+            return _InRow(set())
+        runs = {it.run.id for it in row.failures if it.matches("", acknowledged=acknowledged)}
+        if given.get("occurrence") != occurrence_of(*row.problems):  # the page lacked some of them
+            return _InRow(runs)
+        alike = (it for it in row.problems if (it.acknowledgment is not None) == acknowledged)
+        return _InRow(runs, [it for it in alike if may_acknowledge(state, caller, it)])
+
+    def _actions_in(self, in_row: _InRow) -> FailureActions:
+        return FailureActions(self._frame.services, among=in_row.runs)
+
+    async def _unacknowledged(
+        self, caller: Caller, wanted: ops.FailureSelection, in_row: _InRow
+    ) -> list[CurrentFailure]:
+        found = await self._frame.services.failures.current(caller, wanted.tags, job=wanted.job)
+        return [
+            it
+            for it in found
+            if it.matches(wanted.group, acknowledged=False)
+            and wanted.run in ("", it.run.id)
+            and (in_row.runs is None or it.run.id in in_row.runs)
+            and (wanted.until is None or it.at <= wanted.until)
+            and caller.may_job("run", it.job.spec.tags)
+        ]
 
     async def rerun(self, request: web.Request) -> web.Response:
-        form = await form_of(request)
+        caller, form = auth.caller(request), await form_of(request)
         fields = _selection(form) | {"acknowledged": "acknowledged" in form}
-        change = ops.FailureRerun(body=read_fields(ops.FailureRerunBody, fields))
-        report = await self._actions.rerun(auth.caller(request), change)
+        body = read_fields(ops.FailureRerunBody, fields)
+        in_row = await self._in_row(caller, form, body, acknowledged=body.acknowledged)
+        report = await self._actions_in(in_row).rerun(caller, ops.FailureRerun(body=body))
         return await self._report(
             request, report, f"{_done(report, 'rerun')} created", "Not started"
         )
@@ -105,7 +124,7 @@ class FailurePages:
             query = ops.FailuresQuery(job=job.id, acknowledged=True, limit=ops.CHANGES_MAX)
             return (await services.failures.list(caller, query)).items
 
-        listed = await services.get(ProblemService).list(caller, ProblemsQuery(job=job.id))
+        listed = await self._problems.list(caller, ProblemsQuery(job=job.id))
         report, left_out = await rerun_job(
             job.id,
             listed.items,
@@ -116,44 +135,72 @@ class FailurePages:
         title = f"{_done(report, 'rerun')} created"
         return await self._report(request, report, title, "Not started", effect)
 
+    async def show_form(self, request: web.Request) -> web.Response:
+        return await self._form(request, request.query)
+
+    async def _form(
+        self, request: web.Request, given: Given, error: Invalid | None = None
+    ) -> web.Response:
+        caller, services = auth.caller(request), self._frame.services
+        caller.require_some_job("run")
+        wanted = read_fields(ops.FailureSelection, _selection(given))
+        in_row = await self._in_row(caller, given, wanted, acknowledged=False)
+        failures = await self._unacknowledged(caller, wanted, in_row)
+        if not _selects(wanted) or not (failures or in_row.problems):
+            return no_longer_listed(given)
+        state, now = services.replica.state, services.clock.now()
+        subject = Subject(
+            _names(in_row.problems, [it.job.name for it in failures]),
+            gives_up=any(would_give_up(state, it.entry, now) for it in failures),
+            has_failures=bool(failures),
+        )
+        return await acknowledgment_page(self._frame, request, subject, given, error)
+
     async def acknowledge(self, request: web.Request) -> web.Response:
         caller, form = auth.caller(request), await form_of(request)
-        change, any_error = await _change(request), "any_error" in form
-        quiet = QuietBody(for_seconds=read_duration(form))  # here `until` selects failures
+        try:
+            noted = _selection(form) | {"note": str(form.get("note", ""))}
+            wanted = read_fields(ops.FailureSelection, noted)
+            quiet = QuietBody(for_seconds=read_duration(form))  # here `until` selects failures
+        except Invalid as error:
+            if not is_about_terms(error):
+                raise
+            return await self._form(request, form, error)
         until = end_time(quiet, "UTC", self._frame.services.state_client.now())
-        if until or any_error:
-            report = await self._silence(caller, change.body, until, any_error=any_error)
+        any_error = "any_error" in form
+        in_row = await self._in_row(caller, form, wanted, acknowledged=False)
+        if (until or any_error) and _selects(wanted):
+            report = await self._silence(caller, wanted, in_row, until, any_error=any_error)
         else:
-            report = await self._actions.acknowledge(caller, change)
+            change = ops.FailureChange(body=wanted)
+            report = await self._actions_in(in_row).acknowledge(caller, change)
+        for it in in_row.problems:
+            body = problem_ops.ProblemAcknowledgmentBody(
+                key=it.key, note=wanted.note, for_seconds=quiet.for_seconds
+            )
+            await self._problems.acknowledge(caller, problem_ops.AcknowledgeProblems(body=body))
         done = [it for it in report.results if not it.error]
+        if not (done or in_row.problems):
+            return await self._report(request, report, "Nothing acknowledged", "Not acknowledged")
         end = stamp(until, self._frame.choices(request).zone) if until else ""
         effect = report_effect(done, until=end, any_error=any_error)
         if any(it.is_given_up for it in done):
             effect += f" {UNDO_GIVING_UP}"
-        title = f"{_done(report, 'failure')} acknowledged"
-        return await self._report(
-            request, report, title, "Not acknowledged", effect if done else ""
-        )
+        title = f"Acknowledged {_names(in_row.problems, [it.job for it in done])}"
+        return await self._report(request, report, title, "Not acknowledged", effect, in_row=in_row)
 
     async def _silence(
         self,
         caller: Caller,
         wanted: ops.FailureSelection,
+        in_row: _InRow,
         until: datetime | None,
         *,
         any_error: bool,
     ) -> ops.FailureReport:
-        """Acknowledge the jobs of a group. These terms cover all failures of a job."""
+        """Acknowledge the jobs of a selection. These terms cover all failures of a job."""
         caller.require_some_job("run")
-        found = await self._frame.services.failures.current(caller, wanted.tags, job=wanted.job)
-        waiting = Counter(
-            it.job.id
-            for it in found
-            if it.cause.id == wanted.group
-            and it.entry.acknowledgment is None
-            and (wanted.until is None or it.at <= wanted.until)
-            and caller.may_job("run", it.job.spec.tags)
-        )
+        waiting = Counter(it.job.id for it in await self._unacknowledged(caller, wanted, in_row))
         results: list[ops.FailureResult] = []
         while waiting and len(results) < ops.CHANGES_MAX:
             report = await self._actions.acknowledge_job(
@@ -167,9 +214,17 @@ class FailurePages:
         return ops.FailureReport(results=results, remaining=waiting.total())
 
     async def unacknowledge(self, request: web.Request) -> web.Response:
-        report = await self._actions.unacknowledge(auth.caller(request), await _change(request))
-        title = f"{_done(report, 'acknowledgment')} removed"
-        return await self._report(request, report, title, "Not removed")
+        caller, form = auth.caller(request), await form_of(request)
+        wanted = read_fields(ops.FailureSelection, _selection(form))
+        in_row = await self._in_row(caller, form, wanted, acknowledged=True)
+        change = ops.FailureChange(body=wanted)
+        report = await self._actions_in(in_row).unacknowledge(caller, change)
+        for it in in_row.problems:
+            body = problem_ops.ProblemSelection(key=it.key)
+            await self._problems.unacknowledge(caller, problem_ops.UnacknowledgeProblems(body=body))
+        removed = sum(not it.error for it in report.results) + len(in_row.problems)
+        title = f"{count(removed, 'acknowledgment')} removed"
+        return await self._report(request, report, title, "Not removed", in_row=in_row)
 
     async def _report(
         self,
@@ -178,13 +233,16 @@ class FailurePages:
         title: str,
         errors_title: str,
         effect: str = "",
+        *,
+        in_row: _InRow | None = None,
     ) -> web.Response:
         """Return to the previous page if all went well. Otherwise show what needs another step."""
         form = await form_of(request)
         back = local_path(str(form.get("next", "")))
         errors = [it for it in report.results if it.error]
         approvals = [it for it in report.results if it.awaits_approval]
-        if report.results and not (errors or approvals or report.remaining):
+        has_matched = bool(report.results or (in_row and in_row.problems))
+        if has_matched and not (errors or approvals or report.remaining):
             return see_other(back, f"{title}. {effect}".strip())
         context = {
             "title": title,
@@ -197,16 +255,19 @@ class FailurePages:
         return await self._frame.page(request, "failures_report.html", context)
 
 
-def _selection(form: Form) -> dict[str, Any]:
-    fields = {
-        name: str(form[name]) for name in ("group", "job", "run", "until", "note") if form.get(name)
-    }
-    return {**fields, "tags": [str(it) for it in form.getall("tag", ())]}
+def _selection(given: Given) -> dict[str, Any]:
+    """Select all failures for a row, which `_in_row` then narrows."""
+    fields = {it: str(given[it]) for it in ("group", "job", "run", "until") if given.get(it)}
+    tags = [str(it) for it in given.getall("tag", ())]
+    return {**fields, "tags": tags, "all": bool(given.get("row"))}
 
 
-async def _change(request: web.Request) -> ops.FailureChange:
-    fields = _selection(await form_of(request))
-    return ops.FailureChange(body=read_fields(ops.FailureSelection, fields))
+def _selects(wanted: ops.FailureSelection) -> bool:
+    return bool(wanted.group or wanted.job or wanted.run or wanted.all)
+
+
+def _names(problems: Sequence[Problem], jobs: Sequence[str]) -> str:
+    return list_names([*dict.fromkeys((*(it.name for it in problems), *sorted(jobs)))])
 
 
 def _done(report: ops.FailureReport, noun: str) -> str:

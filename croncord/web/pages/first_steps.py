@@ -23,11 +23,14 @@ class FirstSteps(NamedTuple):
     schedule: str = SCHEDULE
 
 
+def is_beginning(caller: Caller, jobs: int) -> bool:
+    """Whether the checklist is relevant to the caller."""
+    return jobs <= _JOBS_MAX and caller.may_some_job("edit")
+
+
 def first_steps(
-    state: ClusterState, caller: Caller, *, jobs: int, has_run: bool, nodes: int, has_alerts: bool
+    state: ClusterState, *, has_run: bool, nodes: int, has_alerts: bool
 ) -> FirstSteps | None:
-    """Return the checklist, or None if it is complete or not relevant to the caller."""
-    if jobs > _JOBS_MAX or not caller.may_some_job("edit"):
-        return None
+    """Return the checklist, or None if it is complete."""
     is_done = has_run and nodes > 1 and has_alerts
     return None if is_done else FirstSteps(has_run, nodes, bool(state.channels))

@@ -35,7 +35,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visibility_key
 from croncord.service.cluster.service import ClusterService, Peer
 from croncord.service.problems.kinds import KINDS
-from croncord.service.problems.summary import count
+from croncord.service.problems.rows import ProblemRows, RowCount
 from croncord.service.runs.retained import limit_text
 from croncord.state.cluster.retention import retention_limits
 from croncord.text.manual import reason_link
@@ -213,12 +213,23 @@ class Frame:
         status: int = 200,
     ) -> web.Response:
         """Render a full page. The flash message of the last action is shown once."""
-        text = await self.render(request, template, context)
+        text = await self.render(request, template, await self._with_count(request, context or {}))
         response = web.Response(text=str(text), content_type="text/html", status=status)
         for name in (NOTE, UNDO):
             if name in request.cookies and not is_refresh(request):
                 response.del_cookie(name, path="/")
         return response
+
+    async def pulse(self, request: web.Request) -> web.Response:
+        """Render only the header's count and the banner."""
+        return self.fragment(request, "pulse_only.html", await self._with_count(request, {}))
+
+    async def _with_count(self, request: web.Request, context: Mapping[str, Any]) -> dict[str, Any]:
+        """Add the header's count of problems, unless the page lists them and has counted itself."""
+        counted, caller = context.get("problem_count"), signed_in(request)
+        if counted is None:
+            counted = await self.services.get(ProblemRows).count(caller) if caller else RowCount()
+        return {**context, "problem_count": counted, "new_problems": counted.open}
 
     async def slot(self, request: web.Request, slot: Slot[S], subject: S) -> Markup:
         """Render what the features put into a slot."""
@@ -230,8 +241,6 @@ class Frame:
         self, request: web.Request, template: str, context: Mapping[str, Any] | None
     ) -> Markup:
         compiled = await self._compiler.get(aiohttp_jinja2.get_env(request.app), template)
-        if _COMMON not in request and signed_in(request):
-            await self.services.state_client.problem_index.refresh()
         common = request.get(_COMMON)  # a page and its slots share it
         if common is None or common["caller"] is not signed_in(request):
             common = request[_COMMON] = self._common(request)
@@ -286,7 +295,6 @@ class Frame:
         now = self.services.clock.now()
         visit = visit_of(request)
         has_public_url = visit.is_public or bool(self.services.replica.state.notify_rule.public_url)
-        problems = self.services.state_client.problem_index.visible(caller) if caller else {}
         common = {
             **self._constants(request),
             "kept": self.kept(request),
@@ -311,8 +319,6 @@ class Frame:
             ),
             "feature_level": self.services.replica.state.level,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
-            "new_problems": count(problems, acknowledged=False),
-            "acknowledged_problems": count(problems, acknowledged=True),
             "main_menu": MENU,
             "settings_links": self.settings_links,
             "choices": self.choices(request),

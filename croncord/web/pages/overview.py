@@ -1,25 +1,24 @@
-"""The overview page: open problems, active runs and upcoming runs."""
+"""The overview page: open problems, active and upcoming runs, and the last 24 hours."""
 
+from collections import Counter
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
-from typing import Any, NamedTuple
+from datetime import UTC, datetime
+from typing import Any, Final, NamedTuple
 
-import msgspec
 from aiohttp import web
 
-from croncord.clock.pacing import checkpoint, paced
+from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
+from croncord.domain.health import HealthCheck
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.totals import Total
 from croncord.operations import ReadInput
-from croncord.operations.failures import FailuresQuery
-from croncord.operations.health_checks import judge, voters_in
-from croncord.operations.jobs import JobAnswer, JobsQuery
-from croncord.operations.nodes import NodeView
-from croncord.operations.problems import ProblemsQuery
+from croncord.operations.cluster import ClusterView
+from croncord.operations.health_checks import has_leader, is_expected
+from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
-from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineQuery
+from croncord.operations.timeline import NextJob, Pace, TimelineQuery
 from croncord.protocol.ports import RunHistory
 from croncord.schedule import zone_info
 from croncord.service.alert_routing import alert_coverage
@@ -27,24 +26,21 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.timeline import TimelineService
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
-from croncord.service.problems.service import ProblemService
-from croncord.service.problems.summary import count, title
+from croncord.service.problems.rows import ProblemRows, RowCount, Rows
 from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.totals import job_name, last_failed_run
 from croncord.state.state import ClusterState
 from croncord.web import auth
-from croncord.web.charts import Quorum
-from croncord.web.format import instant
-from croncord.web.pages.attention import attention
-from croncord.web.pages.first_steps import first_steps
-from croncord.web.pages.frame import Frame, utc_now_text
-from croncord.web.pages.jobs.history import strip_of
+from croncord.web.format import count, instant
+from croncord.web.pages.first_steps import FirstSteps, first_steps, is_beginning
+from croncord.web.pages.frame import Frame
+from croncord.web.pages.problems.listing import header_count, heading
+from croncord.web.pages.problems.rows import Filters, RowViews
 from croncord.web.pages.runs.waiting import waiting_runs
-from croncord.web.pages.tag_bar import tag_bar
 
-_GROUPS, _PROBLEMS, _RUNNING, _LATEST = 6, 10, 8, 8
-_LOOKED_AT = 50
-"""Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
+_PROBLEMS, _RUNNING, _APPROVALS, _UPCOMING = 6, 8, 10, 5
+_SAID_ELSEWHERE: Final = frozenset({"quorum", "spare", "pause", "jobs"})
+"""The health checks that the heading, a note or the list stands for."""
 
 
 class Failures(NamedTuple):
@@ -73,135 +69,162 @@ class Overview:
         return [web.get("/", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        caller, state = auth.caller(request), self._services.replica.state
-        tags = values_of(request.query.getall("tag", ()))
-        jobs = await self._services.jobs.list(
-            caller, JobsQuery(tag=tags, sort="-last_run", limit=_LOOKED_AT)
-        )
-        cluster = await self._services.cluster.show(caller, ReadInput(stale="allow"))
-        voters = voters_in(cluster.nodes)
-        has_run = any(job.last_run for job in jobs.items)
-        coverage = await alert_coverage(self._services.state_client, caller)
-        steps = first_steps(
-            state,
-            caller,
-            jobs=cluster.jobs,
-            has_run=has_run,
-            nodes=len(cluster.nodes),
-            has_alerts=coverage.is_set_up,
-        )
+        caller, services = auth.caller(request), self._services
+        filters = Filters(values_of(request.query.getall("tag", ())))
+        tags = filters.tags
+        cluster = await services.cluster.show(caller, ReadInput())
+        job_ids = job_ids_with_tags(services.replica.state, caller, tags)
+        jobs = cluster.jobs if job_ids is None else len(job_ids)
+        rows = await services.get(ProblemRows).of(caller, tags)
+        views = RowViews(services, caller, filters)
+        coverage = await alert_coverage(services.state_client, caller)
+        checks = _unlisted_checks(cluster)
+        total = await header_count(services, caller, rows, filters)
+        title = _other_heading(cluster, rows.counted, checks, jobs, tags)
+        steps = await self._first_steps(caller, cluster, has_alerts=coverage.is_set_up)
         context = {
+            "filters": filters,
             "tags": tags,
-            "tag_bar": await tag_bar(self._frame, request),
             "cluster": cluster,
-            # The page counts the open problems itself, by tag.
-            "health": judge(msgspec.structs.replace(cluster, troubled_jobs=[], problems=())),
-            "fullest": fullest_disk(cluster.nodes),
-            "quorum": Quorum(len(voters) or 1, sum(node.state != "down" for node in voters)),
-            "jobs_total": jobs.total,
+            "heading": title or heading(rows.counted, total),
+            "has_leader": has_leader(cluster),
+            "jobs_total": jobs,
+            "nodes_up": _nodes_up(cluster),
+            "checks": checks,
+            "problem_list": await views.listing(rows.open[:_PROBLEMS], rows),
+            "problems_total": len(rows.open),
+            "problem_count": total,
             # The note would name jobs that the filter leaves out.
             "coverage": coverage._replace(without_channel=[]) if tags else coverage,
             "first_steps": None if tags else steps,
-            **await self._attention(caller, tags),
-            **await self._runs(
-                caller, tags, [job for job in jobs.items if _has_run(job)][:_LATEST]
-            ),
-            **await self._timeline(caller, tags, self._frame.choices(request).zone),
+            **await self._active(caller, tags, job_ids),
+            "upcoming": await self._upcoming(caller, tags),
+            **await self._last_day(caller, tags, rows, self._frame.choices(request).zone),
         }
         return await self._frame.page(request, "overview.html", context)
 
-    async def _attention(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Any]:
-        services, state = self._services, self._services.replica.state
-        job_ids = job_ids_with_tags(state, caller, tags)
-        failed = await services.get(TimelineService).failed_jobs(caller, tags)
-        current = await services.failures.current(caller, tags, stale=True)
-        groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
-        listed = {it.job.id for it in current}
-        others = {job_id: it for job_id, it in failed.items() if job_id not in listed}
-        problems = await services.get(ProblemService).find(
-            caller, ProblemsQuery(tag=tags, stale="allow")
+    async def _first_steps(
+        self, caller: Caller, cluster: ClusterView, *, has_alerts: bool
+    ) -> FirstSteps | None:
+        if not is_beginning(caller, cluster.jobs):
+            return None
+        jobs = await self._services.jobs.list(caller, JobsQuery(stale="allow"))
+        return first_steps(
+            self._services.replica.state,
+            has_run=any(job.last_run for job in jobs.items),
+            nodes=len(cluster.nodes),
+            has_alerts=has_alerts,
         )
-        ungrouped = {group: it for group, it in problems.items() if group.kind != "failure"}
-        failing = count(problems, "failure")
-        return {
-            "problems_title": title(problems),
-            "problems": await services.get(ProblemService).page(caller, ungrouped, _PROBLEMS),
-            "rows": await attention(services, caller, groups.items),
-            "causes": groups.total,
-            "failing": failing,
-            "unacknowledged": count(problems, "failure", acknowledged=False),
-            "acknowledged": count(problems, "failure", acknowledged=True),
-            "has_acknowledged": any(it.entry.acknowledgment for it in current),
-            "failed_jobs": len(failed),
-            "failed_runs": sum(it.failures for it in failed.values()),
-            **_closed_failures(state, services.run_history, others),
-            "waiting": waiting_runs(state, caller, open_runs_of(state, job_ids)),
-            "approvals": [
-                (run, services.get(ApprovalService).may_approve(caller, run.id))
-                for run in services.get(ApprovalService).waiting(caller)
-                if job_ids is None or run.job_id in job_ids
-            ],
-        }
 
-    async def _runs(
-        self, caller: Caller, tags: tuple[str, ...], latest: list[JobAnswer]
+    async def _active(
+        self, caller: Caller, tags: tuple[str, ...], job_ids: frozenset[str] | None
     ) -> dict[str, Any]:
-        services = self._services
+        services, state = self._services, self._services.replica.state
         query = RunsQuery(state=("running",), tag=tags, limit=_RUNNING, stale="allow")
         running = (await services.runs.list(caller, query)).items
         active = services.runs.active_counts(caller, tags)
-        shown = [run.job_id for run in running] + [job.id for job in latest]
+        approvals = services.get(ApprovalService)
+        requested = [
+            it for it in approvals.waiting(caller) if job_ids is None or it.job_id in job_ids
+        ]
+        others = (it for it in open_runs_of(state, job_ids) if not it.awaits_approval)
         return {
             "running": running,
             "running_total": active[RunState.RUNNING],
             "queued": active[RunState.PENDING],
-            "latest": latest,
-            "strips": {it: await strip_of(services, caller, it) async for it in paced(shown)},
+            "approvals": [
+                (it, approvals.may_approve(caller, it.id)) for it in requested[:_APPROVALS]
+            ],
+            "waiting": waiting_runs(state, caller, others),
         }
 
-    async def _timeline(self, caller: Caller, tags: tuple[str, ...], zone: str) -> dict[str, Any]:
-        timeline, query = self._services.get(TimelineService), TimelineQuery(tag=tags)
-        now = self._services.clock.now()
-        coming = await timeline.coming(caller, query)
-        upcoming = [(job, None) for job in coming.seldom] + [
-            (it.jobs[0], it) for it in coming.often
-        ]
-        past = await timeline.past(caller, query)
-        steps = half_hours(past, await timeline.ahead(caller, query), now)
-        await checkpoint()
+    async def _upcoming(
+        self, caller: Caller, tags: tuple[str, ...]
+    ) -> list[tuple[NextJob, Pace | None]]:
+        """Frequent jobs leave a line for the next of the others."""
+        coming = await self._services.get(TimelineService).coming(caller, TimelineQuery(tag=tags))
+        often = sorted(((it.jobs[0], it) for it in coming.often), key=lambda it: it[0].at)
+        often = often[: _UPCOMING - min(2, len(coming.seldom))]
+        seldom = [(job, None) for job in coming.seldom[: _UPCOMING - len(often)]]
+        return sorted((*often, *seldom), key=lambda it: it[0].at)
+
+    async def _last_day(
+        self, caller: Caller, tags: tuple[str, ...], rows: Rows, zone: str
+    ) -> dict[str, Any]:
+        services, timeline = self._services, self._services.get(TimelineService)
+        past = await timeline.last_day(caller, tags)
+        steps = [(step.at, step.states) for step in past.steps]
+        totals: Counter[str] = Counter()
+        for _, states in steps:
+            totals.update(states)
+        listed: set[str] = set()
+        async for row in paced((*rows.open, *rows.acknowledged)):
+            listed.update(it.job.id for it in row.failures)
+            listed.update(it.job_id for it in row.problems if it.kind == "late")
+        failed = await timeline.failed_jobs(caller, tags)
+        others = {job_id: it for job_id, it in failed.items() if job_id not in listed}
         return {
             "steps": steps,
+            "totals": totals,
             "hours": hour_marks([at for at, _ in steps], zone),
             "step_minutes": past.step_minutes,
-            "now_at": now_at(past, now),
-            "upcoming": sorted(upcoming, key=lambda it: it[0].at),
+            "closed": _closed_failures(services.replica.state, services.run_history, others),
         }
+
+
+def _other_heading(
+    cluster: ClusterView,
+    counted: RowCount,
+    checks: list[HealthCheck],
+    jobs: int,
+    tags: tuple[str, ...],
+) -> str:
+    """Return what is more important than the number of problems, or else an empty string."""
+    if not has_leader(cluster):
+        return cluster.health.title
+    if counted.open:
+        return ""
+    if cluster.paused:
+        return "Paused"
+    if any(it.verdict == "bad" for it in checks):
+        return "Needs attention"
+    if not jobs:
+        return f"No jobs tagged {' and '.join(tags)}" if tags else "No jobs yet"
+    return ""
+
+
+def _nodes_up(cluster: ClusterView) -> str:
+    nodes = [it for it in cluster.nodes if is_expected(it)]
+    up, total = sum(it.state != "down" for it in nodes), count(len(nodes), "node")
+    return f"{total} up" if up == len(nodes) else f"{up:,} of {total} up"
+
+
+def _unlisted_checks(cluster: ClusterView) -> list[HealthCheck]:
+    """Return the failed checks that are no problem, or have not lasted long enough to be one."""
+    known = _SAID_ELSEWHERE | {it.check.check for it in cluster.problems}
+    failed = (it for it in cluster.health.checks if it.verdict != "ok" and it.check not in known)
+    return sorted(failed, key=lambda it: it.verdict != "bad")
 
 
 def _closed_failures(
     state: ClusterState, history: RunHistory, failed: Mapping[str, Total]
 ) -> dict[str, list[Failures]]:
     """Sort the jobs that have failed, but have no open failure, by the reason for that."""
-    found: dict[str, list[Failures]] = {
-        "recovered": [],
-        "partly_failed": [],
-        "deleted": [],
-        "still_late": [],
-    }
+    found: dict[str, list[Failures]] = {}
     for job_id, total in failed.items():
-        it = Failures(state, history, job_id, total)
-        success = state.result_of(job_id).succeeded_at
-        if job_id not in state.jobs:
-            found["deleted"].append(it)
-        elif state.jobs[job_id].spec.heartbeat and not (
-            success and success >= total.last_failure_at
-        ):
-            found["still_late"].append(it)
-        elif _has_recovered(state, it):
-            found["recovered"].append(it)
-        else:
-            found["partly_failed"].append(it)
+        failures = Failures(state, history, job_id, total)
+        found.setdefault(_why_closed(state, failures), []).append(failures)
     return found
+
+
+def _why_closed(state: ClusterState, failures: Failures) -> str:
+    job = state.jobs.get(failures.job_id)
+    if job is None:
+        return "Deleted jobs and test runs"
+    success = state.result_of(job.id).succeeded_at
+    if job.spec.heartbeat and not (success and success >= failures.total.last_failure_at):
+        return "Missed pings"
+    return "Recovered" if _has_recovered(state, failures) else "Failures in run groups"
 
 
 def _has_recovered(state: ClusterState, failures: Failures) -> bool:
@@ -214,35 +237,6 @@ def _has_recovered(state: ClusterState, failures: Failures) -> bool:
     return not failed.group or not (is_tolerated or failed.group in state.group_index.members)
 
 
-def _has_run(job: JobAnswer) -> bool:
-    """Return whether the job has a last run that was not skipped."""
-    return job.last_run is not None and job.last_run.state != "skipped"
-
-
-def half_hours(
-    past: PastAnswer, ahead: AheadAnswer, now: datetime
-) -> list[tuple[str, dict[str, int]]]:
-    """Join twelve hours of results and twelve hours of scheduled runs into one timeline.
-
-    The current half-hour has both finished and scheduled runs.
-    """
-    steps = [(step.at, dict(step.states)) for step in past.steps]
-    last, since = instant(steps[-1][0]), instant(ahead.since)
-    assert last is not None
-    assert since is not None
-    size = past.step_minutes
-    for number in range(len(past.steps) + 1):
-        at = last + timedelta(minutes=size * number)
-        end = int((at - since).total_seconds()) // 60 + size
-        start = max(end - size, int((now - since).total_seconds()) // 60 + 1, 0)
-        planned = sum(ahead.minutes[start : max(start, end)])
-        if number:
-            steps.append((utc_now_text(at), {}))
-        if planned:
-            steps[-1][1]["planned"] = planned
-    return steps
-
-
 def hour_marks(steps: list[str], zone: str) -> list[tuple[float, str]]:
     """Return the position in percent and the label of every third local hour on the axis."""
     found = []
@@ -252,16 +246,3 @@ def hour_marks(steps: list[str], zone: str) -> list[tuple[float, str]]:
             word = f"{local:%H:%M}" if local.hour else f"{local:%a}"
             found.append((round(100 * index / len(steps), 2), word))
     return found
-
-
-def now_at(past: PastAnswer, now: datetime) -> float:
-    """Return the position of the current time on the timeline, at ten units per step."""
-    since = instant(past.since)
-    assert since is not None
-    return round((now - since).total_seconds() / 60 / past.step_minutes * 10, 2)
-
-
-def fullest_disk(nodes: list[NodeView]) -> tuple[float, str] | None:
-    """Return the used fraction of the fullest disk and the name of its node."""
-    disks = [(node.disk, node.name) for node in nodes if node.disk]
-    return max(((disk.used_bytes / disk.total_bytes, name) for disk, name in disks), default=None)

@@ -31,8 +31,7 @@ class CommonRoutes:
     async def pulse(self, request: web.Request) -> web.Response:
         """Render only the status header and banner, which open pages poll."""
         auth.caller(request)
-        await self._frame.services.state_client.problem_index.refresh()
-        return self._frame.fragment(request, "pulse_only.html")
+        return await self._frame.pulse(request)
 
     async def help(self, request: web.Request) -> web.Response:
         return await self._frame.page(request, "help.html", {"url": visit_of(request).url})

@@ -7,7 +7,7 @@ from croncord.features.notifications.operations import ChannelDefinition
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineStep
 from croncord.state.notifications.timed_alerts import RaiseAlarms, UnusualRun
 from croncord.text.error_line import last_line
-from croncord.web.pages.overview import half_hours, hour_marks
+from croncord.web.pages.overview import hour_marks
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.web.page_client import check_html, open_pages

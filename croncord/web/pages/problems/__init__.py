@@ -1,0 +1,1 @@
+"""The problem list that the overview, `/problems` and `/failures` share."""

@@ -1,0 +1,251 @@
+"""What `problem_list.html` shows of each row, and what the row's buttons select."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from functools import cached_property
+from typing import Final, Literal, NamedTuple
+
+from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
+from croncord.domain.model import Job
+from croncord.domain.runs.status_style import look
+from croncord.operations.failures import FailuresQuery, FailureView
+from croncord.service import Services
+from croncord.service.auth.rbac import Caller
+from croncord.service.autonomous.nodes import may_be_reported
+from croncord.service.problems.grouping import ProblemRow
+from croncord.service.problems.kinds import KINDS, label_of
+from croncord.service.problems.problem import Problem
+from croncord.service.problems.rows import Rows
+from croncord.service.problems.service import may_acknowledge, occurrence_of
+from croncord.service.runs.failures import CurrentFailure
+from croncord.state.failures.giving_up import is_given_up, would_give_up
+from croncord.state.notifications.outbox import is_muted
+from croncord.text.timestamps import iso_utc
+from croncord.web.pages.problems import wording
+from croncord.web.query import address, job_path
+
+_FOLDED_MAX: Final = 5
+Fields = Mapping[str, str | Sequence[str]]
+
+
+class Filters(NamedTuple):
+    tags: tuple[str, ...] = ()
+    job: str = ""
+    """A job's name or ID."""
+
+    @property
+    def fields(self) -> Fields:
+        return {"tag": self.tags, "job": self.job}
+
+
+class Headline(NamedTuple):
+    icon: str
+    tone: str
+    word: str
+    title: str
+    path: str
+    """Empty if the user cannot open the page of its subject."""
+    line: str
+    is_output: bool = False
+    """Whether `line` is what a script has printed."""
+
+
+class Selection(NamedTuple):
+    """A form's target. Its action is `base` and a verb."""
+
+    base: str
+    fields: Fields
+
+
+class Acknowledged(NamedTuple):
+    """Has the fields of `OpenProblem` that the macro `acknowledgment` reads."""
+
+    acknowledged_by: str
+    acknowledged_at: datetime
+    acknowledged_until: datetime | None
+    note: str
+    any_error: bool = False
+    is_given_up: bool = False
+
+
+class RowView(NamedTuple):
+    id: str
+    name: str
+    headline: Headline
+    since: str
+    remarks: list[str]
+    details_path: str
+    affected: int
+    """How many jobs it stands for, if it is about nodes."""
+    job: Job | None
+    """Its only job, if it is about one."""
+    run_id: str
+    """The newest run that explains it."""
+    rerun_id: str
+    """A rerun that is queued or running."""
+    reruns: int
+    """How many failures its Rerun button would repeat."""
+    has_lost_runs: bool
+    job_action: str
+    selection: Selection
+    may_acknowledge: bool
+    gives_up: bool
+    acknowledged: Acknowledged | None
+
+
+class ProblemList(NamedTuple):
+    rows: list[RowView]
+    folded: list[RowView]
+    """The first acknowledged rows."""
+    folded_total: int
+    folded_names: str
+
+
+class RowViews:
+    """Serves one request."""
+
+    def __init__(self, services: Services, caller: Caller, filters: Filters) -> None:
+        self._services, self._caller, self._filters = services, caller, filters
+        self._state, self._now = services.replica.state, services.clock.now()
+        self._rights: dict[tuple[str, ...], bool] = {}
+
+    async def listing(self, shown: Sequence[ProblemRow], rows: Rows | None) -> ProblemList:
+        """Return these rows, and below them the acknowledged ones of `rows`."""
+        folded = rows.acknowledged if rows else ()
+        names = [*dict.fromkeys(wording.row_name(it) for it in folded[:_FOLDED_MAX])]
+        return ProblemList(
+            [await self.view(it) async for it in paced(shown)],
+            [await self.view(it) async for it in paced(folded[:_FOLDED_MAX])],
+            len(folded),
+            "; ".join(names) + ("; …" if len(folded) > _FOLDED_MAX else ""),
+        )
+
+    async def view(self, row: ProblemRow, by: Literal["row", "group"] = "row") -> RowView:
+        """`by` is the parameter that selects it."""
+        is_acknowledged, names = row.is_acknowledged, row.job_names()
+        mine = [
+            it
+            async for it in paced(row.failures)
+            if it.matches("", acknowledged=is_acknowledged) and self.may_change(it)
+        ]
+        fields = {**self._filters.fields, by: row.id, "acknowledged": "true" * is_acknowledged}
+        details_path = address("/problems" if by == "row" else "/failures", fields)
+        job = self._only_job(row, names)
+        if row.lead:
+            headline, remarks = self._problem_headline(row, row.lead), []
+        else:
+            first = await self.failure_view(row.failures[0])
+            path = job_path(job.name, job.id) if job else details_path
+            headline = _failure_headline(row, names, first, path)
+            remarks = _remarks(row, first)
+        if job and is_muted(self._state, job):
+            remarks.append("muted")
+        active = {it.run.id: run_id for it in mine if (run_id := self._active_rerun(it))}
+        return RowView(
+            id=f"{'acknowledged' if is_acknowledged else 'problem'}-{row.id}",
+            name=row.lead.name if row.lead else wording.list_names(names),
+            headline=headline,
+            since=_since(row),
+            remarks=remarks,
+            details_path=details_path,
+            affected=len(names) if row.lead and not job else 0,
+            job=job,
+            run_id=row.lead.run_id if row.lead else row.failures[0].run.id,
+            rerun_id=next(iter(active.values()), ""),
+            reruns=self._count_reruns([it for it in mine if it.run.id not in active]),
+            has_lost_runs=any(it.run.state == "lost" for it in mine),
+            job_action=KINDS[row.lead.kind].action if row.lead else "",
+            selection=_selection(row, fields),
+            may_acknowledge=self._may_acknowledge(row, mine, is_acknowledged=is_acknowledged),
+            gives_up=not is_acknowledged and self.gives_up(mine),
+            acknowledged=self._acknowledged(row) if is_acknowledged else None,
+        )
+
+    async def failure_view(self, failure: CurrentFailure) -> FailureView:
+        query = FailuresQuery(acknowledged=failure.entry.acknowledgment is not None)
+        page = await self._services.failures.grouped(self._caller, [failure], query)
+        return page.items[0].failures[0]
+
+    def gives_up(self, failures: Sequence[CurrentFailure]) -> bool:
+        return any(would_give_up(self._state, it.entry, self._now) for it in failures)
+
+    def may_change(self, failure: CurrentFailure) -> bool:
+        tags = failure.job.spec.tags
+        if tags not in self._rights:
+            self._rights[tags] = self._caller.may_job("run", tags)
+        return self._rights[tags]
+
+    def _may_acknowledge(
+        self, row: ProblemRow, mine: Sequence[CurrentFailure], *, is_acknowledged: bool
+    ) -> bool:
+        if mine and self._state.has(Rule.JOB_RESULTS):
+            return True
+        alike = (it for it in row.problems if (it.acknowledgment is not None) == is_acknowledged)
+        return any(may_acknowledge(self._state, self._caller, it) for it in alike)
+
+    def _only_job(self, row: ProblemRow, names: Sequence[str]) -> Job | None:
+        if row.lead:
+            return self._state.jobs.get(row.lead.job_id)
+        return row.failures[0].job if len(names) == 1 else None
+
+    def _problem_headline(self, row: ProblemRow, lead: Problem) -> Headline:
+        title, line = wording.problem_text(lead)
+        if lead.kind == "nodes":
+            line = wording.outage_line(row, self._state, self._services.replica.status())
+        icon, tone = ("failed", "bad") if row.is_bad else ("warning", "warn")
+        return Headline(icon, tone, label_of(lead), title, lead.path, line)
+
+    @cached_property
+    def _active_jobs(self) -> set[str]:
+        return {it.job_id for it in self._state.open_runs.values()}
+
+    def _active_rerun(self, failure: CurrentFailure) -> str | None:
+        return failure.active_rerun(self._state) if failure.job.id in self._active_jobs else None
+
+    def _count_reruns(self, failures: Sequence[CurrentFailure]) -> int:
+        """Read run records only until one is found that can be repeated."""
+        possible = [
+            it.entry
+            for it in failures
+            if not (it.job.spec.heartbeat or may_be_reported(self._state, it.entry))
+        ]
+        return 0 if all(map(self._services.failures.cannot_rerun, possible)) else len(possible)
+
+    def _acknowledged(self, row: ProblemRow) -> Acknowledged | None:
+        if row.lead and (known := row.lead.acknowledgment):
+            return Acknowledged(known.by, known.at, known.until, known.note)
+        entry = row.failures[0].entry
+        if (terms := entry.acknowledgment) is None:
+            return None
+        given_up = is_given_up(self._state, entry)
+        return Acknowledged(terms.by, terms.at, terms.until, terms.note, terms.any_error, given_up)
+
+
+def _failure_headline(
+    row: ProblemRow, names: Sequence[str], first: FailureView, path: str
+) -> Headline:
+    style, title = look(first.state), wording.failure_title(row.failures, names)
+    line = first.message or wording.failure_line(first)
+    return Headline(style.icon, "bad", style.word, title, path, line, bool(first.message))
+
+
+def _remarks(row: ProblemRow, first: FailureView) -> list[str]:
+    if len(row.failures) > 1:
+        return []
+    times = f"{first.count:,} times" if first.count > 1 else ""
+    return [*filter(None, (times, first.work, "late" if row.consequences else ""))]
+
+
+def _since(row: ProblemRow) -> str:
+    since = row.lead.since if row.lead else min(it.entry.since for it in row.failures)
+    return iso_utc(since) if since else ""
+
+
+def _selection(row: ProblemRow, fields: Fields) -> Selection:
+    """Select the row as it is on the page, without what joins it later."""
+    if row.lead and not (row.failures or row.consequences):
+        return Selection("/problems", {"key": row.lead.key, "occurrence": occurrence_of(row.lead)})
+    until = iso_utc(max(it.at for it in row.failures)) if row.failures else ""
+    occurrence = occurrence_of(*row.problems) if row.problems else ""
+    return Selection("/failures", {**fields, "until": until, "occurrence": occurrence})
